@@ -118,7 +118,7 @@ async fn first_write(clients: &[Client], started: Instant) -> Result<Duration, E
             break;
         }
     }
-    Err(Error::TooLate { what: "a write".into(), waited_ms: LIMIT.as_millis(), last: "none succeeded".into() })
+    Err(Error::TooLate { what: "a write".into(), waited_ms: LIMIT.as_millis(), last: "no write succeeded".into() })
 }
 
 /// Returns the longest time between two successful writes. Watches for at least `WATCHED`, and until writes succeed again.

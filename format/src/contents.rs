@@ -16,7 +16,7 @@ pub struct Contents {
     /// The newest revision; at least 1, which is that of an empty store. A compaction may have removed the row of the
     /// newest revision, so this is never lower than `compact_revision`.
     pub revision: i64,
-    /// The revision of the last compaction that was requested; -1 if there was none.
+    /// The revision of the last compaction that was requested; -1 before the first one.
     pub compact_revision: i64,
 }
 

@@ -45,7 +45,7 @@ struct Run {
     /// Registry with copies of the images, such as `registry.example/mirror`. It replaces `ghcr.io` in their names.
     #[arg(long, env = "QUORATE_REGISTRY", value_name = "REGISTRY")]
     registry: Option<String>,
-    /// Names of the Secrets for pulling images, for all pods whose resource names none. Each namespace with clusters needs these Secrets.
+    /// Names of the Secrets for pulling images, for all pods whose resource names no such Secret. Each namespace with clusters needs them.
     #[arg(long, env = "QUORATE_PULL_SECRETS", value_name = "NAMES", value_delimiter = ',')]
     pull_secrets: Vec<String>,
     /// Proxy between the pods for backups and stores with an `https://` URL. OpenShift sets these variables for its operators.

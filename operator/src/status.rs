@@ -255,12 +255,12 @@ fn of_readiness(world: &World, decision: &Decision, others: &[Condition], before
         Some(lacking) if situation.phase == Phase::Running => (lacking.reason.as_str(), lacking.message.as_str()),
         _ => (situation.reason.text(), situation.message.as_str()),
     };
-    let readiness = judge(world, decision, lacking.is_none());
+    let readiness = readiness_of(world, decision, lacking.is_none());
     readiness::conditions(before, readiness, why, world.cluster.metadata.generation, world.now)
 }
 
 /// Judges how far the cluster is. `is_usable` is true if clients can use it.
-fn judge(world: &World, decision: &Decision, is_usable: bool) -> Readiness {
+fn readiness_of(world: &World, decision: &Decision, is_usable: bool) -> Readiness {
     let has_stopped = |member: &Member| member.pod.as_ref().is_none_or(|pod| pod::is_out_of_reach(pod, world.now));
     let is_ready = match (decision.situation.phase, decision.situation.reason) {
         (Phase::Running, _) => is_usable,
@@ -281,7 +281,7 @@ fn would_be_ready(world: &World, is_usable: bool) -> bool {
     // An update of the operator's defaults is no change that the resource asks for.
     world.fleet.at_once = 0;
     let decision = plan::next(&world);
-    judge(&world, &decision, is_usable) == Readiness::Ready
+    readiness_of(&world, &decision, is_usable) == Readiness::Ready
 }
 
 /// Returns the condition of authentication, or `None` if it doesn't change.

@@ -75,7 +75,9 @@ impl Error {
                 kept.join(", ")
             ),
             Self::NoCluster { name, there, elsewhere, .. } if there.is_empty() && elsewhere.is_empty() => {
-                format!("there is none at all in this namespace; `kubectl get etcdclusters -A` looks for {name} in all")
+                format!(
+                    "this namespace has no EtcdCluster at all; `kubectl get etcdclusters -A` looks for {name} in all"
+                )
             }
             Self::NoCluster { elsewhere, .. } if !elsewhere.is_empty() => {
                 format!("there is one in {}; choose it by --namespace", elsewhere.join(", "))
@@ -125,7 +127,7 @@ mod tests {
             ),
             (
                 no_cluster(&[], &[]),
-                "there is no EtcdCluster smaple in namespace db\n  there is none at all in this namespace; \
+                "there is no EtcdCluster smaple in namespace db\n  this namespace has no EtcdCluster at all; \
                  `kubectl get etcdclusters -A` looks for smaple in all",
             ),
             (

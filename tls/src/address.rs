@@ -91,7 +91,7 @@ impl Address {
         }
     }
 
-    /// Changes the port if the text had none.
+    /// Changes the port unless the text had one.
     pub fn or_port(mut self, default: u16) -> Self {
         if let Place::Host { port, .. } = &mut self.place
             && self.uri.port().is_none()

@@ -21,7 +21,7 @@ pub enum Error {
     #[error("unexpected TLS cipher suite {0:?}")]
     CipherSuite(String),
     #[error(
-        "none of the given cipher suites ({0}) is supported; leave the list empty, or add one with ECDHE and GCM or CHACHA20"
+        "the given cipher suites ({0}) aren't supported; leave the list empty, or add one with ECDHE and GCM or CHACHA20"
     )]
     NoCipherSuite(String),
     #[error("the TLS settings contradict each other")]

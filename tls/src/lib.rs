@@ -9,7 +9,7 @@
 //!   connections continue.
 //! - [`peer`]: names in the certificate of the other side, for checks and logs after the handshake.
 //! - [`protocol`]: TLS versions and cipher suites, with the names that etcd's flags use.
-//! - [`self_signed`]: generated certificates for members that have none.
+//! - [`self_signed`]: generated certificates for members without their own.
 //! - [`Authorities`], [`Pem`]: verification and parsing of certificates that aren't in files.
 
 pub mod address;

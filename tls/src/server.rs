@@ -66,7 +66,7 @@ impl Acceptor {
                 let _permit = self.signing.acquire().await.ok();
                 let answered = begun.into_stream(self.config.current());
                 // Lets other tasks run before the permit returns. A runtime with one thread would otherwise sign for all clients at
-                // once, because none of them would ever find a permit taken.
+                // once, because they would never find a permit taken.
                 tokio::task::yield_now().await;
                 answered
             };

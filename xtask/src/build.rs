@@ -62,8 +62,8 @@ pub fn binaries(place: &Place, names: &[String]) -> Result<(), Failure> {
 
 /// Builds programs and returns their paths. `build` is the command `cargo build`, with options such as those for another processor.
 pub fn compile(place: &Place, mut build: Command, programs: &[&str]) -> Result<Vec<PathBuf>, Failure> {
-    // With `--workspace`, dependencies have the features that all of our crates need together. So a later build of other programs compiles
-    // none of them again. Only what the named programs need is compiled.
+    // With `--workspace`, dependencies have the features that all of our crates need together. So a later build of other programs doesn't
+    // compile them again. Only what the named programs need is compiled.
     build.args(["--release", "--workspace", "--quiet", "--message-format=json-render-diagnostics"]);
     build.args(programs.iter().flat_map(|program| ["--bin", program]));
     let mut missing = packages(place, programs)?;

@@ -72,7 +72,7 @@ impl Group {
     }
 }
 
-/// Groups that run if none is named.
+/// Groups that run by default.
 const USUAL: [Group; 5] = [Group::InProcess, Group::Simulation, Group::Processes, Group::Kubernetes, Group::Install];
 
 /// Runs the given groups, or the usual ones if `groups` is empty. Fails if a test failed or no test ran.

@@ -98,7 +98,7 @@ pub async fn enforce(kubernetes: &Kubernetes) -> Result<(), Error> {
     kubernetes.api().until("OpenShift's API", LIMIT, "/apis", is_known).await.map(drop)
 }
 
-/// Returns the user id that a pod with this security context would get, or `None` if it would get none or Kubernetes refuses the pod.
+/// Returns the user id that a pod with this security context would get, or `None` if it would get no id or Kubernetes refuses the pod.
 async fn probe(kubernetes: &Kubernetes, context: Value) -> Result<Option<u64>, Error> {
     let spec = json!({"containers": [{"name": "any", "image": "any"}], "securityContext": context});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "probe"}, "spec": spec});

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use super::api::Api;
 use crate::Error;
 
-/// Name of the storage class. It is also the default class for claims that name none.
+/// Name of the storage class. It is also the default class for claims that name no class.
 pub(super) const CLASS: &str = "local";
 const PROVISIONER: &str = "quorate.test/local";
 /// Folder of the volumes in the mounts of a node. [`super::node`] has the path outside the node.

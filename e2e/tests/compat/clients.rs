@@ -43,7 +43,7 @@ fn program(language: &str, built: &Path) -> tokio::process::Command {
             command.args(["-cp", &classes, "Client"]);
             command
         }
-        other => panic!("nobody knows how to start a program in {other}"),
+        other => panic!("this test can't start a program in {other}"),
     };
     command.kill_on_drop(true);
     command

@@ -284,7 +284,7 @@ async fn watches_and_shows_locks(flavour: Flavour) {
 }
 
 #[tokio::test]
-async fn a_browser_watches_keys_and_shows_who_holds_a_lock() {
+async fn a_browser_watches_keys_and_shows_the_holder_of_a_lock() {
     watches_and_shows_locks(Flavour::Quorate).await;
     watches_and_shows_locks(Flavour::Upstream).await;
 }

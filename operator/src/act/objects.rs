@@ -57,7 +57,7 @@ pub fn larger(size: &Quantity) -> Value {
     json!({"spec": {"resources": {"requests": {"storage": size}}}})
 }
 
-/// Creates an object if there is none of its name. An existing object isn't changed.
+/// Creates an object unless one with its name exists. An existing object isn't changed.
 pub async fn ensure<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };

@@ -189,7 +189,7 @@ impl Site<'_> {
                         continue;
                     }
                     if question == Question::Accepts {
-                        self.restart_those_who_refuse(secrets, &wanted, &doubts, changed).await?;
+                        self.restart_refusing_members(secrets, &wanted, &doubts, changed).await?;
                     }
                     return Ok(Some((sentence(question, &doubts), PROBING)));
                 }
@@ -222,7 +222,7 @@ impl Site<'_> {
 
     /// Annotates the Secret if members still refuse a new authority although they should have read it long ago. The annotation makes the
     /// members restart, one at a time.
-    async fn restart_those_who_refuse(
+    async fn restart_refusing_members(
         &self,
         secrets: &mut Vec<Secret>,
         wanted: &[Wanted],

@@ -32,7 +32,7 @@ pub const GROWS: &str = "quorate.io/volume-grows-since";
 /// Annotation on member records: time at which the member was found stopped while its volume had to grow.
 pub const STOPPED: &str = "quorate.io/stopped-for-its-volume";
 /// Annotation on the claims of a cluster's members: uid of the EtcdCluster or EtcdRestore with which the data began. A claim that stays when its
-/// member leaves has none.
+/// member leaves doesn't have this label.
 pub const DATA_OF: &str = "quorate.io/data-of";
 /// Finalizer on claims: protects the claim of an irreplaceable member while its pod restarts.
 pub const HELD: &str = "quorate.io/held-for-its-member";

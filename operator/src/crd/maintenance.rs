@@ -23,8 +23,8 @@ pub struct Maintenance {
     #[schemars(length(min = 1, max = 64))]
     pub approved_update: Option<String>,
 
-    /// Times at which updates and regular defragmentations may begin. If there are none, they begin at any time. Whatever has begun goes on
-    /// to its end.
+    /// Times at which updates and regular defragmentations may begin. Without windows, they can begin at any time. The operator
+    /// finishes work that has begun.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub windows: Vec<Window>,

@@ -61,7 +61,7 @@ pub fn of(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, build: &Bu
     typed.chain(settings.extra_args.iter().cloned()).collect()
 }
 
-/// Returns the quota from the resource, in bytes. If there is none, returns half of the volume's size, but only if that is below etcd's
+/// Returns the quota from the resource, in bytes. Without that, returns half of the volume's size, but only if that is below etcd's
 /// default. The other half is for the log, and for the copy that a defragmentation makes. A quota that has grown by itself stays.
 /// `volume_bytes` is the size of the smallest volume.
 fn quota(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> Option<i64> {

@@ -39,13 +39,13 @@ pub struct Platform {
     /// Whether the platform chooses the user and group ids of all pods in a namespace, as OpenShift does. It refuses pods with other ids.
     /// `None` until the operator has found that out.
     pub assigns_ids: Option<bool>,
-    /// Names of the Secrets for pulling images, for pods whose resource names none.
+    /// Names of the Secrets for pulling images, for pods whose resource names no such Secret.
     pub pull_secrets: Vec<String>,
     /// Variables of the containers that use a store. [`proxy`] returns them.
     pub proxy: Vec<EnvVar>,
 }
 
-/// Returns the variables by which programs find their proxies: for `https://`, for `http://`, and the hosts that need none.
+/// Returns the variables by which programs find their proxies: for `https://`, for `http://`, and the hosts that need no proxy.
 pub fn proxy(https: Option<String>, http: Option<String>, exceptions: Option<String>) -> Vec<EnvVar> {
     let is_given = |text: &String| !text.is_empty();
     let proxies = [("HTTPS_PROXY", https.filter(is_given)), ("HTTP_PROXY", http.filter(is_given))];

@@ -174,7 +174,7 @@ pub fn lacks_image(pod: &Pod) -> bool {
     container(pod).and_then(reason).is_some_and(|reason| reason.contains("Image"))
 }
 
-/// Returns advice for the user, if the message of Kubernetes contains none.
+/// Returns advice for the user, unless the message of Kubernetes has advice.
 fn cure(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
     (reason.contains("Image") && status.name == CONTAINER).then_some(
         "correct the image (spec.image, spec.version, or memberImage of the operator's chart), make it available to the node, or create the \

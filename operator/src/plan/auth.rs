@@ -43,8 +43,8 @@ pub enum Change {
     Disable,
 }
 
-/// Returns the changes that are needed. `spare` is a random password for `root` if its Secret has none: etcd requires that `root` exists,
-/// but no client should be able to log in as `root` then.
+/// Returns the changes that are needed. `spare` is a random password for `root` if its Secret has no password: etcd requires that `root`
+/// exists, but no client should be able to log in as `root` then.
 pub fn changes(wanted: &DeclaredAccounts, found: &Accounts, known: &AuthStatus, spare: &Text) -> Vec<Change> {
     let mut changes = Vec::new();
     if !found.roles.contains_key(ROOT) {

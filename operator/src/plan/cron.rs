@@ -40,7 +40,7 @@ impl<'a> Line<'a> {
         Ok(next.timestamp())
     }
 
-    /// Returns the last time until `now`, or `None` if there is none.
+    /// Returns the last time until `now`, if there is one.
     pub fn last(&self, now: &Zoned) -> Option<Timestamp> {
         self.times.find_previous_occurrence(now, true).ok().map(|time| time.timestamp())
     }

@@ -70,7 +70,7 @@ fn is_at_risk(world: &World, member: &Member) -> bool {
     let is_held = member.pod.as_ref().is_some_and(pod::has_node);
     let is_unheld =
         !is_held && member.volume.is_some() && !presence::may_begin(member) && !quorum_rules::has_quorum(world);
-    // If a member crashes, its disk isn't retained: a user who deletes its claim wants another member in its place.
+    // If a member crashes, its disk isn't retained: users delete its claim to get another member in its place.
     let is_to_restart = member.pod.as_ref().is_some_and(pod::lacks_something) && !claim::others_suffice(world);
     let is_irreplaceable = member.would_lose_data() && (is_to_restart || !quorum_rules::has_quorum(world));
     (rests || is_unheld || is_irreplaceable) && member.object.spec.begins != Begins::Joining && stays(world, member)

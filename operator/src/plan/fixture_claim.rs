@@ -79,7 +79,7 @@ impl Sim {
         });
     }
 
-    /// Simulates a user who retains the disk and gives it a new claim.
+    /// Simulates that a user retains the disk and gives it a new claim.
     pub fn save_disk(&mut self, member: &str) {
         self.pods.remove(member).unwrap();
         let claim = self.volumes.get_mut(&name::volume(member)).unwrap();

@@ -24,7 +24,7 @@ pub fn form(world: &World) -> Decision {
         (None, From::Missing(lack)) => return without_data(world, lack),
         (None, _) => desired::member::first(&world.cluster, &world.fresh_name),
     };
-    let message = format!("{} is to form the cluster", member.name_any());
+    let message = format!("{} will form the cluster", member.name_any());
     Situation::new(Phase::Forming, Reason::Forming, message).with(Step::Intend(Box::new(member)))
 }
 
@@ -75,7 +75,7 @@ pub fn form_spanning(world: &World) -> Option<Decision> {
     let is_there = |name: &&String| world.members.iter().any(|member| member.name() == **name);
     let name = spanning.members.iter().find(|name| !is_there(name)).unwrap_or(&world.fresh_name);
     let member = desired::member::founding(&world.cluster, spanning, name);
-    let message = format!("{name} is to form the cluster with others");
+    let message = format!("{name} will form the cluster with others");
     Some(Situation::new(Phase::Forming, Reason::Forming, message).with(Step::Intend(Box::new(member))))
 }
 

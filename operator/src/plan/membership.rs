@@ -186,7 +186,7 @@ fn with_view(world: &World, view: &View) -> Decision {
         detach::wait,
     ];
     if !quorum_rules::can_change(view) {
-        // A quorum has just confirmed the list. So a recovery may continue, but none begins.
+        // A quorum has just confirmed the list. So a recovery may continue, but no new one begins.
         return recover::proceed(world).unwrap_or_else(|| lost_quorum(world, view));
     }
     steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady(world, view))

@@ -71,7 +71,7 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
     }
     if !quorum_rules::can_restart(view, id) {
         return Some(
-            changing(format!("{name} is to get a new peer URL; waiting for the others to have a quorum")).waiting(),
+            changing(format!("{name} needs a new peer URL; waiting for the others to have a quorum")).waiting(),
         );
     }
     if view.leader() == id

@@ -79,11 +79,11 @@ pub fn proceed(world: &World) -> Option<Decision> {
     let name = survivor.name();
     let is_other = |member: &&Member| member.name() != name;
     if let Some(other) = world.members.iter().filter(is_other).find(|other| is_named(world, other) && has_data(other)) {
-        let message = format!("{} is to start a new cluster from its data, and not {name}", other.name());
+        let message = format!("{} will start a new cluster from its data, and not {name}", other.name());
         return Some(recovering(message).with(Step::Elect { member: other.name() }));
     }
     if let Some(former) = elected(world).find(is_other) {
-        let message = format!("{name} is to start a new cluster from its data, and not {}", former.name());
+        let message = format!("{name} will start a new cluster from its data, and not {}", former.name());
         return Some(recovering(message).with(Step::Disarm { member: former.name() }));
     }
     Some(restart(world, survivor))
@@ -119,7 +119,7 @@ fn begin(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
         return Some(Situation::new(Phase::Unavailable, Reason::QuorumLost, message).waiting());
     };
     let name = survivor.name();
-    let message = format!("{name} is the survivor, and is to start a new cluster from its data");
+    let message = format!("{name} is the survivor, and will start a new cluster from its data");
     Some(recovering(message).with(Step::Elect { member: name }))
 }
 

@@ -48,7 +48,7 @@ pub fn dismiss_broken(world: &World, view: &View) -> Option<Decision> {
     // Members that are already to leave are skipped. They may still run because others have to join first.
     let staying = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
     for (member, row) in staying.filter_map(|member| Some((member, member.row(&view.rows)?))) {
-        let why = match (judge(world, view, member, row), auto) {
+        let why = match (find_fault(world, view, member, row), auto) {
             (None, _) | (_, Auto::Disabled) | (Some(Verdict::Gone(_)), Auto::DataLoss) => continue,
             (Some(Verdict::DataLost(why)), Auto::DataLoss | Auto::All) => why,
             (Some(Verdict::Gone(why)), Auto::All) => why,
@@ -71,14 +71,14 @@ pub fn dismiss_broken(world: &World, view: &View) -> Option<Decision> {
 
 /// Returns why a learner can never catch up, if its data is lost.
 pub fn lost_data(world: &World, view: &View, member: &Member, row: &Row) -> Option<String> {
-    match judge(world, view, member, row)? {
+    match find_fault(world, view, member, row)? {
         Verdict::DataLost(why) => Some(why),
         // A learner that still copies the data may be not ready for a long time.
         Verdict::Gone(_) => None,
     }
 }
 
-fn judge(world: &World, view: &View, member: &Member, row: &Row) -> Option<Verdict> {
+fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<Verdict> {
     if view.is_ready(row.id) {
         return None;
     }

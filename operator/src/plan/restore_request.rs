@@ -263,8 +263,8 @@ fn fetch(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
     }
 }
 
-/// Returns the status of a restore whose Job or volume Kubernetes refuses with these words. What is invalid stays so, and then the restore
-/// has failed.
+/// Returns the status of a restore whose Job or volume Kubernetes refuses with these words. An invalid object stays invalid, so
+/// the restore fails then.
 pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdRestoreStatus {
     let before = seen.restore.status.clone().unwrap_or_default();
     let phase = if is_invalid { Phase::Failed } else { Phase::Pending };

@@ -30,7 +30,7 @@ fn asked(world: &World) -> Option<&Volumes> {
     world.cluster.spec.kept_volumes().filter(|_| world.cluster.formed_id().is_none())
 }
 
-/// Creates the record of the next member that has a volume, or explains why none of them can come back.
+/// Creates the record of the next member that has a volume, or explains why no such member can come back.
 pub fn next(world: &World) -> Option<Decision> {
     match select(world, asked(world)?) {
         Ok(claims) => {

@@ -38,7 +38,7 @@ pub fn is_trial(world: &World, member: &Member) -> bool {
 /// Replaces a pod that can't run, if the resource has changed since it was created. No quorum is at risk, because nothing runs in the pod.
 pub fn unstick(world: &World) -> Option<Decision> {
     let is_stuck = |member: &&Member| {
-        // Without volumes, the pod has the data. Before the cluster has formed, there is none.
+        // Without volumes, the pod has the data. Before the cluster has formed, there is no data.
         let keeps_data = world.has_volumes() || world.cluster_id().is_none() && presence::may_begin(member);
         member.pod.as_ref().is_some_and(pod::is_stuck)
             && keeps_data
@@ -79,7 +79,9 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
         return Some(rolling(message).waiting());
     }
     if !quorum_rules::can_restart(view, id) {
-        return Some(rolling(format!("{name} is to restart; waiting for the others to have a quorum")).waiting());
+        return Some(
+            rolling(format!("{name} must restart; waiting for the others to have a quorum without it")).waiting(),
+        );
     }
     if view.leader() == id
         && let Some(to) = shrink::heir(view, id)

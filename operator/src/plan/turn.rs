@@ -18,7 +18,7 @@ const PATIENCE: SignedDuration = SignedDuration::from_hours(1);
 /// Returns why the cluster has to wait, or `None` if its update may begin.
 pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<String> {
     if fleet.at_once == 0 {
-        return Some("the operator begins none while updates.atOnce of its chart is 0".to_owned());
+        return Some("the operator begins no update while updates.atOnce of its chart is 0".to_owned());
     }
     // A paused cluster is in the hands of its user.
     let counts = |other: &&EtcdCluster| {

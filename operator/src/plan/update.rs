@@ -28,7 +28,7 @@ pub fn image(world: &World) -> &str {
     present.filter(differs).unwrap_or(newest)
 }
 
-/// Returns the default image by which the members' images were chosen last. A new cluster has none.
+/// Returns the default image by which the members' images were chosen last. Returns `None` for a new cluster.
 fn present_image(cluster: &EtcdCluster) -> Option<&str> {
     let status = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some())?;
     // The chosen image stands for the default one, unless the resource has changed. Release 0.1 doesn't write `update`, and may have been

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::cron;
 use crate::crd::maintenance::Maintenance;
 
-/// Returns when the next window opens. Returns `None` if one is open, or if the resource has none.
+/// Returns when the next window opens. Returns `None` if one is open, or if the resource has no windows.
 pub fn opening(maintenance: &Maintenance, now: Timestamp) -> Result<Option<Timestamp>, String> {
     let zone = maintenance.time_zone.as_deref().unwrap_or("Etc/UTC");
     let now = now.to_zoned(cron::zone("spec.maintenance.timeZone", zone)?);

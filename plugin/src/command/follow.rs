@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_secs(1);
 /// State of something that the operator works on.
 #[derive(Default)]
 pub struct Progress {
-    /// Last message of the operator. Empty if there is none yet.
+    /// Last message of the operator. Empty before the first one.
     pub message: String,
     pub is_done: bool,
 }

@@ -55,9 +55,9 @@ pub struct Config {
     pub listen_peer_urls: Vec<Url>,
     /// `--listen-client-urls`: default `http://localhost:2379`. Serves gRPC, and also HTTP if `listen_client_http_urls` is empty.
     pub listen_client_urls: Vec<Url>,
-    /// `--listen-client-http-urls`: listeners for HTTP only. Default none.
+    /// `--listen-client-http-urls`: listeners for HTTP only. Empty by default.
     pub listen_client_http_urls: Vec<Url>,
-    /// `--listen-metrics-urls`: listeners for metrics and health checks only. Default none.
+    /// `--listen-metrics-urls`: listeners for metrics and health checks only. Empty by default.
     pub listen_metrics_urls: Vec<Url>,
     /// `--socket-reuse-port`: sets SO_REUSEPORT on listeners. Default false.
     pub socket_reuse_port: bool,
@@ -179,7 +179,7 @@ pub struct Tls {
     pub crl_file: Option<PathBuf>,
     /// Requires client certificates. A trusted CA alone requires them too: see [`Tls::requires_client_cert`].
     pub client_cert_auth: bool,
-    /// Generates a certificate if none is configured.
+    /// Generates a certificate unless one is configured.
     pub auto: bool,
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,

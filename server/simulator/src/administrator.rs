@@ -1,4 +1,4 @@
-//! An administrator who adds members, gives learners their vote, and removes and replaces members.
+//! The simulated administrator adds members, gives learners their vote, and removes and replaces members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl World {
         self.agenda.add(self.now + AGAIN, Event::Replace(gone, new));
     }
 
-    /// Returns the members of the cluster. Empty if none runs.
+    /// Returns the members of the cluster. Empty if no member runs.
     pub fn known_members(&self) -> Vec<Listed> {
         self.most_advanced().map(|parts| parts.raft.status().members).unwrap_or_default()
     }

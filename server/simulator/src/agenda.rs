@@ -37,11 +37,11 @@ pub enum Event {
     /// Everything is repaired, but a few members or links may still be missing.
     Calm,
     /// A write must have succeeded that began after this time.
-    JudgeWrites(Time),
+    CheckWrites(Time),
     /// All voters are asked for a read.
     AskForReads,
     /// The voters must have answered.
-    JudgeReads,
+    CheckReads,
     /// Everything is repaired for the last time.
     LastCalm,
     /// A disk is copied.
@@ -59,7 +59,7 @@ impl Event {
     pub fn is_fate(self) -> bool {
         match self {
             Self::Storm | Self::Strike | Self::Calm => true,
-            Self::JudgeWrites(_) | Self::AskForReads | Self::JudgeReads => true,
+            Self::CheckWrites(_) | Self::AskForReads | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::MendDisk(_) | Self::MendLink(..) => true,
             Self::Request(_) | Self::GiveUp(..) | Self::Watch(_) | Self::Lease => false,
             Self::Administer | Self::Populate | Self::Replace(..) | Self::Maintain => false,

@@ -14,7 +14,7 @@ pub struct Checks {
     pub ledger: Ledger,
     /// Checksums of everything that was written up to some log entries, by the index of the entry.
     sums: BTreeMap<u64, Sum>,
-    /// What was compared of each process.
+    /// State of each process at the last comparison.
     compared: BTreeMap<Id, Compared>,
 }
 

@@ -14,7 +14,7 @@ pub struct Elections {
 }
 
 impl World {
-    /// Checks the leader that a member follows. `leader` is 0 if it follows none.
+    /// Checks the leader that a member follows. `leader` is 0 if it follows no member.
     pub fn check_leader(&mut self, term: u64, leader: Id) -> Result<(), String> {
         if leader == 0 {
             return Ok(());

@@ -52,7 +52,7 @@ pub fn random() -> u64 {
     number
 }
 
-/// Completes when no task of the current machine can continue. Returns the time of its next timer, or `None` if it has none.
+/// Completes when no task of the current machine can continue. Returns the time of its next timer, if it has one.
 pub fn poll_idle(context: &mut Context<'_>) -> Poll<Option<Time>> {
     match IDLE.take() {
         Some(next) => Poll::Ready(next),

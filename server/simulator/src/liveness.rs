@@ -34,18 +34,18 @@ impl World {
     pub fn plan_verdicts(&mut self, recovery: Duration) -> Time {
         let recovered = self.now + recovery;
         self.agenda.add(recovered, Event::AskForReads);
-        self.agenda.add(recovered + READ, Event::JudgeReads);
+        self.agenda.add(recovered + READ, Event::CheckReads);
         // In a quiet time, the clients write only after the reads. So these can't depend on later writes.
         let (begin, limit) = match self.clients.is_quiet {
             true => (recovered + READ, recovered + READ + WRITE),
             false => (self.now, recovered),
         };
-        self.agenda.add(limit, Event::JudgeWrites(begin));
+        self.agenda.add(limit, Event::CheckWrites(begin));
         limit.max(recovered + READ)
     }
 
     /// Checks that a write has succeeded that began after `begin`.
-    pub fn judge_writes(&self, begin: Time) -> Result<(), String> {
+    pub fn check_writes(&self, begin: Time) -> Result<(), String> {
         match self.clients.last_change >= Some(begin) {
             true => Ok(()),
             false => Err(format!(
@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Checks that these members have answered, unless their process has ended.
-    pub fn judge_reads(&mut self) -> Result<(), String> {
+    pub fn check_reads(&mut self) -> Result<(), String> {
         self.clients.is_quiet = false;
         let Liveness { asked, answered } = std::mem::take(&mut self.liveness);
         let answered = answered.lock();

@@ -1,4 +1,4 @@
-//! An administrator who looks after running members: defragments them, takes backups, and moves the leadership.
+//! The simulated administrator looks after running members: defragments them, takes backups, and moves the leadership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

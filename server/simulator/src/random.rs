@@ -45,7 +45,7 @@ impl Random {
         from + Duration::from_micros(self.below(span_us))
     }
 
-    /// Returns one of the items, or `None` if there are none.
+    /// Returns one of the items, or `None` for an empty list.
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> Option<T> {
         let at = usize::try_from(self.below(items.len() as u64)).ok()?;
         items.get(at).copied()

@@ -96,7 +96,7 @@ impl World {
         self.agenda.add(Time::ZERO, Event::Lease);
         self.agenda.add(BEGINNING, Event::Administer);
         self.agenda.add(BEGINNING, Event::Maintain);
-        self.agenda.add(BEGINNING, Event::JudgeWrites(Time::ZERO));
+        self.agenda.add(BEGINNING, Event::CheckWrites(Time::ZERO));
         self.agenda.add(BEGINNING, Event::Storm);
         self.agenda.add(BEGINNING, Event::PlanInterruption);
         self.agenda.add(self.end - CALM_END, Event::LastCalm);
@@ -145,9 +145,9 @@ impl World {
             Event::MendDisk(id) => self.mend_disk(id),
             Event::MendLink(one, other) => self.mend_link(one, other),
             Event::Calm => self.calm(false)?,
-            Event::JudgeWrites(begin) => self.judge_writes(begin)?,
+            Event::CheckWrites(begin) => self.check_writes(begin)?,
             Event::AskForReads => self.ask_for_reads(),
-            Event::JudgeReads => self.judge_reads()?,
+            Event::CheckReads => self.check_reads()?,
             Event::LastCalm => self.calm(true)?,
             Event::CopyDisk => self.copy_disk(),
             Event::Relapse => self.relapse()?,

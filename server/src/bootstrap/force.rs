@@ -120,7 +120,7 @@ fn are_quorum(ids: &[u64], members: &[Listed]) -> bool {
     2 * voters.iter().filter(|voter| ids.contains(&voter.id)).count() > voters.len()
 }
 
-/// Returns the last membership in the log. If the log has none, returns the store's. Returns an empty list if neither has one.
+/// Returns the last membership in the log. Falls back to the store's, and then to an empty list.
 pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<raft::Member>, Error> {
     let mut newest = store.and_then(Store::membership).map(|(_, data)| data);
     let applied = store.map(Store::applied).unwrap_or_default();

@@ -100,7 +100,7 @@ async fn own_id(own_urls: &[Url], named: &BTreeMap<String, Vec<Url>>, members: &
         Some(member) => Ok(member.id),
         None => Err(Error::ListDiffers {
             list: list(),
-            reason: "none of the cluster's members has the peer URLs of this one: add it by `etcdctl member add` first"
+            reason: "no member of the cluster has the peer URLs of this one: add it by `etcdctl member add` first"
                 .to_owned(),
         }),
     }

@@ -78,7 +78,7 @@ impl Secured {
 #[derive(Debug, Clone, Copy)]
 pub struct OverTls;
 
-/// Common name in the client's certificate, empty if the certificate has none. Each request of the connection has it in its
+/// Common name in the client's certificate, empty if the certificate lacks it. Each request of the connection has it in its
 /// extensions.
 #[derive(Debug, Clone)]
 pub struct CommonName(pub Arc<str>);

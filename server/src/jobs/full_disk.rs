@@ -27,7 +27,7 @@ pub async fn wait_for_space(mut disks: Disks) {
     }
 }
 
-/// Returns whether there is enough space to try again with a store that had none at `begun`.
+/// Returns whether there is enough space to try again with a store that had no space at `begun`.
 fn may_restart(look: Look, begun: Instant) -> bool {
     !look.is_full || look.has_some && begun.elapsed() > RESTART_PACE
 }

@@ -156,7 +156,7 @@ pub(super) fn watch_send_loop(b: &mut Builder) -> WatchSendLoop {
         ),
         per_event: b.histogram(
             "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
-            "Time to send events on a watch stream, by the number of events",
+            "Time to send a message on a watch stream, divided by its number of events",
             FROM_1_MS,
         ),
         control: b.histogram(

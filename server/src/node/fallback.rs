@@ -150,7 +150,7 @@ async fn endpoints(dial: &Dial, peers: &[Url]) -> Vec<String> {
     }
 }
 
-/// Connects with the certificate and authorities for clients. If there are none, uses those for peers.
+/// Connects with the certificate and authorities for clients. Without these, uses those for peers.
 fn to_members(config: &Config, to_peers: &Dial) -> Result<Dial, Error> {
     let tls = &config.client_tls;
     if tls.is_empty() && tls.trusted_ca_file.is_none() {

@@ -9,7 +9,7 @@ use crate::raft;
 use crate::store::Store;
 use crate::wal::{self, Readable, Wal};
 
-/// What is left of a member's data.
+/// The readable rest of a member's data.
 pub(super) struct Remains {
     /// The last entry that can be read, in the log or in the store.
     pub(super) last: Position,

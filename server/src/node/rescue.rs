@@ -58,7 +58,7 @@ impl Opening<'_> {
     }
 
     /// Returns the ids of this member in a new cluster of its own, because those in its former cluster are lost. Without them, the other members
-    /// can't say whether they still count on this one, so none may run.
+    /// can't say whether they still count on this one, so no other member may run.
     async fn identity_alone(&self, store: &Store) -> Result<Identity, Error> {
         let members = bootstrap::newest_members(None, Some(store))?;
         let mut peer_urls: Vec<String> = members.into_iter().flat_map(|member| member.peer_urls).collect();

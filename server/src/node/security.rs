@@ -85,7 +85,7 @@ struct Side<'a> {
 }
 
 impl Side<'_> {
-    /// Returns the certificate and key files. Generates them if `--auto-tls` asks for it and none are given.
+    /// Returns the certificate and key files. Generates them if `--auto-tls` asks for it and no files are given.
     fn pair(&self, years: u32) -> Result<Option<Pair>, Error> {
         match (&self.tls.cert_file, &self.tls.key_file) {
             (Some(cert), Some(key)) => {

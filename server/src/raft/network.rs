@@ -273,7 +273,7 @@ impl RaftNetworkV2<C> for Network {
             return stream_append_sequential(self, input, option);
         }
         async move {
-            // openraft backs off between requests, but it makes none before the stream is open. So the pause has to be
+            // openraft backs off between requests, but the stream opens before the first one. So the pause has to be
             // here.
             if self.failed {
                 tokio::time::sleep(AGAIN).await;

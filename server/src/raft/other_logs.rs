@@ -5,7 +5,7 @@
 //! voters where their logs end. Until the voter with the newest log has had time to win an election, members with older logs get no vote.
 //!
 //! This costs no healthy member its vote or its data: an election may only begin later. The wait has a limit, because the other voter may be gone,
-//! and what only its log has may never have been acknowledged.
+//! and entries that exist only in its log may never have been acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Tests of a member's answers and calls to other members, of which none runs.
+//! Tests of a member's answers and calls to other members, which don't run.
 
 use std::convert::Infallible;
 use std::net::TcpListener;

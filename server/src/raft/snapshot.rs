@@ -63,7 +63,7 @@ impl Folder {
         self.0.as_ref()?.prepared.lock().take()
     }
 
-    /// Returns the disk and the folder with the files. `None` if there are none.
+    /// Returns the disk and the folder with the files. `None` without files.
     pub fn place(&self) -> Option<(Arc<dyn Disk>, PathBuf)> {
         self.0.as_ref().map(|owned| (owned.disk.clone(), owned.path.clone()))
     }

@@ -238,7 +238,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        // openraft asks for a snapshot at the start, when none was taken yet, and whenever a follower needs one. For a
+        // openraft asks for a snapshot at the start, before one was taken, and whenever a follower needs one. For a
         // follower, this makes a new one, so that it has the fewest entries to catch up with afterwards.
         let Some(newest) = self.snapshot.lock().clone() else { return Ok(None) };
         let copied = self.get_snapshot_builder().await.checkpoint().await;

@@ -29,7 +29,7 @@ pub fn mend_manifest(rows: &Path) -> Result<bool, Error> {
     }
 }
 
-/// Flips the bit of a file that `find` returns. Returns false if there is none.
+/// Flips the bit of a file that `find` returns. Returns false if it finds no bit.
 fn correct(path: &Path, find: impl FnOnce(&[u8]) -> Option<usize>) -> Result<bool, Error> {
     let content = fs::read(path).map_err(Error::file(path))?;
     let Some(bit) = find(&content) else { return Ok(false) };

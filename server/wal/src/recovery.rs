@@ -225,7 +225,7 @@ impl Newest {
     }
 }
 
-/// Returns the names of the segments in order, and checks that none is missing. Removes unfinished files and ignores other files.
+/// Returns the names of the segments in order, and checks that they have no gap. Removes unfinished files and ignores other files.
 fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let listed = match disk.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(Error::Missing(dir.to_owned())),

@@ -14,7 +14,7 @@ pub(super) fn reset_mark() -> ConfState {
 pub(super) struct Replay {
     metadata: Option<Metadata>,
     state: Option<HardState>,
-    /// Index of the first entry. If there is none, the index that it can have.
+    /// Index of the first entry. In an empty log, the index that it can have.
     first_index: u64,
     last_index: u64,
     terms: Terms,

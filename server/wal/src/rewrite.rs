@@ -53,8 +53,8 @@ impl Unproven {
         Ok(Self { note, is_repeated })
     }
 
-    /// Writes the last segment again, beginning with its last sync mark. The caller syncs it. What is read after this is what was
-    /// written, so the caller must read the segment only then.
+    /// Writes the last segment again, beginning with its last sync mark. The caller syncs it. Later reads return the rewritten
+    /// bytes, so the caller must read the segment only afterwards.
     ///
     /// `chain` is the crc at the end of the previous segment.
     pub(super) fn rewrite(&self, file: &Arc<dyn File>, chain: Option<u32>) -> io::Result<()> {

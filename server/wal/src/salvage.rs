@@ -1,4 +1,4 @@
-//! Makes a new log of what can be read of a damaged, incomplete or missing one, for an administrator who continues with that.
+//! Makes a new log of what can be read of a damaged, incomplete or missing one, so that an administrator can continue with that.
 //!
 //! The new log begins after the store's last entry. It is a single segment, which comes after the old ones and gets its name when it is complete.
 //! Then the old ones are moved to the folder [`DAMAGED`]. Until that is done, no start accepts the log, and another attempt has the same result.
@@ -28,7 +28,7 @@ type Segment = Decoder<BufReader<FileReader>>;
 /// What can be read of a damaged log after the store's last entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readable {
-    /// Position of the last entry. If there is none, that of the store's last entry.
+    /// Position of the last entry. In an empty log, that of the store's last entry.
     pub last: Position,
     /// Data of the last configuration change.
     pub members: Option<Bytes>,

@@ -29,7 +29,7 @@ impl Tail {
         self.bytes
     }
 
-    /// Returns the index of the first entry held, or `None` if there is none.
+    /// Returns the index of the first entry held, if there is one.
     pub(super) fn first_index(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.entry.position.index)
     }

@@ -112,7 +112,7 @@ impl Writer {
     /// Notes after a start that everything in the log is durable. `size` is that of the current segment.
     pub(super) fn note_start(&mut self, size: u64) -> Result<(), Failure> {
         self.synced.note(Place { sequence: self.active.name.sequence, offset: self.active.offset });
-        // After a record that was larger than its segment, the mark needs more space. A full disk has none, and must not prevent a start.
+        // After a record that was larger than its segment, the mark needs more space. A full disk must not prevent a start.
         if self.active.offset + SYNC_MARK_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
 

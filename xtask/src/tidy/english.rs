@@ -3,9 +3,11 @@
 use super::File;
 
 /// Words that hide what does something. "The client" or "no member" is clearer.
-const VAGUE: [&str; 3] = ["whoever", "nobody", "somebody"];
+const VAGUE: [&str; 5] = ["who", "whoever", "nobody", "somebody", "none"];
 /// Starts of comments that lack a noun: "Of members that vote" instead of "Image of the voters".
-const STARTS: [&str; 4] = ["Of ", "Whoever ", "Nobody ", "Who "];
+const STARTS: [&str; 4] = ["Of ", "What is ", "What was ", "What has "];
+/// Marks of texts that their author has left unfinished.
+const PLACEHOLDERS: [&str; 3] = ["FIGURE:", "TODO", "TBD"];
 
 pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
     check_functions(file, breaches);
@@ -14,6 +16,11 @@ pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
         if let Some(start) = STARTS.iter().find(|start| text.starts_with(**start)) {
             breaches.push(format!("{}:{number}: begin with the thing or the verb, not with {start:?}", file.path));
         }
+        if let Some(mark) = PLACEHOLDERS.iter().find(|mark| text.contains(**mark)) {
+            breaches.push(format!("{}:{number}: finish the text that is marked with {mark:?}", file.path));
+        }
+        // A cell of a table may consist of this word alone.
+        let text = text.replace("| none |", "|");
         let mut words = text.split(|letter: char| !letter.is_alphanumeric());
         if let Some(word) = words.find(|word| VAGUE.contains(&word.to_lowercase().as_str())) {
             breaches
@@ -34,7 +41,8 @@ fn check_functions(file: &File, breaches: &mut Vec<String>) {
             if let Some((start, _)) = comment.filter(|(_, text)| text.starts_with("Whether ")) {
                 breaches.push(format!("{}:{start}: begin with a verb: \"Returns whether\"", file.path));
             }
-            if let Some(word) = name.split('_').find(|word| VAGUE.contains(word)) {
+            // In a name, this word may stand for `Option::None`.
+            if let Some(word) = name.split('_').find(|word| VAGUE.contains(word) && *word != "none") {
                 breaches.push(format!(
                     "{}:{number}: name the client, the member or the user instead of {word:?}",
                     file.path
@@ -58,14 +66,16 @@ fn function(line: &str) -> Option<&str> {
 }
 
 /// Returns the text of a comment that has a line for itself, or a line of a page. Quoted text and code don't count.
-fn prose<'a>(path: &str, line: &'a str) -> Option<&'a str> {
+fn prose(path: &str, line: &str) -> Option<String> {
     let line = line.trim_start();
     let text = match path.rsplit('.').next() {
         Some("rs") => line.strip_prefix("//")?.trim_start_matches(['/', '!']),
         Some("md") => line,
         _ => return None,
     };
-    Some(text.split(['`', '"']).next().unwrap_or(text).trim())
+    // Each second piece is between two marks.
+    let unquoted: Vec<&str> = text.split('`').step_by(2).flat_map(|piece| piece.split('"').step_by(2)).collect();
+    Some(unquoted.join("…").trim().to_owned())
 }
 
 #[cfg(test)]
@@ -88,6 +98,18 @@ mod tests {
         {
             assert_eq!(count("a/b.rs", clear), 0, "{clear}");
         }
+    }
+
+    #[test]
+    fn the_text_after_code_counts_too() {
+        assert_eq!(count("a/b.rs", "/// Returns `None` if there is none."), 1);
+        assert_eq!(count("a/b.rs", "/// Returns `None` or \"none\" without a key."), 0);
+        assert_eq!(count("docs/a.md", "| `--proxy` | none | a proxy |"), 0);
+    }
+
+    #[test]
+    fn a_page_has_no_placeholders() {
+        assert_eq!(count("docs/a.md", "| start | ms | FIGURE: |"), 1);
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl Picture {
         alarms
     }
 
-    /// Returns a member's name, or its id if it has none.
+    /// Returns a member's name, or its id if it has no name.
     pub(in crate::console) fn name(&self, id: u64) -> String {
         let member = self.members.iter().find(|member| member.id == id && !member.name.is_empty());
         member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())

@@ -72,7 +72,7 @@ impl Guard {
         format!("/{}/", self.folder)
     }
 
-    pub(super) fn judge(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Access, Refusal> {
+    pub(super) fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Access, Refusal> {
         let text = |name: header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let host = text(header::HOST).unwrap_or_default();
         if !self.hosts.iter().any(|own| own == host) {
@@ -129,20 +129,20 @@ mod tests {
 
     const HOST: (&str, &str) = ("host", "127.0.0.1:4000");
 
-    fn judge(guard: &Guard, method: Method, path: &str, headers: &[(&'static str, &str)]) -> Result<Access, Refusal> {
+    fn check(guard: &Guard, method: Method, path: &str, headers: &[(&'static str, &str)]) -> Result<Access, Refusal> {
         let headers = headers.iter().map(|(name, value)| ((*name).parse().unwrap(), value.parse().unwrap())).collect();
-        guard.judge(&method, &path.parse().unwrap(), &headers)
+        guard.check(&method, &path.parse().unwrap(), &headers)
     }
 
     /// Returns a guard, the path of a page, and a valid cookie.
     fn opened() -> (Guard, String, String) {
         let guard = Guard::new(4000);
         let path = guard.address().strip_prefix("http://127.0.0.1:4000").unwrap().to_owned();
-        let Ok(Access::Cookie(cookie)) = judge(&guard, Method::GET, &path, &[HOST]) else {
+        let Ok(Access::Cookie(cookie)) = check(&guard, Method::GET, &path, &[HOST]) else {
             panic!("{path} is refused")
         };
         assert!(cookie.contains("; HttpOnly; SameSite=Strict") && cookie.contains(&guard.folder()));
-        assert_eq!(judge(&guard, Method::GET, &path, &[HOST]), Err(Refusal::Token), "a token is valid once");
+        assert_eq!(check(&guard, Method::GET, &path, &[HOST]), Err(Refusal::Token), "a token is valid once");
         let page = format!("{}keys", guard.folder());
         (guard, page, cookie.split(';').next().unwrap().to_owned())
     }
@@ -151,11 +151,11 @@ mod tests {
     fn a_token_opens_the_pages_once() {
         let (guard, page, cookie) = opened();
         let cookie = ("cookie", cookie.as_str());
-        assert_eq!(judge(&guard, Method::GET, &page, &[HOST, cookie]), Ok(Access::Page("keys".to_owned())));
-        assert_eq!(judge(&guard, Method::GET, "/?token=1", &[HOST]), Err(Refusal::Token));
-        assert_eq!(judge(&guard, Method::GET, &page, &[HOST]), Err(Refusal::Cookie));
-        assert_eq!(judge(&guard, Method::GET, &page, &[HOST, ("cookie", "console=1")]), Err(Refusal::Cookie));
-        assert_eq!(judge(&guard, Method::GET, "/keys", &[HOST, cookie]), Err(Refusal::Cookie));
+        assert_eq!(check(&guard, Method::GET, &page, &[HOST, cookie]), Ok(Access::Page("keys".to_owned())));
+        assert_eq!(check(&guard, Method::GET, "/?token=1", &[HOST]), Err(Refusal::Token));
+        assert_eq!(check(&guard, Method::GET, &page, &[HOST]), Err(Refusal::Cookie));
+        assert_eq!(check(&guard, Method::GET, &page, &[HOST, ("cookie", "console=1")]), Err(Refusal::Cookie));
+        assert_eq!(check(&guard, Method::GET, "/keys", &[HOST, cookie]), Err(Refusal::Cookie));
     }
 
     #[test]
@@ -163,8 +163,8 @@ mod tests {
         let (guard, page, cookie) = opened();
         let cookie = ("cookie", cookie.as_str());
         let own = ("origin", "http://127.0.0.1:4000");
-        let get = |headers: &[(&'static str, &str)]| judge(&guard, Method::GET, &page, headers);
-        let post = |headers: &[(&'static str, &str)]| judge(&guard, Method::POST, &page, headers);
+        let get = |headers: &[(&'static str, &str)]| check(&guard, Method::GET, &page, headers);
+        let post = |headers: &[(&'static str, &str)]| check(&guard, Method::POST, &page, headers);
         for host in ["evil.example:4000", "127.0.0.1", "127.0.0.1:4001", ""] {
             assert_eq!(get(&[("host", host), cookie]), Err(Refusal::Host), "{host}");
         }

@@ -29,7 +29,7 @@ const FILES: [(&str, &str, &[u8]); 3] = [
 impl Site {
     pub(super) async fn answer(self: Rc<Self>, request: Request<Incoming>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let name = match self.guard.judge(&head.method, &head.uri, &head.headers) {
+        let name = match self.guard.check(&head.method, &head.uri, &head.headers) {
             Ok(Access::Page(name)) => name,
             Ok(Access::Cookie(cookie)) => {
                 drop(self.lead.take());

@@ -24,7 +24,7 @@ const KEYS_AT_ONCE: usize = 500;
 /// Time after which the user is asked whether to continue. The request of a browser must not take much longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What was deleted, and what is left.
+/// Result of a deletion: the deleted keys and the remaining ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Removal {
     pub removed: i64,

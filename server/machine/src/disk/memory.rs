@@ -113,7 +113,7 @@ impl MemoryDisk {
         self.in_folder_of(to, |folder, name| folder.insert(name, Node::File(file)))
     }
 
-    /// Decides which sectors a failed sync writes nevertheless. Without this call, it writes none.
+    /// Decides which sectors a failed sync writes nevertheless. Without this call, it writes no sector.
     pub fn set_survivors(&self, survives: impl FnMut() -> bool + Send + 'static) {
         self.state.lock().survives_failed_sync = Some(Box::new(survives));
     }

@@ -1,4 +1,4 @@
-//! What is on its way between the machines, and what has arrived.
+//! Packets that travel between the machines, and those that have arrived.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,9 +34,9 @@ pub(super) struct State {
     pub(super) hosts: BTreeMap<Id, Option<mpsc::Sender<Socket>>>,
     /// State of the links from one machine to another, if it isn't the default.
     links: BTreeMap<(Id, Id), Link>,
-    /// What is on its way, by time of arrival and number.
+    /// Packets on their way, by time of arrival and number.
     flights: BTreeMap<(Time, u64), Flight>,
-    /// What has reached a cut or a machine without power, by number.
+    /// Packets that have reached a cut or a machine without power, by number.
     held: BTreeMap<u64, Flight>,
     connections: BTreeMap<u64, Connection>,
     /// Number of the last flight or connection.
@@ -82,7 +82,7 @@ pub(super) enum Landed {
 
 pub(super) struct Connection {
     ends: [End; 2],
-    /// Whether it has broken. What is on its way then gets lost.
+    /// Whether it has broken. Packets on their way then get lost.
     is_torn: bool,
 }
 

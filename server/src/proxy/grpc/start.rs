@@ -147,7 +147,7 @@ async fn options(arguments: &GrpcProxy) -> Result<Options, Error> {
         tracing::warn!(prefix, "--experimental-leasing-prefix has no effect: this proxy caches nothing");
     }
     if arguments.enable_pprof {
-        tracing::warn!("--enable-pprof has no effect: members have profiles, the proxy has none");
+        tracing::warn!("--enable-pprof has no effect: only members have profiles");
     }
     let (found, tls) = (endpoints(arguments).await?, connector(arguments)?);
     let is_secured = tls.is_asked_for;

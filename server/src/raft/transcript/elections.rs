@@ -1,4 +1,4 @@
-//! Voters that look at their leader. The transcript decides who wins an election.
+//! Voters that look at their leader. The transcript decides which member wins an election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -19,7 +19,7 @@ pub trait Engine: fmt::Debug + Send + Sync {
     /// Returns the disk with the folders.
     fn disk(&self) -> Arc<dyn Disk>;
 
-    /// Opens the rows in `folder`, or creates them if there are none.
+    /// Opens the rows in `folder`, or creates them if they don't exist.
     fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
 
     /// Opens the rows in `folder` without changing them.

@@ -107,7 +107,7 @@ impl Cursor {
         true
     }
 
-    /// Returns frames from `from` on, but none after the cursor's position. `None` if a compaction removed part of them
+    /// Returns frames from `from` on, up to the cursor's position. `None` if a compaction removed part of them
     /// while they were read.
     async fn chunk_from(&mut self, from: i64) -> Result<Option<Chunk>, Error> {
         if let Some(chunk) = self.chunk.take_if(|chunk| chunk.from == from) {

@@ -25,7 +25,7 @@ pub trait History: Send + Sync + 'static {
     }
 
     /// Returns the first revision from `from` on that has changed a key in the range, or one after the newest revision if
-    /// there is none. May return an earlier revision, but none before `from`. Looks only in memory and never blocks.
+    /// there is no such revision. May return an earlier one, from `from` on. Looks only in memory and never blocks.
     fn next_change(&self, _range: &Range, from: i64) -> i64 {
         from
     }

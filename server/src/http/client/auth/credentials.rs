@@ -7,7 +7,7 @@ use tonic::{Extensions, Request};
 
 use crate::http::secured::CommonName;
 
-/// Token and client certificate's common name, neither of them verified. A call may have none.
+/// Token and client certificate's common name, neither of them verified. Both may be missing.
 #[derive(Debug, Clone, Default)]
 pub struct Credentials {
     pub(super) token: Option<String>,

@@ -26,7 +26,7 @@ const DELETIONS: usize = 1000;
 #[derive(Clone, Copy)]
 pub(super) struct Lease {
     pub id: i64,
-    /// Whether this call has created the lease, because the caller has given none. The caller learns its id only if the call
+    /// Whether this call has created the lease, because the caller has given no lease. The caller learns its id only if the call
     /// succeeds.
     is_made: bool,
 }

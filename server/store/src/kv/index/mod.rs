@@ -112,7 +112,7 @@ impl Index {
         };
     }
 
-    /// Returns the first main revision from `from` on that has changed a key in the range, or `i64::MAX` if there is none.
+    /// Returns the first main revision from `from` on that has changed a key in the range, or else `i64::MAX`.
     /// `from` must be after the last compaction. Returns `None` if the range has more than `limit` keys.
     pub fn next_change(&self, range: &KeyRange, from: i64, mut limit: usize) -> Option<i64> {
         match range.single() {

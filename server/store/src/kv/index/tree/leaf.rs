@@ -105,7 +105,7 @@ impl Leaf {
         Some(slots.map(|slot| self.change_of(slot, from)).min().unwrap_or(i64::MAX))
     }
 
-    /// Returns the first main revision from `from` on that has changed the key at `slot`, or `i64::MAX` if there is none.
+    /// Returns the first main revision from `from` on that has changed the key at `slot`, or else `i64::MAX`.
     pub fn change_of(&self, slot: usize, from: i64) -> i64 {
         let newest = self.rows.get(slot).at().main;
         if newest < from {
