@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::place::Place;
 use crate::run::{self, Failure};
+use crate::tools;
 
 /// A language with a test program. `name` is also the name of its folder in `e2e/clients/`.
 struct Language {
@@ -72,8 +73,8 @@ pub fn complete(folder: PathBuf, make: impl FnOnce(&Path) -> Result<(), Failure>
 }
 
 fn go(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    let mut command = run::command(place, "go", &["build", "-trimpath", "-buildvcs=false", "-o"]);
-    command.arg(folder.join("client")).arg(".").current_dir(sources).env("CGO_ENABLED", "0");
+    let mut command = tools::go_build(place, "-s -w", &folder.join("client"));
+    command.arg(".").current_dir(sources);
     run::run(command)
 }
 

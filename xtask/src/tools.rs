@@ -5,6 +5,7 @@
 //! it.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
@@ -118,12 +119,8 @@ fn build_group(place: &Place, group: &Group, progress: &mut Progress) -> Result<
     let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
     std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("making {}", unfinished.display())))?;
     for (name, package) in group.tools {
-        let mut command = run::command(
-            place,
-            "go",
-            &["build", "-trimpath", "-buildvcs=false", &format!("-ldflags={}", group.ldflags), "-o"],
-        );
-        command.arg(unfinished.join(name)).arg(package).current_dir(&module).env("CGO_ENABLED", "0");
+        let mut command = go_build(place, group.ldflags, &unfinished.join(name));
+        command.arg(package).current_dir(&module);
         run::run(command)?;
         progress.finish(group.cost, false);
         progress.show();
@@ -136,6 +133,15 @@ fn build_group(place: &Place, group: &Group, progress: &mut Progress) -> Result<
         renamed => renamed.map_err(Failure::io(format!("renaming {}", unfinished.display())))?,
     }
     Ok(folder)
+}
+
+/// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package only once.
+pub fn go_build(place: &Place, ldflags: &str, program: &Path) -> Command {
+    // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is the same.
+    let options = ["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
+    let mut command = run::command(place, "go", &options);
+    command.arg(format!("-ldflags={ldflags}")).arg("-o").arg(program).env("CGO_ENABLED", "0").env("GOGC", "400");
+    command
 }
 
 /// Returns the first 16 hex digits of the hash over everything that affects the build.

@@ -62,7 +62,9 @@ fn cargo_deny(place: &Place) -> Result<PathBuf, Failure> {
     let root = place.cache.join(format!("cargo-deny-{CARGO_DENY}"));
     let binary = root.join("bin/cargo-deny");
     if !binary.is_file() {
-        let mut install = cargo(place, &["install", "cargo-deny", "--locked", "--version", CARGO_DENY, "--root"]);
+        // It runs for seconds, so optimising it would take far longer than it saves.
+        let mut install = cargo(place, &["install", "cargo-deny", "--debug", "--locked", "--version", CARGO_DENY]);
+        install.env("CARGO_PROFILE_DEV_DEBUG", "false").arg("--root");
         // The build uses neither the workspace's target folder nor its build options, which are for our static binaries.
         install.arg(&root).env("CARGO_TARGET_DIR", root.join("target")).current_dir(&place.cache);
         run::run(install)?;
