@@ -8,7 +8,7 @@ use quorate_format::prefix_end;
 use crate::failure::Failure;
 
 /// A key and the end of its range. An empty end means the key alone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyRange {
     pub key: Bytes,
     pub range_end: Bytes,

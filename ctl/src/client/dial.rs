@@ -2,12 +2,18 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use http_body_util::Empty;
+use hyper::{Response, body::Incoming, http::uri::PathAndQuery};
+use hyper_util::{
+    client::legacy::Client,
+    rt::{TokioExecutor, TokioIo},
+};
 use quorate_format::secret;
 use quorate_tls::{
     address::Address,
     client::{Connector, Settings},
-    dial::{Dial, Stream},
+    dial::Dial,
     grpc,
 };
 use tokio::{sync::mpsc, time::timeout};
@@ -57,12 +63,15 @@ impl Endpoint {
         &self.name
     }
 
-    /// Opens a connection without gRPC. Also returns the address for the `host` header.
-    pub(super) async fn stream(&self) -> Result<(Stream, String), String> {
+    /// Sends a request without gRPC, in the version of HTTP that the server has chosen in the TLS handshake.
+    pub(super) async fn get(&self, path: &'static str) -> Result<Response<Incoming>, String> {
         let address = self.address.as_ref().map_err(Clone::clone)?;
-        let opened = timeout(self.limit, self.dial.connect(address)).await;
-        let stream = opened.map_err(|late| format!("tcp connect error: {late}"))?.map_err(|error| chain(&error))?;
-        Ok((stream, address.uri().authority().map(ToString::to_string).unwrap_or_default()))
+        let mut uri = address.uri().clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let uri = Uri::from_parts(uri).map_err(|error| chain(&error))?;
+        let connector = self.dial.clone().to(address.clone());
+        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(connector);
+        client.get(uri).await.map_err(|error| chain(&error))
     }
 
     /// Connects, and waits for the server's first message. Without that, only the first call would notice that the

@@ -14,6 +14,7 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::cost::Cost;
 use quorate_e2e::process::Process;
 use quorate_e2e::secured::Secured;
+use quorate_e2e::wait::{self, Look};
 use serde_json::json;
 
 use crate::grpc_proxy::{until_watchers, watchers};
@@ -22,11 +23,12 @@ use crate::grpc_proxy::{until_watchers, watchers};
 const TRAFFIC: Duration = Duration::from_secs(60);
 /// Time to live that is longer than any test, in seconds.
 const LONG_S: i64 = 600;
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// Starts `etcdctl console` with these flags, and waits for its address. Its log is in the folder.
 async fn serve(folder: &Path, flags: &[String]) -> Process {
     let mut command = Command::new(Flavour::Quorate.etcdctl().unwrap());
-    command.env_clear().args(flags).args(["console", "--no-browser"]);
+    command.env_clear().args(["console", "--no-browser"]).args(flags);
     let log = tempfile::Builder::new().prefix("console-").tempdir_in(folder).unwrap().keep().join("log");
     let mut process = Process::start("etcdctl console", command, &log).unwrap();
     process.logs("Ctrl-C ends it.").await.unwrap();
@@ -71,6 +73,15 @@ impl Console {
         self.browser.click(text).await.unwrap();
     }
 
+    /// Takes an action of the overview, and waits for its result.
+    async fn confirm(&self, action: &str, result: &str) {
+        self.open("overview").await;
+        self.click(&format!("{action}…")).await;
+        self.shows("What will happen").await;
+        self.click(action).await;
+        self.shows(result).await;
+    }
+
     async fn photograph(&self, name: &str, flavour: Flavour) {
         let folder = if writes_pictures() && flavour == Flavour::Quorate {
             repository().join("docs/images")
@@ -96,7 +107,7 @@ async fn write_for(time: Duration, client: &mut Client) {
 }
 
 async fn shows_members_and_moves_leadership(flavour: Flavour) {
-    let cluster = Cluster::builder(flavour, 3).start().await.unwrap();
+    let mut cluster = Cluster::builder(flavour, 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let console = Console::of(&cluster).await;
     let page = console.shows("3 of 3 members reached").await;
@@ -117,12 +128,137 @@ async fn shows_members_and_moves_leadership(flavour: Flavour) {
         write_for(TRAFFIC / 2, &mut cluster.client().await.unwrap()).await;
     }
     console.photograph("overview", flavour).await;
+    cluster.member(2).kill().unwrap();
+    let page = console.shows(&format!("{} can't be reached from here", cluster.members()[2].name())).await;
+    assert!(page.contains(&cluster.members()[2].client_url()), "{page}");
 }
 
 #[tokio::test]
 async fn a_browser_shows_the_members_and_moves_leadership() {
     shows_members_and_moves_leadership(Flavour::Quorate).await;
     shows_members_and_moves_leadership(Flavour::Upstream).await;
+}
+
+async fn repairs_a_full_database(flavour: Flavour) {
+    let cluster = Cluster::builder(flavour, 1).flag("--quota-backend-bytes=4000000").start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let value: Vec<u8> = (0..200_000).map(|_| rand::random()).collect();
+    wait::until("a full database", LIMIT, async || {
+        let is_full =
+            client.put("large", value.clone(), None).await.is_err_and(|error| error.to_string().contains("space"));
+        Ok(if is_full { Look::Yes(()) } else { Look::NotYet("there is space".to_owned()) })
+    })
+    .await
+    .unwrap();
+    let console = Console::of(&cluster).await;
+    console.shows("has no space: the cluster refuses writes").await;
+    // The second compaction finds its work done.
+    for _ in 0..2 {
+        console.confirm("Compact", "Compacted up to revision").await;
+    }
+    console.confirm("Defragment", "is defragmented").await;
+    console.confirm("Disarm", "The alarms are disarmed").await;
+    client.put("small", "1", None).await.unwrap();
+    console.open("key?key=large&revision=2").await;
+    console.shows("This version has been compacted").await;
+    console.click("Show the current version").await;
+    console.shows("Earlier versions have been compacted.").await;
+}
+
+#[tokio::test]
+async fn a_browser_repairs_a_full_database() {
+    repairs_a_full_database(Flavour::Quorate).await;
+    repairs_a_full_database(Flavour::Upstream).await;
+}
+
+async fn finds_and_creates_keys(flavour: Flavour) {
+    let cluster = Cluster::single(flavour).await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let puts: Vec<TxnOp> = (0..120).map(|number| TxnOp::put(format!("/many/{number:03}"), "1", None)).collect();
+    client.txn(Txn::new().and_then(puts)).await.unwrap();
+    // A Namespace with the name `shop`, as an API server stores it.
+    let stored = b"k8s\0\x0a\x0f\x0a\x02v1\x12\x09Namespace\x12\x08\x0a\x06\x0a\x04shop";
+    client.put("/registry/namespaces/shop", stored.to_vec(), None).await.unwrap();
+    let console = Console::of(&cluster).await;
+    console.open("key?key=/registry/namespaces/shop").await;
+    let page = console.shows("kind: Namespace").await;
+    assert!(page.contains("name: shop") && page.contains("Namespace shop"), "{page}");
+
+    console.click("all keys").await;
+    console.browser.fill("[data-search]", "/many/").await.unwrap();
+    console.click("Show").await;
+    console.shows("120 keys at revision").await;
+    console.click("Next page").await;
+    console.shows("20 keys from here on").await;
+
+    console.click("New key").await;
+    console.browser.fill("input[name=key]", "/many/new").await.unwrap();
+    console.browser.fill("textarea", r#"{"a":"<img src=x>"}"#).await.unwrap();
+    console.click("Save").await;
+    console.shows(r#""a": "<img src=x>""#).await;
+    assert_eq!(console.browser.run("return document.querySelectorAll('main img').length").await.unwrap(), 0);
+    for (form, text) in [("YAML", "a: <img src=x>"), ("Hex", "7b 22 61 22")] {
+        console.click(form).await;
+        console.shows(text).await;
+    }
+    console.click("Delete…").await;
+    console.shows("What will happen").await;
+    client.put("/many/new", "theirs", None).await.unwrap();
+    console.click("Delete").await;
+    console.shows("/many/new wasn't deleted").await;
+
+    let file = cluster.folder().join("import.jsonl");
+    std::fs::write(&file, "{\"key\": \"/many/new\", \"value\": \"imported\"}\n\nno JSON\n").unwrap();
+    console.open("import").await;
+    console.browser.choose("input[type=file]", &file).await.unwrap();
+    console.browser.run("document.querySelector('[name=replace]').click()").await.unwrap();
+    console.click("Look at the file").await;
+    console.shows("With another value: 1 key. Equal: 0 keys. 1 line can't be read; the first is line 3.").await;
+    console.click("Import 1 key").await;
+    console.shows("Imported 1 key.").await;
+    assert_eq!(client.get("/many/new", None).await.unwrap().kvs()[0].value_str().unwrap(), "imported");
+}
+
+#[tokio::test]
+async fn a_browser_finds_and_creates_keys_and_shows_them_in_each_form() {
+    finds_and_creates_keys(Flavour::Quorate).await;
+    finds_and_creates_keys(Flavour::Upstream).await;
+}
+
+#[tokio::test]
+async fn a_watch_keeps_the_matches_of_its_filter_and_counts_the_rows_that_it_drops() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let console = Console::of(&cluster).await;
+    console.open("watch?prefix=/").await;
+    console.shows("There were no changes yet.").await;
+    console.browser.fill("[data-filter]", "needle").await.unwrap();
+    client.put("/needle", "1", None).await.unwrap();
+    console.shows("/needle").await;
+    console.click("Pause").await;
+    for hundreds in 1..=7 {
+        let puts: Vec<TxnOp> = (0..100).map(|number| TxnOp::put(format!("/hay/{number}"), "1", None)).collect();
+        client.txn(Txn::new().and_then(puts)).await.unwrap();
+        console.shows(&format!("Paused. {hundreds}00 changes waiting.")).await;
+    }
+    console.click("Continue").await;
+    let page = console.shows("701 changes, 1 of them shown.").await;
+    assert!(page.contains("/needle") && !page.contains("/hay/"), "{page}");
+}
+
+#[tokio::test]
+async fn a_read_only_console_offers_no_changes_and_a_wrong_token_opens_no_page() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    cluster.client().await.unwrap().put("/a", "1", None).await.unwrap();
+    let flags = [format!("--endpoints={}", cluster.endpoints()[0]), "--read-only".to_owned()];
+    let console = Console::start(cluster.folder(), &flags).await;
+    for (page, text) in [("overview", "1 of 1 member"), ("key?key=/a", "History"), ("edit?key=/a", "--read-only")] {
+        console.open(page).await;
+        let shown = console.shows(text).await;
+        assert!(["Compact…", "Delete…", "Save"].iter().all(|offer| !shown.contains(offer)), "{shown}");
+    }
+    let status = console.browser.run("return fetch('/?token=1').then((answer) => answer.status)").await.unwrap();
+    assert_eq!(status, 403);
 }
 
 async fn changes_and_restores_keys(flavour: Flavour) {
@@ -293,8 +429,11 @@ async fn respects_permissions(flavour: Flavour) {
     let mut secured = Secured::prepare(flavour, 1, &[]).unwrap();
     secured.start().await.unwrap();
     let ctl = secured.ctl(Flavour::Quorate, Some(&secured.client)).unwrap();
+    let granted = ctl.run(&["lease", "grant", &LONG_S.to_string()]).await.unwrap().success().unwrap();
+    let leased = format!("put /secret 1 --lease={}", granted.split(' ').nth(1).unwrap());
     for line in [
         "put /app/a 1",
+        leased.as_str(),
         "user add root:hush",
         "user grant-role root root",
         "role add reader",
@@ -323,8 +462,21 @@ async fn respects_permissions(flavour: Flavour) {
     alice.shows("You may not read all keys").await;
     alice.click("/app/").await;
     alice.shows("1 key at revision").await;
+    alice.open("leases").await;
+    alice.shows("You may not read these leases").await;
+    alice.open("locks").await;
+    alice.browser.fill("[data-search]", "/app/lock").await.unwrap();
+    alice.click("Show").await;
+    alice.shows("No client holds a lock").await;
 
     let root = Console::start(secured.cluster.folder(), &flags("root")).await;
+    wait::until("metrics over TLS", LIMIT, async || {
+        let page = root.browser.text().await?;
+        let has_metrics = page.contains("1 of 1 member reached") && !page.contains("/metrics");
+        Ok(if has_metrics { Look::Yes(()) } else { Look::NotYet(page) })
+    })
+    .await
+    .unwrap();
     root.open("access?user=alice&key=/app/&prefix=1").await;
     let page = root.shows("may read by the role reader").await;
     assert!(page.contains("may not write"), "{page}");
@@ -346,12 +498,13 @@ const LOOK: &str = "
     return [scrollWidth - innerWidth, nameless.map((control) => control.outerHTML), document.querySelectorAll('h1').length]";
 
 #[tokio::test]
-async fn every_page_fits_a_phone_and_names_its_controls() {
+async fn every_page_fits_a_phone_in_light_and_dark_and_names_its_controls() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let key = format!("/app/{}", "long".repeat(40));
     client.put(key.as_str(), "a value of some length ".repeat(20), None).await.unwrap();
-    client.lease_grant(LONG_S, None).await.unwrap();
+    let lease = client.lease_grant(LONG_S, None).await.unwrap().id();
+    client.campaign("boss", "a member with a long name", lease).await.unwrap();
     let console = Console::of(&cluster).await;
     let screen = json!({ "width": 390, "height": 844, "deviceScaleFactor": 1, "mobile": false });
     console.browser.command("Emulation.setDeviceMetricsOverride", &screen).await.unwrap();
@@ -364,6 +517,27 @@ async fn every_page_fits_a_phone_and_names_its_controls() {
         console.open(page).await;
         assert_eq!(console.browser.run(LOOK).await.unwrap(), json!([0, [], 1]), "{page}");
     }
+    console.open("locks").await;
+    let height = console.browser.run("return document.querySelector('td.key').offsetHeight").await.unwrap();
+    assert!(height.as_f64().unwrap() < 100.0, "the key of a lock is {height} pixels high");
+
+    console.open("overview").await;
+    console.shows("1 of 1 member reached").await;
+    let scroll = "window.table = document.querySelector('.scroll'); table.scrollLeft = 100; return table.scrollLeft";
+    assert_eq!(console.browser.run(scroll).await.unwrap(), 100);
+    wait::until("a new table", LIMIT, async || {
+        let is_old = console.browser.run("return table.isConnected").await? == true;
+        Ok(if is_old { Look::NotYet("it is the same".to_owned()) } else { Look::Yes(()) })
+    })
+    .await
+    .unwrap();
+    assert_eq!(console.browser.run("return document.querySelector('.scroll').scrollLeft").await.unwrap(), 100);
+
+    let ground = "return getComputedStyle(document.body).backgroundColor";
+    let light = console.browser.run(ground).await.unwrap();
+    let dark = json!({ "features": [{ "name": "prefers-color-scheme", "value": "dark" }] });
+    console.browser.command("Emulation.setEmulatedMedia", &dark).await.unwrap();
+    assert_ne!(console.browser.run(ground).await.unwrap(), light);
 }
 
 #[tokio::test]

@@ -31,13 +31,25 @@ function update(html) {
     if (!old[at]) main.append(part);
     else if (old[at].outerHTML === part.outerHTML) return;
     else if (isSelected(old[at])) postponed = html;
-    else old[at].replaceWith(part);
+    else replace(old[at], part);
   });
   old.slice(parts.length).forEach((part) => part.remove());
   // The browser drops the focus with the element that had it.
   if (focused && document.activeElement === document.body) {
     find(`[href="${CSS.escape(focused)}"]`, main)?.focus({ preventScroll: true });
   }
+}
+
+/** Replaces a part of the page. Its tables and texts stay scrolled, and they and its buttons keep the focus. */
+function replace(old, fresh) {
+  const stateful = (part) => [...part.querySelectorAll('.scroll, pre, code, button')];
+  const states = stateful(old).map((element) => [element.scrollLeft, element === document.activeElement]);
+  old.replaceWith(fresh);
+  stateful(fresh).forEach((element, at) => {
+    const [left = 0, isFocused = false] = states[at] ?? [];
+    element.scrollLeft = left;
+    if (isFocused) element.focus({ preventScroll: true });
+  });
 }
 
 const resume = () => { if (postponed) update(postponed); };
@@ -87,27 +99,40 @@ function listen() {
 /* ---- The page Watch ---- */
 
 const ROWS_MAX = 500;
-let waiting = [];
+/** Holds the rows that arrive during a pause. */
+const waiting = document.createElement('tbody');
+/** Numbers of changes that have arrived, also of those whose rows were dropped. */
+const arrived = { before: 0, inPause: 0 };
 let isPaused = false;
 
 function addRows(html) {
-  const counts = document.getElementById('counts');
   const fresh = document.createElement('template');
   fresh.innerHTML = html;
   const rows = [...fresh.content.children];
-  if (isPaused) waiting = [...rows, ...waiting].slice(0, ROWS_MAX);
-  else document.getElementById('events').prepend(...rows);
-  filterRows();
-  for (const gap of document.querySelectorAll('#events [data-gap] + [data-gap]')) gap.remove();
-  const shown = document.getElementById('events').children;
-  while (shown.length > ROWS_MAX) shown[shown.length - 1].remove();
-  if (isPaused) counts.textContent = `Paused. ${count(waiting.length, 'change')} waiting.`;
-  else counts.textContent = shown.length ? count(shown.length, 'change') : 'Watching. There were no changes yet.';
+  const events = document.getElementById('events');
+  arrived[isPaused ? 'inPause' : 'before'] += rows.filter((row) => !('gap' in row.dataset)).length;
+  (isPaused ? waiting : events).prepend(...rows);
+  [waiting, events].forEach(sift);
+  const shown = events.querySelectorAll('tr:not([hidden], [data-gap])').length;
+  const all = count(arrived.before, 'change');
+  let text = shown < arrived.before ? `${all}, ${shown} of them shown.` : all;
+  if (arrived.before === 0) text = 'Watching. There were no changes yet.';
+  if (isPaused) text = `Paused. ${count(arrived.inPause, 'change')} waiting.`;
+  document.getElementById('counts').textContent = text;
 }
 
-function filterRows() {
-  const wanted = find('[data-filter]')?.value.toLowerCase() ?? '';
-  for (const row of document.getElementById('events').children) row.hidden = !row.textContent.toLowerCase().includes(wanted);
+/** Hides the rows that the filter rejects, and drops surplus rows: hidden ones first, so that matches stay. */
+function sift(table) {
+  const wanted = find('[data-filter]').value.toLowerCase();
+  let followsGap = false;
+  for (const row of table.children) {
+    const isGap = 'gap' in row.dataset;
+    row.hidden = isGap ? followsGap : !row.textContent.toLowerCase().includes(wanted);
+    if (!row.hidden) followsGap = isGap;
+  }
+  const oldest = [...table.children].reverse();
+  const dispensable = [...oldest.filter((row) => row.hidden), ...oldest.filter((row) => !row.hidden)];
+  dispensable.slice(0, Math.max(0, oldest.length - ROWS_MAX)).forEach((row) => row.remove());
 }
 
 function prepareWatch() {
@@ -117,11 +142,16 @@ function prepareWatch() {
     isPaused = !isPaused;
     pause.setAttribute('aria-pressed', isPaused);
     pause.textContent = isPaused ? 'Continue' : 'Pause';
-    document.getElementById('events').prepend(...(isPaused ? [] : waiting.splice(0)));
+    document.getElementById('events').prepend(...waiting.children);
+    Object.assign(arrived, { before: arrived.before + arrived.inPause, inPause: 0 });
     addRows('');
   });
-  find('[data-clear]').addEventListener('click', () => { document.getElementById('events').replaceChildren(); addRows(''); });
-  find('[data-filter]').addEventListener('input', filterRows);
+  find('[data-clear]').addEventListener('click', () => {
+    document.getElementById('events').replaceChildren();
+    arrived.before = 0;
+    addRows('');
+  });
+  find('[data-filter]').addEventListener('input', () => addRows(''));
   find('[data-filter]').addEventListener('keydown', (event) => { if (event.key === 'Enter') event.preventDefault(); });
 }
 
@@ -140,13 +170,14 @@ async function send(address, body) {
 
 /** Sends the lines of the file in parts, and adds up the answers. Ends at the first error, which the result has too. */
 async function transfer(form, mode, revision) {
-  const total = { new: 0, same: 0, other: 0, kept: 0, bad: 0, revision: 0, error: '' };
+  const total = { new: 0, same: 0, other: 0, kept: 0, bad: 0, firstBad: 0, revision: 0, error: '' };
   const [file] = form.elements[0].files;
   const progress = find('progress', form);
   progress.hidden = false;
   const reader = file.stream().pipeThrough(new TextDecoderStream()).getReader();
   let text = '';
   let read = 0;
+  let linesBefore = 0;
   for (let isLast = false; !isLast && !total.error;) {
     const { value = '', done } = await reader.read();
     text += value;
@@ -158,6 +189,8 @@ async function transfer(form, mode, revision) {
     text = text.slice(end);
     const counts = await send(`import?mode=${mode}&revision=${revision}`, part);
     for (const name of ['new', 'same', 'other', 'kept', 'bad']) total[name] += counts[name] ?? 0;
+    if (counts.firstBad) total.firstBad ||= linesBefore + counts.firstBad;
+    linesBefore += part.split('\n').length - 1;
     // Keys that were written after the first read count as changed.
     total.revision ||= counts.revision ?? 0;
     total.error = counts.error;
@@ -180,7 +213,7 @@ function prepareImport() {
     buttons.forEach((button) => { button.disabled = false; });
     (write.hidden ? buttons[0] : write).focus();
   };
-  const bad = (total) => (total.bad ? ` ${count(total.bad, 'line')} can't be read.` : '');
+  const bad = (total) => (total.bad ? ` ${count(total.bad, 'line')} can't be read; the first is line ${total.firstBad}.` : '');
   form.addEventListener('submit', (event) => {
     event.preventDefault();
     attempt(async () => {

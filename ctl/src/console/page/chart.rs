@@ -41,7 +41,9 @@ impl Chart<'_> {
         let frame = Frame { from, to, top: values.fold(self.least, f64::max) * 1.1 };
         let is_inside = |at: &&Timestamp| **at > from && **at <= to;
         let legend = |(place, line): (usize, &Line)| {
-            let last = line.points.last().map(|(_, value)| short(*value)).unwrap_or_default();
+            // The line of a silent member ends early, and its last value is old.
+            let last = line.points.last().filter(|(at, _)| *at == to);
+            let last = last.map_or_else(|| "–".to_owned(), |(_, value)| short(*value));
             html!("<span><span class=\"dot {}\"></span>{} <b>{}</b></span>", colour(place), line.name, last)
         };
         let is_single = self.lines.len() == 1;

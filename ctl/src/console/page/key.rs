@@ -11,7 +11,7 @@ use crate::{
         link::Link,
         read::versions::{End, History},
         text,
-        value::{Content, Form, Line, SHOWN_BYTES, diff, mark},
+        value::{Content, Form, Line, SHOWN_BYTES, diff, mark, summary},
     },
     go::format_size,
 };
@@ -156,7 +156,7 @@ fn history(shown: &Shown<'_>, form: Form) -> Html {
             text::grouped(pair.mod_revision),
             pair.version,
             format_size(pair.value.len() as u64),
-            text::beginning(&pair.value, 80)
+            summary(&pair.value, 80)
         )
     };
     let end = match shown.history.end {
@@ -183,19 +183,19 @@ fn missing(shown: &Shown<'_>) -> Html {
             link
         )
     });
-    let create = shown.may_write.then(|| {
-        html!("<p><a class=\"button\" href=\"{}\">Create it</a></p>", Link::to("edit").with("key", shown.key))
-    });
-    let title = match shown.history.end {
-        End::Compacted => "This version has been compacted",
-        End::Created | End::More(_) => "This key doesn't exist",
+    let button = |page, title: &str| {
+        html!("<p><a class=\"button\" href=\"{}\">{}</a></p>", Link::to(page).with("key", shown.key), title)
+    };
+    let (title, next) = match shown.history.end {
+        End::Compacted => ("This version has been compacted", Some(button("key", "Show the current version"))),
+        End::Created | End::More(_) => ("This key doesn't exist", shown.may_write.then(|| button("edit", "Create it"))),
     };
     html!(
         "<div class=\"head\"><div>{}</div></div><section class=\"note\"><h2>{}</h2>{}{}</section>",
         crumbs(shown.key),
         title,
         last,
-        create
+        next
     )
 }
 

@@ -13,6 +13,7 @@ use crate::console::{
     },
     text,
 };
+use crate::key_range::KeyRange;
 
 /// Returns the page. `may_write` says whether it has links to change keys.
 pub(in crate::console) fn keys(listing: &Listing, may_write: bool) -> Html {
@@ -35,15 +36,11 @@ pub(in crate::console) fn keys(listing: &Listing, may_write: bool) -> Html {
 }
 
 /// Says that the user may not read these keys, and leads to those that the user may read.
-pub(in crate::console) fn denied(prefix: &Bytes, readable: &[Bytes]) -> Html {
-    let links = readable.iter().map(|prefix| {
-        let link = Link::to("keys").with("prefix", prefix);
-        html!("<li class=\"key\"><a href=\"{}\" data-row>{}</a></li>", link, text::shown(prefix))
-    });
+pub(in crate::console) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
     let links = (!readable.is_empty()).then(|| {
         html!(
-            "<section class=\"card\"><header><h2>You may read keys that begin with</h2></header><ul>{}</ul></section>",
-            links.collect::<Html>()
+            "<section class=\"card\"><header><h2>You may read</h2></header><ul>{}</ul></section>",
+            readable.iter().map(permitted).collect::<Html>()
         )
     });
     let title = if prefix.is_empty() { html!("<h1>Keys</h1>") } else { crumbs(prefix) };
@@ -55,6 +52,20 @@ pub(in crate::console) fn denied(prefix: &Bytes, readable: &[Bytes]) -> Html {
         note("warn", refusal, "Search for the beginning of a key that you may read."),
         links
     )
+}
+
+/// Describes keys that the user may read. The tree can show only prefixes, so other ranges have no link.
+fn permitted(range: &KeyRange) -> Html {
+    let first = text::shown(&range.key);
+    let link = |link: Link| html!("<a class=\"key\" href=\"{}\" data-row>{}</a>", link, first);
+    match range.end() {
+        _ if range.range_end.is_empty() => html!("<li>the key {}</li>", link(Link::to("key").with("key", &range.key))),
+        _ if *range == KeyRange::with_prefix(range.key.clone()) => {
+            html!("<li>keys that begin with {}</li>", link(Link::to("keys").with("prefix", &range.key)))
+        }
+        Some(end) => html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::shown(&end)),
+        None => html!("<li>keys from <code>{}</code> on</li>", first),
+    }
 }
 
 fn actions(prefix: &Bytes, listing: &Listing, may_write: bool) -> Html {
@@ -168,9 +179,18 @@ mod tests {
 
     #[test]
     fn a_user_finds_the_keys_that_it_may_read() {
-        let page = denied(&Bytes::new(), &["/app/<a>".into()]).into_string();
-        assert!(page.contains("<a href=\"keys?prefix=/app/%3Ca%3E\" data-row>/app/&lt;a&gt;</a>"), "{page}");
-        assert!(!denied(&"/b".into(), &[]).into_string().contains("begin with</h2>"));
+        let range = |key: &'static str, end: &'static str| KeyRange { key: key.into(), range_end: end.into() };
+        let readable = [KeyRange::with_prefix("/app/<a>".into()), range("/b", ""), range("c", "m"), range("x", "\0")];
+        let page = denied(&Bytes::new(), &readable).into_string();
+        for text in [
+            "href=\"keys?prefix=/app/%3Ca%3E\" data-row>/app/&lt;a&gt;</a>",
+            "href=\"key?key=/b\" data-row>/b</a>",
+            "from <code>c</code> to before <code>m</code>",
+            "from <code>x</code> on",
+        ] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        assert!(!denied(&"/b".into(), &[]).into_string().contains("You may read</h2>"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Leases with their keys and their remaining time.
 
-use super::parts::command;
+use super::parts::{command, note};
 use crate::console::{
     command::for_lease,
     html::{Html, html},
@@ -39,6 +39,13 @@ pub(in crate::console) fn leases(leases: &Leases, may_write: bool) -> Html {
     )
 }
 
+/// Says that the cluster refuses to show leases.
+pub(in crate::console) fn denied() -> Html {
+    let explanation = "The cluster shows leases only to users that may read all of their keys. The page of a key links to \
+                       its lease.";
+    html!("<div class=\"head\"><h1>Leases</h1></div>{}", note("warn", "You may not read these leases", explanation))
+}
+
 /// Shows one lease with its keys.
 pub(in crate::console) fn lease(lease: &Lease, may_write: bool) -> Html {
     let id = text::lease_id(lease.id);
@@ -54,7 +61,7 @@ pub(in crate::console) fn lease(lease: &Lease, may_write: bool) -> Html {
 fn table(rows: Html) -> Html {
     html!(
         "<section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Lease</th><th class=\"number\">\
-         Remaining</th><th class=\"number\">Granted</th><th class=\"number\">Keys</th><th></th><th><span \
+         Remaining</th><th class=\"number wide\">Granted</th><th class=\"number wide\">Keys</th><th></th><th><span \
          class=\"hidden\">Actions</span></th></tr></thead><tbody>{}</tbody></table></div></section>",
         rows
     )
@@ -80,8 +87,8 @@ fn row(lease: &Lease, shown: usize, may_write: bool) -> Html {
         html!("<a class=\"danger\" href=\"{}\">Revoke…</a>", Link::to("act").with("do", "revoke").with("lease", &id))
     });
     html!(
-        "<tr><td><a class=\"mono\" href=\"{}\" data-row>{}</a></td><td class=\"number\">{}</td><td class=\"number\">\
-         {}</td><td class=\"number\">{}</td><td>{}{}</td><td class=\"number\">{}</td></tr>",
+        "<tr><td><a class=\"mono\" href=\"{}\" data-row>{}</a></td><td class=\"number\">{}</td><td class=\"number wide\">\
+         {}</td><td class=\"number wide\">{}</td><td>{}{}</td><td class=\"number\">{}</td></tr>",
         link,
         id,
         remaining,

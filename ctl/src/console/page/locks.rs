@@ -2,7 +2,7 @@
 
 use quorate_proto::mvccpb::KeyValue;
 
-use super::parts::command;
+use super::parts::{command, note};
 use crate::console::{
     command::for_key,
     html::{Html, html},
@@ -21,16 +21,25 @@ pub(in crate::console) fn locks(locks: &Locks, name: &[u8]) -> Html {
             "<section class=\"card\"><p class=\"empty\">No client holds a lock or leads an election here.</p></section>"
         )
     });
+    around(html!("{}{}{}", cut, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
+}
+
+/// Says that the user may not read the keys of these locks.
+pub(in crate::console) fn denied(name: &[u8]) -> Html {
+    let refusal = if name.is_empty() { "You may not read all locks" } else { "You may not read this lock" };
+    around(note("warn", refusal, "Search for the name of a lock whose keys you may read."), name)
+}
+
+/// Adds the title, the search and the command to the content of the page.
+fn around(content: Html, name: &[u8]) -> Html {
     let example = if name.is_empty() { &b"NAME"[..] } else { name };
     html!(
         "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The oldest key of a name holds the \
          lock, or leads.</p></div></div><form class=\"search\" role=\"search\" action=\"locks\"><input type=\"search\" \
          name=\"name\" value=\"{}\" placeholder=\"name of a lock or an election\" aria-label=\"Name of a lock or an \
-         election\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Show</button></form>{}{}{}{}",
+         election\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Show</button></form>{}{}",
         text::typed(name),
-        cut,
-        locks.locks.iter().map(lock).collect::<Html>(),
-        empty,
+        content,
         for_key("lock", example).as_deref().map(command)
     )
 }
@@ -53,7 +62,7 @@ fn contender((place, pair): (usize, &KeyValue)) -> Html {
     let (class, state) = if place == 0 { ("badge accent", "holds it") } else { ("badge", "waits") };
     html!(
         "<tr><td class=\"nowrap\"><span class=\"{}\">{}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a>\
-         </td><td><span class=\"value\">{}</span></td><td class=\"number\">since revision {}</td><td class=\"number\">\
+         </td><td><span class=\"value\">{}</span></td><td class=\"number wide\">since revision {}</td><td class=\"number\">\
          <a href=\"{}\">lease</a></td></tr>",
         class,
         state,

@@ -12,7 +12,10 @@ use crate::{
     console::{
         html::{Html, html},
         link::Link,
-        read::members::{Answer, Member, Picture, Point, Sample},
+        read::{
+            gauges::Gauges,
+            members::{Answer, Member, Picture, Point, Sample},
+        },
         text,
     },
     go::format_size,
@@ -24,16 +27,17 @@ const MEGABYTE: f64 = 1e6;
 pub(in crate::console) fn overview(picture: &Picture, may_manage: bool) -> Html {
     let problems = problems(picture);
     html!(
-        "<div class=\"head\"><h1>Overview</h1></div>{}{}{}{}{}",
-        tiles(picture, &problems),
+        "<div class=\"head\"><h1>Overview</h1></div>{}{}{}{}{}{}",
+        tiles(picture, &problems, may_manage),
         problems.iter().map(|problem| show(problem, may_manage)).collect::<Html>(),
         members(picture, may_manage),
         charts(picture),
+        without_metrics(picture),
         leaders(picture),
     )
 }
 
-fn tiles(picture: &Picture, problems: &[Problem]) -> Html {
+fn tiles(picture: &Picture, problems: &[Problem], may_manage: bool) -> Html {
     let answering = picture.answers().count();
     let (class, state) = match problems.first() {
         _ if picture.members.is_empty() && picture.error.is_none() => ("muted", "Asking…"),
@@ -57,10 +61,15 @@ fn tiles(picture: &Picture, problems: &[Problem]) -> Html {
     let writes = rates(picture).last().map(|(_, rate)| short(*rate)).unwrap_or_else(|| "0".to_owned());
     let state = html!("<span class=\"{}\"><span class=\"dot\"></span>{}</span>", class, state);
     let members = format!("{answering} of {} reached", text::counted(picture.members.len(), "member"));
+    let compact = may_manage.then(|| html!(" · <a href=\"{}\">Compact…</a>", Link::to("act").with("do", "compact")));
     [
         tile("State", state, html!("{}", members)),
         tile("Leader", html!("{}", leader), html!("{}", since)),
-        tile("Revision", html!("{}", text::grouped(picture.revision())), html!("{} writes a second", writes)),
+        tile(
+            "Revision",
+            html!("{}", text::grouped(picture.revision())),
+            html!("{} writes a second{}", writes, compact),
+        ),
         database(picture, tile),
     ]
     .into_iter()
@@ -135,6 +144,19 @@ fn charts(picture: &Picture) -> Html {
     .map(|(title, unit, least, lines)| Chart { title, unit, least, lines, changes: &changes }.draw())
     .collect::<Html>()
     .in_class("charts")
+}
+
+/// Explains why some charts lack members that answer.
+fn without_metrics(picture: &Picture) -> Option<Html> {
+    let lacking = picture.answers().filter(|(_, answer)| answer.gauges == Gauges::default());
+    let names: Vec<String> = lacking.map(|(member, _)| picture.name(member.id)).collect();
+    (!names.is_empty()).then(|| {
+        html!(
+            "<p class=\"muted\">Memory and the time of a sync are missing for {}: the client address returns no \
+             <code>/metrics</code>.</p>",
+            names.join(", ")
+        )
+    })
 }
 
 fn members(picture: &Picture, may_manage: bool) -> Html {
@@ -278,6 +300,8 @@ mod tests {
             "follower</span> <span class=\"badge bad\">no space</span>",
             "<h2>Memory</h2>",
             "0.8 ms",
+            "href=\"act?do=compact\"",
+            "are missing for &lt;m1&gt;, m2:",
         ] {
             assert!(page.contains(text), "{text}: {page}");
         }

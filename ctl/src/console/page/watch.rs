@@ -11,6 +11,7 @@ use crate::{
         html::{Html, html},
         link::Link,
         text,
+        value::summary,
     },
     go::format_size,
 };
@@ -23,8 +24,8 @@ pub(in crate::console) fn watch(prefix: &Bytes) -> Html {
          type=\"search\" name=\"prefix\" value=\"{}\" placeholder=\"keys that begin with…\" aria-label=\"Keys that \
          begin with\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Watch</button><input \
          type=\"search\" placeholder=\"filter these rows\" aria-label=\"Filter these rows\" data-filter></form>\
-         <section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Time</th><th class=\"number\">\
-         Revision</th><th>Change</th><th>Key</th><th class=\"number\">Size</th></tr></thead><tbody id=\"events\">\
+         <section class=\"card\"><div class=\"scroll\"><table><thead><tr><th class=\"wide\">Time</th><th class=\"number\">\
+         Revision</th><th>Change</th><th>Key</th><th class=\"number wide\">Size</th></tr></thead><tbody id=\"events\">\
          </tbody></table></div></section>{}",
         text::typed(prefix),
         for_key("watch --prefix", prefix).as_deref().map(command)
@@ -44,22 +45,22 @@ pub(in crate::console) fn row(event: &Event, at: Timestamp) -> Html {
     let revision = if is_deleted { pair.mod_revision - 1 } else { pair.mod_revision };
     let size = if is_deleted { String::new() } else { format_size(pair.value.len() as u64) };
     html!(
-        "<tr class=\"fresh\"><td class=\"nowrap muted\">{}</td><td class=\"number\">{}</td><td><span class=\"{}\">\
+        "<tr class=\"fresh\"><td class=\"nowrap muted wide\">{}</td><td class=\"number\">{}</td><td><span class=\"{}\">\
          {}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a><span class=\"value\">{}</span></td><td \
-         class=\"number\">{}</td></tr>",
+         class=\"number wide\">{}</td></tr>",
         text::clock(at),
         text::grouped(pair.mod_revision),
         class,
         change,
         Link::to("key").with("key", &pair.key).with("revision", revision.to_string()),
         text::shown(&pair.key),
-        text::beginning(&pair.value, 100),
+        summary(&pair.value, 100),
         size
     )
 }
 
 /// Shows that changes may be missing, because there were too many of them, or because the connection was lost.
-/// `console.js` keeps the first of several such rows.
+/// `console.js` shows the first of several such rows.
 pub(in crate::console) fn gap() -> Html {
     html!("<tr data-gap><td colspan=\"5\" class=\"muted\">Changes may be missing here.</td></tr>")
 }

@@ -224,10 +224,11 @@ impl Survey {
         }
         self.readings += 1;
         let member = |listed: Listed| {
-            let refusal = listed.client_ur_ls.iter().find_map(|address| asked.refusals.get(place(address)));
-            let refusal = refusal.map_or("it has no address for clients", String::as_str);
+            let refusal_at = |address: &String| Some(format!("{} (at {address})", asked.refusals.get(place(address))?));
+            let refusal = listed.client_ur_ls.iter().find_map(refusal_at);
+            let refusal = refusal.unwrap_or_else(|| "it has no address for clients".to_owned());
             let (gauges, sync_ms) = self.gauges.get(&listed.id).copied().unwrap_or_default();
-            let answer = asked.answers.remove(&listed.id).ok_or_else(|| refusal.to_owned());
+            let answer = asked.answers.remove(&listed.id).ok_or(refusal);
             let answer = answer.map(|(address, status, took_ms)| Answer { address, status, took_ms, gauges, sync_ms });
             Member { id: listed.id, name: listed.name, is_learner: listed.is_learner, answer }
         };

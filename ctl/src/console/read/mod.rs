@@ -9,7 +9,7 @@
 
 pub(super) mod accounts;
 mod cluster;
-mod gauges;
+pub(super) mod gauges;
 pub(super) mod leases;
 pub(super) mod listing;
 pub(super) mod locks;

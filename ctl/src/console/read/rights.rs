@@ -1,7 +1,5 @@
 //! What a user may do with keys, by the permissions of its roles. Adjacent ranges count as one, as in etcd.
 
-use bytes::Bytes;
-use quorate_format::prefix_end;
 use quorate_proto::authpb::{Permission, permission::Type};
 
 use crate::key_range::KeyRange;
@@ -43,12 +41,6 @@ impl Grant {
             Right::Write => self.writes,
         }
     }
-
-    /// Returns the prefix whose keys are exactly those of the grant, if there is one.
-    fn prefix(&self) -> Option<&Bytes> {
-        let key = &self.range.key;
-        self.range.end().is_some_and(|end| end == prefix_end(key)).then_some(key)
-    }
 }
 
 /// The rights of a user.
@@ -70,14 +62,14 @@ impl Rights {
         }
     }
 
-    /// Returns the prefixes whose keys the user may read, unless those are all.
-    pub(in crate::console) fn readable(&self) -> Vec<Bytes> {
+    /// Returns the keys that the user may read, unless those are all.
+    pub(in crate::console) fn readable(&self) -> Vec<KeyRange> {
         let Self::Granted(grants) = self else { return Vec::new() };
-        let mut prefixes: Vec<Bytes> =
-            grants.iter().filter(|grant| grant.reads).filter_map(|grant| grant.prefix().cloned()).collect();
-        prefixes.sort_unstable();
-        prefixes.dedup();
-        prefixes
+        let mut ranges: Vec<KeyRange> =
+            grants.iter().filter(|grant| grant.reads).map(|grant| grant.range.clone()).collect();
+        ranges.sort_unstable();
+        ranges.dedup();
+        ranges
     }
 
     /// Takes rights that were read later. If they couldn't be read, the known ones stay.
@@ -158,8 +150,8 @@ mod tests {
         }
         assert!(rights.allow_some_writes() && !rights.allow_management());
         assert!(!Rights::Granted(vec![grant(Type::Read, "", "\0")]).allow_some_writes());
-        // Neither a single key nor a range is a prefix.
-        assert_eq!(rights.readable(), [Bytes::from("/a/")]);
+        let firsts: Vec<_> = rights.readable().into_iter().map(|range| range.key).collect();
+        assert_eq!(firsts, ["/a/", "/b", "m", "p"]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::client::Error;
 
 /// Size of the values that are read for a history, in bytes. The value that exceeds it is the last one.
 const BYTES: usize = 2 << 20;
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+pub(in crate::console) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// Versions of a key, the newest first.
 #[derive(Clone, Debug, Default)]

@@ -22,8 +22,8 @@ use crate::{
             frame::Page,
             key::{Shown, key},
             keys::{denied, keys},
-            leases::{lease, leases},
-            locks::locks,
+            leases::{self, lease, leases},
+            locks::{self, locks},
             overview::overview,
             transfer::{file_name, import},
             watch::watch,
@@ -58,6 +58,14 @@ pub(super) fn page(title: impl Into<String>, section: &'static str, main: Html) 
     Page { title: title.into(), section, is_live: false, main }
 }
 
+/// Replaces the error of a user without a permission by a page that explains it.
+fn or_denied(made: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Result<Page, Error> {
+    match made {
+        Err(error) if error.message() == Some(DENIED) => Ok(explain()),
+        made => made,
+    }
+}
+
 impl Site {
     /// Makes the page with this name. Returns `None` if there is no such page.
     pub(super) async fn page(&self, name: &str, fields: &Fields) -> Option<Result<Page, Error>> {
@@ -68,8 +76,11 @@ impl Site {
             "key" => self.key(fields).await,
             "edit" => self.edit(fields).await,
             "watch" => Ok(Page { is_live: true, ..page("Watch", "watch", watch(&prefix)) }),
-            "leases" => self.leases(fields).await,
-            "locks" => self.locks(fields.bytes("name")).await,
+            "leases" => or_denied(self.leases(fields).await, || page("Leases", "leases", leases::denied())),
+            "locks" => {
+                let name = fields.bytes("name");
+                or_denied(self.locks(name).await, || page("Locks", "locks", locks::denied(name)))
+            }
             "access" => Ok(self.access(fields).await),
             "import" => Ok(page("Import", "keys", import(&prefix))),
             "act" => self.plan(fields).await?,
@@ -84,14 +95,10 @@ impl Site {
 
     async fn keys(&self, prefix: Bytes, start: Bytes) -> Result<Page, Error> {
         let title = if prefix.is_empty() { "Keys".to_owned() } else { text::shown(&prefix) };
-        let listing = match self.cluster.list(prefix.clone(), start).await {
-            Err(error) if error.message() == Some(DENIED) => {
-                return Ok(page(title, "keys", denied(&prefix, &self.readable())));
-            }
-            read => read?,
-        };
-        let main = keys(&listing, self.may_write(&KeyRange::with_prefix(prefix)));
-        Ok(Page { is_live: true, ..page(title, "keys", main) })
+        let may_write = self.may_write(&KeyRange::with_prefix(prefix.clone()));
+        let listing = self.cluster.list(prefix.clone(), start).await;
+        let made = listing.map(|listing| Page { is_live: true, ..page(&title, "keys", keys(&listing, may_write)) });
+        or_denied(made, || page(&title, "keys", denied(&prefix, &self.readable())))
     }
 
     pub(super) async fn key(&self, fields: &Fields) -> Result<Page, Error> {
@@ -121,6 +128,9 @@ impl Site {
     /// Shows the form for a new key, for a change, or for an earlier version to be restored.
     async fn edit(&self, fields: &Fields) -> Result<Page, Error> {
         let name = Bytes::copy_from_slice(fields.bytes("key"));
+        if let Some(reason) = self.read_only() {
+            return Ok(failure("Keys can't be changed", &format!("This console is read-only, because {reason}.")));
+        }
         if fields.has("new") {
             let draft = Draft { key: &name, is_new: true, value: "", expected: 0, refusal: None };
             return Ok(page("New key", "keys", edit(&draft)));

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use hyper::{HeaderMap, header};
 use jiff::Timestamp;
 use quorate_format::secret;
@@ -174,8 +173,8 @@ impl Site {
         self.read_only().is_none() && self.rights.borrow().allow_management()
     }
 
-    /// Returns the prefixes whose keys the user may read, if those aren't all.
-    pub(super) fn readable(&self) -> Vec<Bytes> {
+    /// Returns the keys that the user may read, if those aren't all.
+    pub(super) fn readable(&self) -> Vec<KeyRange> {
         self.rights.borrow().readable()
     }
 

@@ -17,7 +17,11 @@ pub(in crate::console) enum Line<'a> {
 
 /// Returns the changes from one text to another, with some lines around them.
 pub(in crate::console) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let (old, new): (Vec<&str>, Vec<&str>) = match old != new && old.lines().eq(new.lines()) {
+        // Only the line breaks differ, so they must count.
+        true => (old.split('\n').collect(), new.split('\n').collect()),
+        false => (old.lines().collect(), new.lines().collect()),
+    };
     let start = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
     let (old_rest, new_rest) = (&old[start..], &new[start..]);
     let end = old_rest.iter().rev().zip(new_rest.iter().rev()).take_while(|(old, new)| old == new).count();
@@ -107,6 +111,7 @@ mod tests {
     #[test]
     fn equal_and_empty_texts_are_compared_too() {
         assert_eq!(diff("a\nb", "a\nb"), [Line::Gap(2)]);
+        assert_eq!(diff("a", "a\n"), [Line::Same("a"), Line::Added("")]);
         assert_eq!(diff("", "a"), [Line::Added("a")]);
         assert_eq!(diff("a", ""), [Line::Removed("a")]);
         let long = "x\n".repeat(LINES_MAX + 1);

@@ -223,8 +223,9 @@ mod tests {
         let target = bytes(4, &[number(1, 1), bytes(3, b"http")].concat());
         let port = bytes(1, &[number(3, 80), target].concat());
         let spec = bytes(2, &port);
-        let yaml =
-            serde_norway::to_string(&decode(&stored("v1", "Service", &[metadata, spec].concat())).unwrap()).unwrap();
+        let service = stored("v1", "Service", &[metadata, spec].concat());
+        assert_eq!(super::super::summary(&service, 80), "Service web");
+        let yaml = serde_norway::to_string(&decode(&service).unwrap()).unwrap();
         let wanted = "apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  creationTimestamp: \
                       2023-11-14T22:13:20Z\n  labels:\n    app: web\nspec:\n  ports:\n  - port: 80\n    targetPort: \
                       http\n";

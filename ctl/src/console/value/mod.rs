@@ -12,11 +12,15 @@ mod schema;
 
 use serde_norway::Value as Tree;
 
+use super::text;
+
 pub(super) use diff::{Line, diff};
 pub(super) use mark::mark;
 
 /// Number of bytes of a value that a page shows. The rest can be downloaded.
 pub(super) const SHOWN_BYTES: usize = 256 << 10;
+/// Floating-point numbers below this one have all digits before their point.
+const EXACT_BELOW: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
 /// A form in which a value can be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +79,7 @@ impl Content {
         match self {
             Self::Kubernetes(_) => &[Form::Yaml, Form::Json, Form::Hex],
             Self::Json(_) => &[Form::Json, Form::Yaml, Form::Text, Form::Hex],
-            Self::Text => &[Form::Text, Form::Hex],
+            Self::Text => &[Form::Text, Form::Yaml, Form::Hex],
             Self::Encrypted | Self::Binary => &[Form::Hex],
         }
     }
@@ -97,6 +101,8 @@ impl Content {
         let plain = || String::from_utf8_lossy(value).into_owned();
         match (self, form) {
             (Self::Json(_), Form::Json) => json::pretty(&plain()),
+            // JSON is YAML too, and keeps its digits.
+            (Self::Json(tree), Form::Yaml) if has_rounded_number(tree) => json::pretty(&plain()),
             (Self::Kubernetes(tree), Form::Json) => serde_json::to_string_pretty(tree).unwrap_or_else(|_| plain()),
             (Self::Kubernetes(tree) | Self::Json(tree), Form::Yaml) => {
                 serde_norway::to_string(tree).unwrap_or_else(|_| plain())
@@ -105,6 +111,23 @@ impl Content {
             (_, Form::Text | Form::Json | Form::Yaml) => plain(),
         }
     }
+}
+
+/// Returns whether the tree has a number that may have lost digits before its point.
+fn has_rounded_number(tree: &Tree) -> bool {
+    match tree {
+        Tree::Number(number) => number.is_f64() && number.as_f64().is_some_and(|number| number.abs() >= EXACT_BELOW),
+        Tree::Sequence(items) => items.iter().any(has_rounded_number),
+        Tree::Mapping(fields) => fields.values().any(has_rounded_number),
+        _ => false,
+    }
+}
+
+/// Returns a line of at most `length` letters for a value: its beginning, or the kind and name of an object of Kubernetes.
+pub(super) fn summary(value: &[u8], length: usize) -> String {
+    let Some(object) = kubernetes::decode(value) else { return text::beginning(value, length) };
+    let words = [&object["kind"], &object["metadata"]["name"]].map(|word| word.as_str().unwrap_or_default());
+    text::beginning(words.join(" ").as_bytes(), length)
 }
 
 /// Returns a value in each of its forms, as text and as HTML. It is there for the fuzzer.
@@ -150,6 +173,7 @@ mod tests {
         let value = r#"{"b":1.10,"a":[123456789012345678901234567890,{}]}"#;
         let pretty = "{\n  \"b\": 1.10,\n  \"a\": [\n    123456789012345678901234567890,\n    {}\n  ]\n}";
         assert_eq!(shown(value, Form::Json), pretty);
+        assert_eq!(shown(value, Form::Yaml), pretty);
         assert_eq!(shown(r#"{"b":1,"a":["x"]}"#, Form::Yaml), "b: 1\na:\n- x\n");
     }
 

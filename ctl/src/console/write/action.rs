@@ -22,6 +22,7 @@ use crate::{
             Cluster,
             leases::lease,
             members::{Answer, Picture},
+            versions::COMPACTED,
         },
         text,
     },
@@ -296,7 +297,12 @@ pub(in crate::console) async fn take(context: Context<'_>, action: &Action, revi
     };
     Ok(match action {
         Action::Compact => {
-            cluster.call(CompactionRequest { revision, physical: false }).await?;
+            match cluster.call(CompactionRequest { revision, physical: false }).await {
+                // An earlier compaction has done the work.
+                Err(error) if error.message() == Some(COMPACTED) => {}
+                Err(error) => return Err(error),
+                Ok(_) => {}
+            }
             done(
                 format!("Compacted up to revision {}", text::grouped(revision)),
                 "Members free the space when they are defragmented.",

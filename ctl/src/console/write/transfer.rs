@@ -92,6 +92,8 @@ pub(in crate::console) struct Imported {
     /// Keys that were written after the user had looked, and stay as they are.
     pub kept: usize,
     pub bad_lines: usize,
+    /// Number of the first of these lines, counted from 1.
+    pub first_bad_line: Option<usize>,
     /// The revision at which the first key was read. Later changes are those that the user hasn't seen.
     pub revision: i64,
     /// Why the rest of the lines is missing.
@@ -113,13 +115,14 @@ impl Imported {
     }
 
     pub(in crate::console) fn to_json(&self) -> String {
-        let Self { new, same, other, kept, bad_lines, revision, error } = self;
+        let Self { new, same, other, kept, bad_lines, first_bad_line, revision, error } = self;
         json!({
             "new": new,
             "same": same,
             "other": other,
             "kept": kept,
             "bad": bad_lines,
+            "firstBad": first_bad_line,
             "revision": revision,
             "error": error,
         })
@@ -130,10 +133,18 @@ impl Imported {
 /// Imports lines up to the first error. Keys that were written after `revision` stay as they are.
 pub(in crate::console) async fn import(cluster: &Cluster, lines: &str, mode: Mode, revision: i64) -> Imported {
     let mut imported = Imported::default();
-    let lines: Vec<&str> = lines.lines().filter(|line| !line.trim().is_empty()).collect();
+    let lines: Vec<(usize, &str)> = (1..).zip(lines.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
     for some in lines.chunks(WRITES_AT_ONCE) {
-        let pairs: Vec<(Bytes, Bytes)> = some.iter().filter_map(|line| parse(line)).collect();
-        imported.bad_lines += some.len() - pairs.len();
+        let mut pairs = Vec::new();
+        for (number, line) in some {
+            match parse(line) {
+                Some(pair) => pairs.push(pair),
+                None => {
+                    imported.bad_lines += 1;
+                    imported.first_bad_line.get_or_insert(*number);
+                }
+            }
+        }
         let writes = pairs.into_iter().map(|(key, value)| import_one(cluster, key, value, mode, revision));
         for written in join_all(writes).await {
             match written {
