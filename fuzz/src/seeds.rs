@@ -224,7 +224,7 @@ fn peers() -> Seeds {
         (10..).zip(payloads).map(|(index, payload)| peer::LogEntry { term: 2, index, payload: Some(payload) });
     let sum = Some(peer::RowSum { index: 7, lineage: 1, sum: u64::MAX });
     let beat = Some(peer::Beat { refuses_growth: true, sum, differs: false, lacks_committed: true });
-    let append = peer::AppendRequest { vote, prev: last, entries: entries.collect(), committed: last, beat };
+    let append = peer::AppendRequest { vote, prev: last, entries: entries.collect(), committed: last, beat, sum: None };
     let conflict = peer::append_response::Result::HigherVote(voted);
     let added = peer::Member { id: 9, peer_urls: vec!["http://10.0.0.3:2380".to_owned()], wants_vote: true };
     let messages = [

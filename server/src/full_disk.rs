@@ -15,6 +15,9 @@ pub use quorate_machine::full_disk::{Patience, Space, has_room, is_cause_of, is_
 
 use crate::former;
 
+/// A running member keeps one in this many bytes of the reserve, so that it can start again if another program takes all the rest.
+const START_PART: u64 = 5;
+
 /// Interval between two checks of a disk.
 const PACE: Duration = Duration::from_millis(250);
 /// Interval if less than `NEAR_BYTES` are free. A fast disk could write that much within the normal interval.
@@ -56,7 +59,7 @@ impl Disks {
         Self { root: root.to_owned(), data: data.to_owned(), log: log.to_owned(), reserve, is_full: false }
     }
 
-    /// Checks the free space. Creates the reserve if there is room for it, and deletes it if the disk is full. `find_temporary` returns
+    /// Checks the free space. Creates the reserve if there is room for it, and frees it if the disk is full. `find_temporary` returns
     /// the size of the files that the store is going to delete.
     pub fn look(&mut self, find_temporary: impl FnOnce() -> u64) -> io::Result<Look> {
         let (mut data, mut temporary_bytes) = (Space::of(&self.data)?, 0);
@@ -75,14 +78,21 @@ impl Disks {
         }
         let log = self.log_disk();
         self.is_full = is_full || log.is_some_and(|log| log.is_full(self.is_full));
-        // While the reserve exists, frequent checks are needed: it must be deleted before the store fails to write.
-        let may_change = !self.is_full || self.reserve.exists();
+        // While the reserve exists, frequent checks are needed: it must be freed before the store fails to write.
+        let may_change = !self.is_full || self.has_reserve(data);
         let is_near = may_change && data.free.min(log.map_or(u64::MAX, |log| log.free)) < NEAR_BYTES;
         Ok(Look {
             is_full: self.is_full,
             has_some: data.free > data.reserved() / 2,
             pause: if is_near { PACE_WHEN_NEAR } else { PACE },
         })
+    }
+
+    /// Checks the free space before a start. Frees the rest of the reserve too, if the disk has less than the store needs to open its files.
+    pub fn make_room_for_start(&mut self) -> io::Result<()> {
+        self.look(|| 0)?;
+        let data = Space::of(&self.data)?;
+        if data.free < data.reserved() / START_PART { self.shrink_reserve(data, 0) } else { Ok(()) }
     }
 
     /// Returns the space of the log's disk, if the log has one of its own. Its folder may not exist yet.
@@ -113,19 +123,22 @@ impl Disks {
         }
     }
 
-    /// Deletes the reserve, and other files that the member can do without.
-    fn give_back(&self, data: Space) -> io::Result<()> {
-        match std::fs::remove_file(&self.reserve) {
-            Ok(()) => {
-                tracing::warn!(
-                    free_bytes = data.free,
-                    reserved = data.reserved(),
-                    "the disk is full: deleted the reserve file to free its space"
-                )
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
+    /// Frees all but `kept_bytes` of the reserve.
+    fn shrink_reserve(&self, data: Space, kept_bytes: u64) -> io::Result<()> {
+        let file = match std::fs::File::options().write(true).open(&self.reserve) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened?,
+        };
+        if file.metadata()?.len() > kept_bytes {
+            file.set_len(kept_bytes)?;
+            tracing::warn!(free_bytes = data.free, kept_bytes, "the disk is full: freed space of the reserve file");
         }
+        Ok(())
+    }
+
+    /// Frees the reserve, and deletes other files that the member can do without.
+    fn give_back(&self, data: Space) -> io::Result<()> {
+        self.shrink_reserve(data, data.reserved() / START_PART)?;
         if former::remove(&self.root)? {
             tracing::warn!("the disk is full: deleted the old data that was kept when this member was replaced");
         }

@@ -138,8 +138,8 @@ async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
 }
 
 #[tokio::test]
-async fn a_member_that_cannot_even_delete_says_why() {
-    let (cluster, volume) = on_volume(1, 400).await;
+async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
+    let (mut cluster, volume) = on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
     for key in 0..100 {
         put(&mut client, &format!("key {key}"), 1000).await.unwrap();
@@ -157,6 +157,17 @@ async fn a_member_that_cannot_even_delete_says_why() {
     // A client that tries again many times would log each attempt.
     let health = ctl.run(&["endpoint", "health"]).await.unwrap();
     assert!(health.code == 1 && health.stderr.lines().count() < 10, "{health:?}");
+
+    cluster.member(0).kill().unwrap();
+    volume.fill().unwrap();
+    cluster.launch(0).unwrap();
+    let mut client = wait::until("an answer", LIMIT, async || {
+        let mut client = cluster.client().await?;
+        let got = client.get("key 2", None).await;
+        Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
+    })
+    .await
+    .unwrap();
     volume.free().unwrap();
     until_accepted(&mut client).await;
 }

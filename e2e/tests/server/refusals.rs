@@ -14,7 +14,7 @@ use quorate_e2e::volume::Volume;
 use quorate_e2e::wait::{self, Look};
 
 use crate::damage::{
-    END_LIMIT, copy, copy_between_runs, lose_end, newest_segment, put_back, put_many, refusal, refusal_of,
+    END_LIMIT, copy, copy_between_runs, count, lose_end, newest_segment, put_back, put_many, refusal, refusal_of,
 };
 use crate::full_disk;
 
@@ -244,6 +244,55 @@ async fn the_only_complete_copy_is_kept_after_the_others_have_continued() {
     assert!(cluster.members()[0].data_dir().join("member/store").is_dir());
     for at in [1, 2] {
         cluster.member(at).running().unwrap().must_run().unwrap();
+    }
+}
+
+/// The older copy has forgotten its vote, so both histories have entries of the same term at the same positions.
+#[tokio::test]
+async fn two_histories_of_the_same_term_are_not_mixed() {
+    for later_writes in [5, 150] {
+        let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+        put_many(&cluster, 0, 0, 20).await;
+        cluster.hashes().await.unwrap();
+        cluster.kill_all().unwrap();
+        let (folder, older) = (cluster.members()[1].data_dir(), cluster.folder().join("older"));
+        copy(&folder, &older);
+        start_only(&mut cluster, [0, 1]).await;
+        put_many(&cluster, 0, 20, 70).await;
+        let first_term = term(&cluster, 0).await;
+        for at in [0, 1] {
+            cluster.member(at).kill().unwrap();
+        }
+        put_back(&older, &folder);
+        start_only(&mut cluster, [1, 2]).await;
+        // After a split vote, the first history has a later term. It would then win, and the other two members would end.
+        while term(&cluster, 1).await < first_term {
+            move_leader_often(&cluster, [1, 2]).await;
+        }
+        put_many(&cluster, 1, 1000, later_writes).await;
+        cluster.launch(0).unwrap();
+        let log = refusal(&mut cluster, 0).await;
+        check(&log, "the other members have lost entries that this one knows to be committed");
+
+        for at in [1, 2] {
+            cluster.member(at).kill().unwrap();
+        }
+        cluster.member(0).flag("--force-new-cluster");
+        start_only(&mut cluster, [0]).await;
+        assert_eq!(count(&mut cluster.members()[0].client().await.unwrap()).await, 90, "{later_writes}");
+    }
+}
+
+async fn term(cluster: &Cluster, at: usize) -> u64 {
+    cluster.members()[at].client().await.unwrap().status().await.unwrap().raft_term()
+}
+
+async fn start_only<const N: usize>(cluster: &mut Cluster, members: [usize; N]) {
+    for at in members {
+        cluster.launch(at).unwrap();
+    }
+    for at in members {
+        cluster.member(at).ready().await.unwrap();
     }
 }
 

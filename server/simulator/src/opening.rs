@@ -49,7 +49,7 @@ pub async fn open(log: Result<Wal, String>, databases: &Databases) -> Result<(Wa
         true => Ended::DataLost { reason: last_words::chain(&error), committed: last_committed(&log) },
         false => Ended::Failed(last_words::chain(&error)),
     })?;
-    agreement::ensure(&log, &store).await.map_err(|error| match error {
+    agreement::ensure(&log, &store, Path::new(STORE)).await.map_err(|error| match error {
         node::Error::LogBehindStore { .. } | node::Error::StoreTooOld { .. } => {
             data_lost(last_words::chain(&error), &log, &store)
         }

@@ -1,4 +1,4 @@
-//! Answers the clients and probes of a member that has lost data, until the other members have replaced it.
+//! Answers the clients and probes of a member that has lost data, until the other members have replaced it or it has rebuilt its store.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,14 +22,25 @@ use crate::traffic::Totals;
 /// Most connections at a time. Each request is answered at once.
 const CONNECTIONS: usize = 1000;
 
-/// Answer to clients. They don't get the reason, because it contains names of files. `etcdctl` recognises "this member", and then tries only
-/// others.
-const REFUSAL: &str = "etcdserver: this member waits until the others have replaced it, because it has lost data";
+/// The repair that a member waits for. `/livez` succeeds, because a restart wouldn't help. `/readyz` names the reason.
+pub enum Waiting {
+    /// The others replace this member. `reason` says what it has lost.
+    Replacement { reason: String },
+    /// This member applies its whole log to an empty store.
+    Rebuild,
+}
 
-/// What a waiting member reports to probes. `/livez` succeeds, because a restart wouldn't help. `/readyz` names the reason.
-pub struct Waiting {
-    /// What the member has lost.
-    pub reason: String,
+impl Waiting {
+    /// Returns the answer to clients. They don't get the reason, because it contains names of files. `etcdctl` recognises "this member", and
+    /// then tries only others.
+    fn refusal(&self) -> &'static str {
+        match self {
+            Self::Replacement { .. } => {
+                "etcdserver: this member waits until the others have replaced it, because it has lost data"
+            }
+            Self::Rebuild => "etcdserver: this member rebuilds its store from its log",
+        }
+    }
 }
 
 impl admin::Probe for Waiting {
@@ -38,7 +49,12 @@ impl admin::Probe for Waiting {
     }
 
     fn damage(&self) -> Option<String> {
-        Some(format!("the member waits until the others have replaced it, because it has lost data: {}", self.reason))
+        Some(match self {
+            Self::Replacement { reason } => {
+                format!("the member waits until the others have replaced it, because it has lost data: {reason}")
+            }
+            Self::Rebuild => "the member rebuilds its store from its log".to_owned(),
+        })
     }
 
     fn leader(&self) -> Option<u64> {
@@ -76,8 +92,11 @@ pub async fn answer_during<'a, T>(
     let stop = CancellationToken::new();
     let connections = Arc::new(Semaphore::new(CONNECTIONS));
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
+    let refusal = admin.probe.refusal();
+    // For calls in JSON, and other paths.
+    let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
     let router = admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access);
-    let serve = move |request: Request<Incoming>, _: &Totals| answer(request, &router);
+    let serve = move |request: Request<Incoming>, _: &Totals| answer(request, &router, refusal);
     let served = listeners
         .map(|listener| listener.serve_for_now(serve.clone(), connections.clone(), Arc::default, stop.clone()));
     let working = async {
@@ -89,18 +108,17 @@ pub async fn answer_during<'a, T>(
     output
 }
 
-fn answer(request: Request<Incoming>, router: &Router) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+fn answer(
+    request: Request<Incoming>,
+    router: &Router,
+    refusal: &str,
+) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
     if is_grpc(&request) {
         // Reads the rest of the request. Otherwise, HTTP/2 could reset the stream before the client has the answer.
         drop(unread::Read::new(request.into_body()));
-        return Box::pin(std::future::ready(Ok(Status::unavailable(REFUSAL).into_http())));
+        return Box::pin(std::future::ready(Ok(Status::unavailable(refusal).into_http())));
     }
     admin::serve(router.clone(), request)
-}
-
-/// Answers calls in JSON, and other paths.
-async fn refuse() -> axum::response::Response {
-    admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL)
 }
 
 #[cfg(test)]
@@ -132,7 +150,7 @@ mod tests {
         let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
         let listeners = Listener::bind_all(&[url], None, &held::options()).await.unwrap();
         let admin = Admin {
-            probe: Arc::new(Waiting { reason: "the disk has lost the last writes".to_owned() }),
+            probe: Arc::new(Waiting::Replacement { reason: "the disk has lost the last writes".to_owned() }),
             metrics: Arc::new(Metrics::new(false)),
             request_timeout: Duration::from_secs(1),
             debugged: None,

@@ -9,6 +9,7 @@
 //! - The log has lost its end.
 
 use std::io;
+use std::path::Path;
 
 use super::Error;
 use crate::position::Position;
@@ -16,17 +17,17 @@ use crate::store::Store;
 use crate::wal::{Wal, receipt};
 
 /// Makes the log continue after the store's last entry, if the log lacks this entry although no disk has lost anything. Returns an error if
-/// log and store don't fit together.
-pub async fn ensure(wal: &Wal, store: &Store) -> Result<(), Error> {
+/// log and store don't fit together; it names `folder`, the member's data folder.
+pub async fn ensure(wal: &Wal, store: &Store, folder: &Path) -> Result<(), Error> {
     let (purged, last, applied) = (wal.purged(), wal.last(), store.applied());
     if applied.index < purged.index {
-        return Err(Error::StoreTooOld { applied: applied.index, first: purged.index + 1 });
+        return Err(Error::StoreTooOld { folder: folder.to_owned(), applied: applied.index, first: purged.index + 1 });
     }
     if applied.index == purged.index || wal.term_of(applied.index) == Some(applied.term) {
         return Ok(());
     }
     if !has_waited(wal, store)? && store.installed()? != Some(applied) {
-        return Err(Error::LogBehindStore { last: last.index, applied: applied.index });
+        return Err(Error::LogBehindStore { folder: folder.to_owned(), last: last.index, applied: applied.index });
     }
     tracing::info!(%last, %applied, "the log continues after the last entry that the store has applied");
     follow(wal, applied).await.map_err(Error::FollowStore)
@@ -48,8 +49,6 @@ async fn follow(wal: &Wal, applied: Position) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
     use crate::store::{self, Writer, apply};
     use crate::wal::{self, Entry, EntryKind};
@@ -88,7 +87,7 @@ mod tests {
         let (store, mut writer) = store_at(&place("store"), Position::new(1, 3));
         writer.replace_with(store.prepare(&place("received")).unwrap()).unwrap();
 
-        ensure(&wal, &store).await.unwrap();
+        ensure(&wal, &store, folder.path()).await.unwrap();
         assert_eq!((wal.purged(), wal.last()), (snapshot, snapshot));
         append(&wal, 2, 7).await;
         wal.close().await.unwrap();
@@ -102,8 +101,8 @@ mod tests {
         let wal = log_through(&folder.path().join("wal"), 9).await;
         follow(&wal, Position::new(1, 5)).await.unwrap();
         let (store, _writer) = store_at(&folder.path().join("store"), Position::new(1, 3));
-        let refused = ensure(&wal, &store).await;
-        let Err(error @ Error::StoreTooOld { applied: 3, first: 6 }) = refused else { panic!("{refused:?}") };
+        let refused = ensure(&wal, &store, folder.path()).await;
+        let Err(error @ Error::StoreTooOld { applied: 3, first: 6, .. }) = refused else { panic!("{refused:?}") };
         assert!(error.to_string().contains("the store is missing or too old for this log"), "{error}");
     }
 
@@ -115,7 +114,7 @@ mod tests {
         let logged = wal.clone();
         writer.follow_log(move || logged.last_on_disk());
         writer.apply(vec![apply::Entry { position: Position::new(1, 9), payload: apply::Payload::Blank }]).unwrap();
-        ensure(&wal, &store).await.unwrap();
+        ensure(&wal, &store, folder.path()).await.unwrap();
         assert_eq!(wal.last(), Position::new(1, 9));
     }
 
@@ -133,7 +132,7 @@ mod tests {
         wal.close().await.unwrap();
         let (wal, recovered) = Wal::open(&folder.path().join("wal"), wal::Options::default()).unwrap();
         assert_eq!(recovered.last, Position::new(1, 9));
-        ensure(&wal, &store).await.unwrap();
+        ensure(&wal, &store, folder.path()).await.unwrap();
         assert_eq!(wal.last(), applied);
     }
 
@@ -154,7 +153,7 @@ mod tests {
         drop(waiting);
         let (wal, recovered) = Wal::open(&place, wal::Options::default()).unwrap();
         assert_eq!(recovered.last, Position::new(1, 9));
-        ensure(&wal, &store).await.unwrap();
+        ensure(&wal, &store, folder.path()).await.unwrap();
         assert_eq!(wal.last(), applied);
     }
 
@@ -163,7 +162,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let wal = log_through(&folder.path().join("wal"), 5).await;
         let (store, _writer) = store_at(&folder.path().join("store"), Position::new(1, 6));
-        let refused = ensure(&wal, &store).await;
-        assert!(matches!(refused, Err(Error::LogBehindStore { last: 5, applied: 6 })), "{refused:?}");
+        let refused = ensure(&wal, &store, folder.path()).await;
+        assert!(matches!(refused, Err(Error::LogBehindStore { last: 5, applied: 6, .. })), "{refused:?}");
     }
 }

@@ -41,15 +41,17 @@ pub enum Error {
     )]
     LogMissing { member: PathBuf, wal: PathBuf },
     #[error(
-        "the log ends at entry {last}, but the store has applied entries through {applied}: the disk has lost the end of the log. A single \
-         member may have lost its last writes: restore a snapshot, or continue with the data in the store by --force-new-cluster"
+        "the log ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost the end of the log. A \
+         single member may have lost its last writes: restore a snapshot, or continue with the data in the store by --force-new-cluster",
+        folder.display()
     )]
-    LogBehindStore { last: u64, applied: u64 },
+    LogBehindStore { folder: PathBuf, last: u64, applied: u64 },
     #[error(
-        "the store ends at entry {applied}, and the log begins at entry {first}: the store is missing or too old for this log. Put the store \
-         back, remove the member and add a new one, or restore a snapshot"
+        "the store in {} ends at entry {applied}, and the log begins at entry {first}: the store is missing or too old for this log. Put the \
+         store back, remove the member and add a new one, or restore a snapshot",
+        folder.display()
     )]
-    StoreTooOld { applied: u64, first: u64 },
+    StoreTooOld { folder: PathBuf, applied: u64, first: u64 },
     #[error("--force-new-cluster is refused: {0}")]
     ForceRefused(&'static str),
     /// Has the ids and addresses of the members that run.

@@ -15,6 +15,7 @@ mod rescue;
 mod secret_test;
 mod security;
 mod settings;
+mod sockets;
 #[cfg(test)]
 mod test_config;
 
@@ -33,7 +34,6 @@ use crate::disk::RealDisk;
 use crate::full_disk::{Disks, Patience};
 use crate::http::client::auth::{self, Authority};
 use crate::http::listener::{self, Listener};
-use crate::http::waiting::{self, Waiting};
 use crate::http::{admin, client, gateway, peer};
 use crate::jobs::{self, Lessor};
 use crate::last_words;
@@ -50,6 +50,7 @@ pub use error::Error;
 use observers::RaftTimes;
 use open::{Opened, Start, open};
 use security::Security;
+use sockets::Sockets;
 
 /// File descriptors that clients can't use, because the store, the log and the peers need them. etcd reserves the same
 /// number.
@@ -147,7 +148,11 @@ async fn run_opened(
     let Opened { wal, store, writer, identified, was_here } = opened;
     let observer = Arc::new(RaftTimes::new(metrics.clone(), identified.member_id, config.warning_apply_duration));
     let options = raft_options(config, &identified, security.to_peers.clone(), observer.clone());
-    let raft = match raft::start(options, wal.clone(), store.clone(), writer).await {
+    let is_rebuilt = was_here && store.applied().index == 0;
+    let starting = raft::start(options, wal.clone(), store.clone(), writer);
+    let started =
+        if is_rebuilt { sockets.answer_during_rebuild(config, metrics, starting).await } else { starting.await };
+    let raft = match started {
         Err(error) if patience.needs_restart() => {
             // Clients and other members must not wait for answers.
             drop(sockets);
@@ -223,7 +228,7 @@ async fn wait_for_space(error: &raft::StartError, disks: Disks, stop: &Cancellat
 
 fn look_at_disks(config: &Config, folder: &DataFolder) -> Disks {
     let mut disks = Disks::new(&config.data_dir, folder.member(), &config.wal_path(), folder.reserve());
-    if let Err(error) = disks.look(|| 0) {
+    if let Err(error) = disks.make_room_for_start() {
         tracing::warn!(%error, "can't find out how much space the disk has");
     }
     disks
@@ -395,61 +400,6 @@ fn keepalive_timeout(config: &Config) -> Duration {
 
 fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
-}
-
-/// All listening sockets. They are bound before anything is written, so that a port in use can't leave an incomplete
-/// data folder.
-#[derive(Default)]
-struct Sockets {
-    peers: Vec<Listener>,
-    clients: Vec<Listener>,
-    client_http: Vec<Listener>,
-    metrics: Vec<Listener>,
-}
-
-impl Sockets {
-    async fn bind(config: &Config, security: &Security) -> Result<Self, listener::Error> {
-        let client = listener::Options {
-            max_concurrent_streams: config.max_concurrent_streams,
-            keepalive_interval: config.grpc_keepalive_interval,
-            keepalive_timeout: keepalive_timeout(config),
-            reuse_port: config.socket_reuse_port,
-            drain: Duration::from_secs(5),
-        };
-        let peer = listener::Options {
-            max_concurrent_streams: 10_000,
-            keepalive_interval: Some(config.raft_read_timeout),
-            keepalive_timeout: config.raft_write_timeout,
-            reuse_port: config.socket_reuse_port,
-            // Short, because a leader's append stream never ends by itself.
-            drain: Duration::from_millis(200),
-        };
-        let clients = security.clients.as_ref();
-        Ok(Self {
-            peers: Listener::bind_all(&config.listen_peer_urls, security.peers.as_ref(), &peer).await?,
-            clients: Listener::bind_all(&config.listen_client_urls, clients, &client).await?,
-            client_http: Listener::bind_all(&config.listen_client_http_urls, clients, &client).await?,
-            metrics: Listener::bind_all(&config.listen_metrics_urls, clients, &client).await?,
-        })
-    }
-
-    /// Answers clients and probes while the member waits for its replacement, which is over when `replaced` has ended.
-    async fn answer_during<T>(
-        &self,
-        config: &Config,
-        metrics: &Arc<Metrics>,
-        reason: &str,
-        replaced: impl Future<Output = T>,
-    ) -> T {
-        let admin = admin::Admin {
-            probe: Arc::new(Waiting { reason: reason.to_owned() }),
-            metrics: metrics.clone(),
-            request_timeout: config.request_timeout(),
-            debugged: None,
-        };
-        let listeners = self.clients.iter().chain(&self.client_http).chain(&self.metrics);
-        waiting::answer_during(replaced, listeners, &admin, access(config)).await
-    }
 }
 
 fn access(config: &Config) -> admin::Access {

@@ -18,6 +18,7 @@ use crate::dial::Dial;
 use crate::disk::RealDisk;
 use crate::former;
 use crate::full_disk::Patience;
+use crate::http::waiting::Waiting;
 use crate::last_words;
 use crate::metrics::Metrics;
 use crate::position::Position;
@@ -197,7 +198,7 @@ impl Opening<'_> {
             },
             Err(error) => return Err(error.into()),
         };
-        match agreement::ensure(&wal, &store).await {
+        match agreement::ensure(&wal, &store, &self.config.data_dir).await {
             Ok(()) => Ok(Found::Whole(Box::new(Whole { wal, recovered, store, writer }))),
             Err(error @ (Error::LogBehindStore { .. } | Error::StoreTooOld { .. })) => {
                 self.give_up(error, wal, Some(&store)).await
@@ -285,7 +286,8 @@ impl Opening<'_> {
         );
         let rejoined = bootstrap::rejoin(self.config, self.dial, &loss, self.raft_times(loss.id));
         let rejoined = self.stop.run_until_cancelled(rejoined);
-        match self.sockets.answer_during(self.config, self.metrics, &loss.reason, rejoined).await.transpose()? {
+        let waiting = Waiting::Replacement { reason: loss.reason.clone() };
+        match self.sockets.answer_during(self.config, self.metrics, waiting, rejoined).await.transpose()? {
             Some(true) => {}
             Some(false) => return Ok(Start::Removed),
             None => return Ok(Start::Stopped),

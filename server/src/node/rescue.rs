@@ -38,7 +38,7 @@ impl Opening<'_> {
             Ok(true) => Ok(()),
             Ok(false) => Err(Error::ForceRefused("this member has no data that can be read. Restore a snapshot")),
             Err(wal::Error::Purged { first_index: first, .. }) => {
-                Err(Error::StoreTooOld { applied: start.index, first })
+                Err(Error::StoreTooOld { folder: self.config.data_dir.clone(), applied: start.index, first })
             }
             Err(error) => Err(error.into()),
         }

@@ -35,7 +35,7 @@ impl LogStore {
     }
 
     /// Reads entries as [`read`](Self::read) does. If they aren't in memory, reads them on a thread that may wait for the disk.
-    async fn read_aside(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
+    pub async fn read_aside(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
         if self.wal.is_recent(first) {
             return self.read(first, end, limit_bytes);
         }

@@ -18,6 +18,7 @@
 //! | which member leads next, and when a transfer has failed | `transfer::Handover` | `transfer` |
 //! | when to take a snapshot, so that log entries can be deleted | `snapshot_cadence::Cadence` | `snapshot_cadence` |
 //! | whether a member has lost data | `acknowledged`, `beats::Reports` | `peer`, `beats` |
+//! | whether two members have different histories | `fork` | `network`, `peer` |
 //!
 //! The transcripts in `testdata/` show these decisions in plain words, and `transcript` checks them.
 //!
@@ -31,6 +32,7 @@ mod beats;
 mod candidacy;
 mod contact;
 mod election;
+mod fork;
 mod forward;
 mod handle;
 mod hash;

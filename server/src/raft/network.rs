@@ -25,7 +25,8 @@ use super::observer::Direction;
 use super::snapshot::{Folder, Snapshot};
 use super::transport::{ACKNOWLEDGED_HEADER, Traffic, Transport};
 use super::types::{self, LogId, Peer, TypeConfig, Vote};
-use super::{snapshot_send, wire};
+use super::{fork, snapshot_send, wire};
+use crate::wal::Wal;
 
 type C = TypeConfig;
 
@@ -148,11 +149,11 @@ async fn within<T>(
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
 /// Returns the messages of an append stream. Notes each in `sent` before it goes out.
-fn send_requests<S>(input: S, sent: mpsc::Sender<InFlight>) -> impl Stream<Item = AppendRequest>
+fn send_requests<S>(input: S, sent: mpsc::Sender<InFlight>, log: Option<Wal>) -> impl Stream<Item = AppendRequest>
 where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    futures::stream::unfold((input, sent), |(mut input, sent)| async move {
+    futures::stream::unfold((input, sent, log, None), |(mut input, sent, log, last_sent)| async move {
         // Waits for a free place before it takes the next request, so that the request has all entries that have
         // arrived by then.
         let place = sent.clone().reserve_owned().await.ok()?;
@@ -165,7 +166,12 @@ where
         let prev = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         place.send((request.vote.leader_id.term, prev, last));
-        Some((wire::append_request(request), (input, sent)))
+        // If the request continues the one before it, the member has that entry from this stream.
+        let sum = match (&log, prev.filter(|_| prev != last_sent)) {
+            (Some(log), Some(prev)) => fork::sum_at(log, types::position(&prev)).await,
+            _ => None,
+        };
+        Some((AppendRequest { sum, ..wire::append_request(request) }, (input, sent, log, last)))
     })
 }
 
@@ -241,6 +247,10 @@ impl RaftNetworkV2<C> for Network {
         let mut message = wire::append_request(rpc);
         let beats = self.transport.beats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = beats.map(|beats| beats.call(self.target));
+        // A member that returns with another history must notice that before its answer can depose this leader.
+        if let Some(log) = self.transport.log().filter(|_| !self.transport.answers(self.target)) {
+            message.sum = fork::last_sum(log).await;
+        }
         let request = self.transport.request(self.target, message);
         let begun = Instant::now();
         let last = self.last_heartbeat.replace(begun);
@@ -280,7 +290,8 @@ impl RaftNetworkV2<C> for Network {
             }
             self.failed = true;
             let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT);
-            let mut request = self.transport.request(self.target, send_requests(input, sent));
+            let requests = send_requests(input, sent, self.transport.log().cloned());
+            let mut request = self.transport.request(self.target, requests);
             let acknowledged = self.acknowledged.clone();
             if let Ok(value) = acknowledged.lock().to_header().parse() {
                 request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);

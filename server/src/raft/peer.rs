@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use quorate_proto::peer;
 use tokio::sync::oneshot;
 
@@ -14,7 +14,7 @@ use super::observer::{Direction, Transfer};
 use super::propose::Decision;
 use super::rejoin::CommittedLost;
 use super::types::{self, TypeConfig};
-use super::{snapshot_receive, wire};
+use super::{fork, snapshot_receive, wire};
 use crate::store;
 
 /// Error of a call from another member.
@@ -64,22 +64,31 @@ impl Handle {
         &self,
         requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
     ) -> impl Stream<Item = Result<peer::AppendResponse, Refusal>> + Send + 'static {
-        // A message that can't be read ends the stream. Earlier messages are still answered.
-        let inner = self.0.clone();
-        let requests = requests.inspect(move |request| inner.core.note_call(request));
-        let requests = requests.map(wire::append_request_from_wire).scan((), |(), request| {
-            futures::future::ready(match request {
-                Ok(request) => Some(request),
+        // A message that is refused ends the stream. Earlier messages are still answered.
+        let requests = futures::stream::unfold((requests.boxed(), self.clone()), |(mut requests, member)| async move {
+            match member.read_append(requests.next().await?).await {
+                Ok(request) => Some((request, (requests, member))),
                 Err(error) => {
-                    tracing::warn!(%error, "a leader's append can't be read");
+                    tracing::warn!(error = &error as &dyn std::error::Error, "refused a leader's append");
                     None
                 }
-            })
+            }
         });
         self.0.core.raft.stream_append(requests).map(|result| match result {
             Ok(result) => Ok(wire::append_response_to_wire(AppendEntriesResponse::from(result))),
             Err(fatal) => Err(stopped(fatal)),
         })
+    }
+
+    /// Reads a leader's request. Stops this member if the leader has another history.
+    async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Refusal> {
+        self.0.core.note_call(&request);
+        if let Some(position) = fork::find(&self.0.core.wal, &request).await {
+            tracing::error!(%position, "the leader has another entry at this position: two members have led the same term");
+            self.declare_committed_lost();
+            return Err(stopped("its log belongs to another history"));
+        }
+        Ok(wire::append_request_from_wire(request)?)
     }
 
     /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote for a leader without
@@ -97,9 +106,8 @@ impl Handle {
     /// openraft answers an append only when all earlier entries are on disk. But a heartbeat only asks whether this member still follows.
     /// With a slow disk the answer would come too late, and the leader would lose its quorum.
     pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, Refusal> {
-        self.0.core.note_call(&request);
         let beat = request.beat;
-        let request = wire::append_request_from_wire(request)?;
+        let request = self.read_append(request).await?;
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
         let answered = self.0.core.raft.append_entries(request);
         // Raft gets this question after the request, because the first poll below passes the request on.

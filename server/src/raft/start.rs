@@ -156,7 +156,7 @@ fn open_transport(options: &Options, wal: &Wal, beats: Arc<Beats>) -> Transport 
         options.dial.clone(),
         options.observer.clone(),
     );
-    let transport = transport.with_beats(beats);
+    let transport = transport.with_beats(beats).with_log(wal.clone());
     let member_id = options.identity.member_id;
     if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != member_id) {
         transport.led().note(state.vote, state.term);

@@ -27,6 +27,7 @@ use super::wire;
 use crate::dial::{self, Dial};
 use crate::identity::Identity;
 use crate::traffic::{Meter, Metered};
+use crate::wal::Wal;
 
 type C = TypeConfig;
 
@@ -67,6 +68,8 @@ pub struct Transport {
     reminded: Arc<watch::Sender<Acknowledged>>,
     /// `None` if this process doesn't exchange heartbeats, because it isn't running as a member yet.
     beats: Option<Arc<Beats>>,
+    /// This member's log. `None` in the same case.
+    log: Option<Wal>,
     dial: Dial,
     observer: Arc<dyn Observer>,
 }
@@ -141,6 +144,7 @@ impl Transport {
             doubts: Arc::default(),
             reminded: Arc::default(),
             beats: None,
+            log: None,
             dial,
             observer,
         }
@@ -148,6 +152,14 @@ impl Transport {
 
     pub fn with_beats(self, beats: Arc<Beats>) -> Self {
         Self { beats: Some(beats), ..self }
+    }
+
+    pub fn with_log(self, log: Wal) -> Self {
+        Self { log: Some(log), ..self }
+    }
+
+    pub fn log(&self) -> Option<&Wal> {
+        self.log.as_ref()
     }
 
     /// Returns the id of this member.

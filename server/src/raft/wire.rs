@@ -60,6 +60,7 @@ pub fn append_request(rpc: AppendEntriesRequest<C>) -> peer::AppendRequest {
         entries: rpc.entries.into_iter().map(entry_to_wire).collect(),
         committed: rpc.leader_commit.as_ref().map(log_id_to_wire),
         beat: None,
+        sum: None,
     }
 }
 

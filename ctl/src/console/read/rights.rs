@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_grant_for_all_keys_covers_each() {
         let rights = Rights::Granted(vec![grant(Type::Read, "\0", "\0")]);
-        assert!(rights.allow(Right::Read, &KeyRange::with_prefix(Bytes::new())));
+        assert!(rights.allow(Right::Read, &KeyRange::with_prefix("".into())));
         assert!(rights.allow(Right::Read, &KeyRange::single("a".into())));
     }
 

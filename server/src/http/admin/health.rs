@@ -123,7 +123,7 @@ async fn health<P: Probe>(method: Method, uri: Uri, Extension(admin): Extension<
     plain_error(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
-/// Returns the first problem, in etcd's order: alarms, missing leader, failed read.
+/// Returns the first problem, in etcd's order: alarms, missing leader, failed read. Known damage counts as a failed read.
 async fn unhealthy<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable: bool) -> Option<String> {
     let raised = admin.probe.alarms().into_iter().find(|alarm| !excluded.iter().any(|name| name == alarm.name()));
     if let Some(alarm) = raised {
@@ -133,6 +133,10 @@ async fn unhealthy<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable
     if !serializable && admin.probe.leader().is_none() {
         tracing::warn!("serving /health false; no leader");
         return Some("RAFT NO LEADER".to_owned());
+    }
+    // Probes for liveness ask for a serializable read, and a restart repairs nothing.
+    if let Some(damage) = admin.probe.damage().filter(|_| !serializable) {
+        return Some(damage);
     }
     let error = read(admin, serializable).await.err()?;
     tracing::warn!(error, "serving /health false; Range fails");

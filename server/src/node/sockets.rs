@@ -1,0 +1,84 @@
+//! The sockets of a member, and what they answer before the member can serve.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::security::Security;
+use super::{access, keepalive_timeout};
+use crate::config::Config;
+use crate::http::admin;
+use crate::http::listener::{self, Listener};
+use crate::http::waiting::{self, Waiting};
+use crate::metrics::Metrics;
+
+/// Time for which a member that rebuilds its store lets callers wait. Most rebuilds are over by then, and `etcdctl` waits for five seconds.
+const SILENCE: Duration = Duration::from_secs(4);
+
+/// All listening sockets. They are bound before anything is written, so that a port in use can't leave an incomplete
+/// data folder.
+#[derive(Default)]
+pub struct Sockets {
+    pub peers: Vec<Listener>,
+    pub clients: Vec<Listener>,
+    pub client_http: Vec<Listener>,
+    pub metrics: Vec<Listener>,
+}
+
+impl Sockets {
+    pub async fn bind(config: &Config, security: &Security) -> Result<Self, listener::Error> {
+        let client = listener::Options {
+            max_concurrent_streams: config.max_concurrent_streams,
+            keepalive_interval: config.grpc_keepalive_interval,
+            keepalive_timeout: keepalive_timeout(config),
+            reuse_port: config.socket_reuse_port,
+            drain: Duration::from_secs(5),
+        };
+        let peer = listener::Options {
+            max_concurrent_streams: 10_000,
+            keepalive_interval: Some(config.raft_read_timeout),
+            keepalive_timeout: config.raft_write_timeout,
+            reuse_port: config.socket_reuse_port,
+            // Short, because a leader's append stream never ends by itself.
+            drain: Duration::from_millis(200),
+        };
+        let clients = security.clients.as_ref();
+        Ok(Self {
+            peers: Listener::bind_all(&config.listen_peer_urls, security.peers.as_ref(), &peer).await?,
+            clients: Listener::bind_all(&config.listen_client_urls, clients, &client).await?,
+            client_http: Listener::bind_all(&config.listen_client_http_urls, clients, &client).await?,
+            metrics: Listener::bind_all(&config.listen_metrics_urls, clients, &client).await?,
+        })
+    }
+
+    /// Answers clients and probes until `work` is done.
+    pub async fn answer_during<T>(
+        &self,
+        config: &Config,
+        metrics: &Arc<Metrics>,
+        waiting: Waiting,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let admin = admin::Admin {
+            probe: Arc::new(waiting),
+            metrics: metrics.clone(),
+            request_timeout: config.request_timeout(),
+            debugged: None,
+        };
+        let listeners = self.clients.iter().chain(&self.client_http).chain(&self.metrics);
+        waiting::answer_during(work, listeners, &admin, access(config)).await
+    }
+
+    /// Answers clients and probes if it takes long to rebuild the store from the log. Until then, their connections wait.
+    pub async fn answer_during_rebuild<T>(
+        &self,
+        config: &Config,
+        metrics: &Arc<Metrics>,
+        rebuild: impl Future<Output = T>,
+    ) -> T {
+        tokio::pin!(rebuild);
+        match tokio::time::timeout(SILENCE, &mut rebuild).await {
+            Ok(rebuilt) => rebuilt,
+            Err(_) => self.answer_during(config, metrics, Waiting::Rebuild, rebuild).await,
+        }
+    }
+}
