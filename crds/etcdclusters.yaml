@@ -1165,8 +1165,8 @@ spec:
                     type: string
                   windows:
                     description: |-
-                      Times at which updates and regular defragmentations may begin. If there are none, they begin at any time. Whatever has begun goes on
-                      to its end.
+                      Times at which updates and regular defragmentations may begin. Without windows, they can begin at any time. The operator
+                      finishes work that has begun.
                     items:
                       description: A regular time for maintenance.
                       properties:

@@ -33,7 +33,7 @@ use crate::dial::Dial;
 use crate::disk::RealDisk;
 use crate::full_disk::{Disks, Patience};
 use crate::http::client::auth::{self, Authority};
-use crate::http::listener::{self, Listener};
+use crate::http::listener::Listener;
 use crate::http::{admin, client, gateway, peer};
 use crate::jobs::{self, Lessor};
 use crate::last_words;
