@@ -155,7 +155,7 @@ struct Take {
     /// Folder for temporary files, with space for one snapshot
     #[arg(long, value_name = "FOLDER")]
     spool: PathBuf,
-    /// Compression: zstd or none
+    /// Compression: `zstd` or `none`
     #[arg(long, default_value = "zstd", value_parser = take::compression)]
     compression: Compression,
     #[command(flatten)]

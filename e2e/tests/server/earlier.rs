@@ -17,15 +17,6 @@ fn samples() -> Vec<PathBuf> {
     samples
 }
 
-/// Returns the samples that have this file. Those of the oldest releases lack some files.
-fn samples_with(file: &str) -> Vec<PathBuf> {
-    let samples = samples().into_iter().filter(|sample| sample.join(file).exists()).collect::<Vec<_>>();
-    if samples.is_empty() {
-        println!("no sample has {file}");
-    }
-    samples
-}
-
 fn run(command: &mut Command) {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
@@ -80,7 +71,7 @@ async fn data_folders_of_other_forms_are_opened() {
         // The other two members are gone.
         ("member.tgz", "a.etcd", "member.json", "--force-new-cluster"),
     ] {
-        for sample in samples_with(archive) {
+        for sample in samples() {
             let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
             unpack(&sample.join(archive), cluster.folder());
             std::fs::rename(cluster.folder().join(folder), cluster.members()[0].data_dir()).unwrap();
@@ -97,7 +88,7 @@ async fn data_folders_of_other_forms_are_opened() {
 
 #[tokio::test]
 async fn encrypted_backups_are_restored() {
-    for sample in samples_with("encrypted.tgz") {
+    for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
         unpack(&sample.join("encrypted.tgz"), cluster.folder());
         let store = format!("--store=file://{}", cluster.folder().join("encrypted").display());

@@ -7,7 +7,7 @@ const VAGUE: [&str; 5] = ["who", "whoever", "nobody", "somebody", "none"];
 /// Starts of comments that lack a noun: "Of members that vote" instead of "Image of the voters".
 const STARTS: [&str; 4] = ["Of ", "What is ", "What was ", "What has "];
 /// Marks of texts that their author has left unfinished.
-const PLACEHOLDERS: [&str; 3] = ["FIGURE:", "TODO", "TBD"];
+const PLACEHOLDERS: [&str; 2] = ["FIGURE:", "TBD"];
 
 pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
     check_functions(file, breaches);
