@@ -145,9 +145,13 @@ async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
         put(&mut client, &format!("key {key}"), 1000).await.unwrap();
     }
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    let mut revision = 1;
     wait::until("a refused delete", LIMIT, async || {
         // Also takes the space that the member gives back.
         volume.fill()?;
+        // The store can keep deletes in memory, but it writes tables after a compaction.
+        revision += 1;
+        ctl.run(&["compaction", &revision.to_string()]).await?;
         let deleted = ctl.run(&["del", "key 1"]).await?;
         let is_refused = deleted.code != 0 && deleted.stderr.contains("no space left on the disk");
         Ok(if is_refused { Look::Yes(()) } else { Look::NotYet(format!("{deleted:?}")) })
