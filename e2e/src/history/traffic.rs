@@ -20,6 +20,8 @@ const CALL_LIMIT: Duration = Duration::from_secs(2);
 const CALLS_LIMIT: usize = 500_000;
 /// Pause after a failure, so that a stopped member doesn't fill the history with refused connections.
 const REST: Duration = Duration::from_millis(20);
+/// Pause between two calls of a light client.
+const LIGHT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Endpoints and connection options of clients.
 #[derive(Clone, Debug)]
@@ -76,7 +78,22 @@ impl Traffic {
     /// Starts clients that use `keys` keys with the prefix. Each client uses one member at a time, and changes to the
     /// next one after a failure.
     pub fn start(dial: impl Into<Dial>, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
-        let dial = dial.into();
+        Self::start_with_pause(dial.into(), prefix, clients, keys, seed, None)
+    }
+
+    /// Starts such clients, which pause between their calls. They leave the processors to a Kubernetes that runs beside them.
+    pub fn start_light(dial: Dial, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
+        Self::start_with_pause(dial, prefix, clients, keys, seed, Some(LIGHT_PAUSE))
+    }
+
+    fn start_with_pause(
+        dial: Dial,
+        prefix: &str,
+        clients: usize,
+        keys: u32,
+        seed: u64,
+        pause: Option<Duration>,
+    ) -> Traffic {
         let progress = Progress::default();
         let stop = Arc::new(AtomicBool::new(false));
         let start = Instant::now();
@@ -94,7 +111,7 @@ impl Traffic {
                     seen: 0,
                     recorded: Vec::new(),
                 };
-                tokio::spawn(worker.run(stop.clone(), progress.clone()))
+                tokio::spawn(worker.run(stop.clone(), progress.clone(), pause))
             })
             .collect();
         Traffic { progress, stop, clients }
@@ -135,7 +152,7 @@ struct Worker {
 }
 
 impl Worker {
-    async fn run(mut self, stop: Arc<AtomicBool>, progress: Progress) -> Vec<Operation> {
+    async fn run(mut self, stop: Arc<AtomicBool>, progress: Progress, pause: Option<Duration>) -> Vec<Operation> {
         while !stop.load(Ordering::Relaxed) && self.recorded.len() < CALLS_LIMIT {
             let Some(mut client) = self.connected().await else { continue };
             let call = self.next_call();
@@ -163,6 +180,9 @@ impl Worker {
                 }
             }
             self.recorded.push(Operation { client: self.number, call, outcome, invoked_ns, returned_ns });
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
         }
         self.recorded
     }

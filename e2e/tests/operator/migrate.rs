@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use etcd_client::{Txn, TxnOp};
 use hyper::Method;
@@ -16,6 +16,8 @@ use crate::etcdctl::etcdctl;
 
 const KEYS: usize = 100_000;
 const KEYS_PER_TRANSACTION: usize = 100;
+/// Pause between two writes. Without it, six members would take the processors from Kubernetes.
+const PAUSE: Duration = Duration::from_millis(10);
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
 fn cluster(name: &str, more: &Value) -> String {
@@ -45,6 +47,7 @@ async fn write(dial: Dial, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>) 
             client.delete(format!("live/{}", (number * 7) % 1000), None).await.unwrap();
         }
         acknowledged.store(number, Ordering::Relaxed);
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

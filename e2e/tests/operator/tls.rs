@@ -258,7 +258,7 @@ async fn tls_is_switched_on_and_off_while_the_cluster_serves() {
     site.running("sample", 3).await.unwrap();
     assert_eq!(schemes(&site).await, ["http"; 3]);
     let (inside, plain) = (site.inside().unwrap(), site.plain_dial("sample").await.unwrap());
-    let traffic = inside.enter(|| Traffic::start(plain.clone(), "history/", 2, 4, rand::random()));
+    let traffic = inside.enter(|| Traffic::start_light(plain.clone(), "history/", 2, 4, rand::random()));
 
     site.change("sample", json!({"tls": {"peer": {"mode": "Auto"}}})).await.unwrap();
     tokio::time::sleep(Duration::from_millis(rand::random_range(500..20_000))).await;

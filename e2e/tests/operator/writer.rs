@@ -18,7 +18,7 @@ impl Writer {
     pub async fn start(site: &Operated) -> Writer {
         let inside = site.inside().unwrap();
         let (dial, follows) = site.dial_and_follow("sample").await.unwrap();
-        let traffic = inside.enter(|| Traffic::start(dial, PREFIX, 3, 8, rand::random()));
+        let traffic = inside.enter(|| Traffic::start_light(dial, PREFIX, 3, 8, rand::random()));
         Writer { inside, traffic, _follows: follows }
     }
 
