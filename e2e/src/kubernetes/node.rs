@@ -41,6 +41,13 @@ PATH=${PATH#*:}
 sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
 "#;
 
+/// Shell script that stands in for `ipset`, and hides the existing sets. For each IP version, kube-router 2.1.0 reads all sets, changes those of
+/// that version, and writes all of them back. In half of all cases, it would undo the changes of the other version.
+const IPSET: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+[ "$1" = save ] || exec ipset "$@"
+"#;
+
 /// A node, which may be running or switched off.
 #[derive(Debug)]
 pub struct Node {
@@ -207,11 +214,13 @@ impl Node {
     pub(super) fn enforce_policies(&mut self, access: &Access) -> Result<(), Error> {
         let (name, stack, programs) = (self.name(), self.stack, self.folder.join("programs"));
         let Some(machine) = &mut self.machine else { return Ok(()) };
-        let restore = programs.join("ip6tables-restore");
         std::fs::create_dir_all(&programs).map_err(Error::io(format!("making {}", programs.display())))?;
-        write(&restore, RESTORE)?;
-        std::fs::set_permissions(&restore, Permissions::from_mode(0o755))
-            .map_err(Error::io(format!("making {} executable", restore.display())))?;
+        for (name, text) in [("ip6tables-restore", RESTORE), ("ipset", IPSET)] {
+            let script = programs.join(name);
+            write(&script, text)?;
+            std::fs::set_permissions(&script, Permissions::from_mode(0o755))
+                .map_err(Error::io(format!("making {} executable", script.display())))?;
+        }
         let mut command = machine.sandbox.command_inside(tool("kube-router")?);
         command
             .env("PATH", format!("{}:{}", programs.display(), sandbox::PATH))
