@@ -122,7 +122,7 @@ fn answer(
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::path::Path;
     use std::time::Duration;
 
@@ -134,7 +134,7 @@ mod tests {
     use crate::http::held;
     use crate::metrics::Metrics;
 
-    async fn ask(socket: &Path, path: &str, kind: &str) -> String {
+    pub(crate) async fn ask(socket: &Path, path: &str, kind: &str) -> String {
         let mut stream = UnixStream::connect(socket).await.unwrap();
         let request = format!("GET {path} HTTP/1.0\r\nHost: member\r\nContent-Type: {kind}\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();

@@ -82,3 +82,35 @@ impl Sockets {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::test_config;
+    use super::*;
+    use crate::config::Url;
+    use crate::http::held;
+    use crate::http::waiting::tests::ask;
+
+    /// Without the answers, this rebuild would never end.
+    #[tokio::test]
+    async fn probes_and_clients_are_answered_during_a_long_rebuild() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("socket");
+        let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
+        let clients = Listener::bind_all(&[url], None, &held::options()).await.unwrap();
+        let sockets = Sockets { clients, ..Sockets::default() };
+        let rebuild = async {
+            for (path, status, text) in [
+                ("/livez", " 200 ", "ok"),
+                ("/readyz", " 503 ", "rebuilds its store"),
+                ("/v3/kv/put", " 503 ", "this member rebuilds"),
+            ] {
+                let answer = ask(&socket, path, "application/json").await;
+                assert!(answer.contains(status) && answer.contains(text), "{path}: {answer}");
+            }
+        };
+        let (config, metrics) = (test_config::config(&[]), Arc::new(Metrics::new(false)));
+        let rebuilt = sockets.answer_during_rebuild(&config, &metrics, rebuild);
+        tokio::time::timeout(Duration::from_secs(60), rebuilt).await.unwrap();
+    }
+}

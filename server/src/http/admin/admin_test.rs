@@ -9,6 +9,7 @@ use crate::telemetry::capture;
 #[derive(Clone)]
 struct Member {
     alarms: Vec<Alarm>,
+    damage: Option<String>,
     leader: Option<u64>,
     learner: bool,
     local: Result<(), String>,
@@ -21,6 +22,7 @@ impl Member {
     fn healthy() -> Self {
         Self {
             alarms: Vec::new(),
+            damage: None,
             leader: Some(1),
             learner: false,
             local: Ok(()),
@@ -34,6 +36,10 @@ impl Member {
 impl Probe for Member {
     fn alarms(&self) -> Vec<Alarm> {
         self.alarms.clone()
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.damage.clone()
     }
 
     fn leader(&self) -> Option<u64> {
@@ -114,6 +120,15 @@ fn health_answers_as_etcd_does() {
     ] {
         let expected = (status, "text/plain; charset=utf-8".to_owned(), body.to_owned());
         assert_eq!(check(member, "GET", path), expected, "{path}");
+    }
+}
+
+#[test]
+fn a_damaged_member_is_alive_but_neither_ready_nor_healthy() {
+    for (path, status) in [("/livez", 200), ("/health?serializable=true", 200), ("/readyz", 503), ("/health", 503)] {
+        let damaged = Member { damage: Some("a flipped bit".to_owned()), ..Member::healthy() };
+        let (found, _, body) = check(damaged, "GET", path);
+        assert_eq!((found, body.contains("a flipped bit")), (status, status == 503), "{path}: {body}");
     }
 }
 
