@@ -452,6 +452,9 @@ async fn respects_permissions(flavour: Flavour) {
             format!("--cert={}", secured.client.cert.display()),
             format!("--key={}", secured.client.key.display()),
             format!("--user={user}:hush"),
+            // The server compares passwords at a low priority, and other tests use the processors too.
+            "--dial-timeout=60s".to_owned(),
+            "--command-timeout=60s".to_owned(),
         ]
     };
     let alice = Console::start(secured.cluster.folder(), &flags("alice")).await;

@@ -13,7 +13,7 @@ use quorate_proto::peer::{self, log_entry::Payload};
 use super::log_store::LogStore;
 use super::types::{self, Entry, Proposal};
 use crate::position::Position;
-use crate::wal::Wal;
+use crate::wal::{HardState, Wal};
 
 /// Returns the checksum of an entry. `None` if the log lacks the entry, or if that isn't a request.
 pub async fn sum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
@@ -35,6 +35,14 @@ pub async fn sum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
 pub async fn last_sum(wal: &Wal) -> Option<peer::EntrySum> {
     let last = wal.last();
     if wal.is_recent(last.index) { sum_at(wal, last).await } else { None }
+}
+
+/// Returns the term of a request, if this member has followed another leader in that term. Raft would refuse such requests for ever, so they
+/// might never have an entry to compare.
+pub fn second_leader(state: HardState, own_id: u64, request: &peer::AppendRequest) -> Option<u64> {
+    let Some(peer::Vote { term, node_id: Some(leader), committed: true }) = request.vote else { return None };
+    let has_followed_another = state.vote_committed && state.vote != leader && state.vote != own_id;
+    (state.term == term && has_followed_another).then_some(term)
 }
 
 /// Returns a position at which this log has another entry than the log of the request's sender.
@@ -96,6 +104,18 @@ mod tests {
         }
         let of_later_term = peer::AppendRequest { sum: Some(sum(3, 2, b"x")), ..Default::default() };
         assert_eq!(find(&own, &of_later_term).await, None, "Raft decides between different terms");
+    }
+
+    #[test]
+    fn only_two_winners_of_one_term_prove_a_fork() {
+        let vote = Some(peer::Vote { term: 3, node_id: Some(2), committed: true });
+        let request = peer::AppendRequest { vote, ..Default::default() };
+        for (term, vote, vote_committed, expected) in
+            [(3, 3, true, Some(3)), (3, 2, true, None), (3, 3, false, None), (2, 3, true, None)]
+        {
+            let state = HardState { term, vote, vote_committed, commit: 0 };
+            assert_eq!(second_leader(state, 1, &request), expected, "{state:?}");
+        }
     }
 
     #[tokio::test]

@@ -83,8 +83,13 @@ impl Handle {
     /// Reads a leader's request. Stops this member if the leader has another history.
     async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Refusal> {
         self.0.core.note_call(&request);
-        if let Some(position) = fork::find(&self.0.core.wal, &request).await {
-            tracing::error!(%position, "the leader has another entry at this position: two members have led the same term");
+        let Core { wal, identity, .. } = &*self.0.core;
+        let forked = match fork::second_leader(wal.state().unwrap_or_default(), identity.member_id, &request) {
+            Some(term) => Some(term),
+            None => fork::find(wal, &request).await.map(|position| position.term),
+        };
+        if let Some(term) = forked {
+            tracing::error!(term, "the leader has another history: this term has had two leaders");
             self.declare_committed_lost();
             return Err(stopped("its log belongs to another history"));
         }
