@@ -9,8 +9,6 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::gateway::Gateway;
 use quorate_e2e::health;
 use quorate_e2e::wait::{self, Look};
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::process::Command;
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -70,17 +68,13 @@ async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
 #[tokio::test]
 async fn one_profile_is_taken_at_a_time_and_ends_when_its_client_disconnects() {
     let (_cluster, address) = member("--enable-pprof").await;
-    let mut asking = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET /debug/pprof/profile?seconds=60 HTTP/1.1\r\nHost: {address}\r\n\r\n");
-    asking.write_all(request.as_bytes()).await.unwrap();
-    wait::until("a refusal", LIMIT, async || {
-        let (code, body) = ask(address, "GET", "/debug/pprof/profile?seconds=1", "").await;
-        Ok(if code == 500 { Look::Yes(body) } else { Look::NotYet(format!("{code}")) })
-    })
-    .await
-    .map(|body| assert!(body.contains("cpu profiling already in use"), "{body}"))
-    .unwrap();
-    drop(asking);
+    // Either request may arrive first. The answer to the other one comes long before the end of the profile, and ends both connections.
+    let long = || ask(address, "GET", "/debug/pprof/profile?seconds=60", "");
+    let (code, body) = tokio::select! {
+        answer = long() => answer,
+        answer = long() => answer,
+    };
+    assert!(code == 500 && body.contains("cpu profiling already in use"), "{code} {body}");
     wait::until("a profile", LIMIT, async || {
         let (code, body) = ask(address, "GET", "/debug/pprof/profile?seconds=1", "").await;
         Ok(if code == 200 { Look::Yes(()) } else { Look::NotYet(body) })

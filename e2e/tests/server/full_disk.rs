@@ -27,9 +27,9 @@ async fn put_value(client: &mut Client, key: &str, value: Vec<u8>) -> Result<(),
     }
 }
 
-/// Puts a value under new keys until the server refuses because the disk is full. Returns the number of keys.
-pub async fn put_until_refused(client: &mut Client, value: &[u8]) -> i64 {
-    let mut written = 0;
+/// Puts a value under new keys until the server refuses because the disk is full. `written` keys exist already. Returns the number of
+/// all keys.
+pub async fn put_until_refused(client: &mut Client, mut written: i64, value: &[u8]) -> i64 {
     let said = loop {
         match put_value(client, &format!("key {written}"), value.to_vec()).await {
             Ok(()) => written += 1,
@@ -52,9 +52,12 @@ async fn until_refused(client: &mut Client) {
 }
 
 pub async fn until_accepted(client: &mut Client) {
-    wait::until("a put", LIMIT, async || Ok(put(client, "afterwards", 1).await.map_or_else(Look::NotYet, Look::Yes)))
-        .await
-        .unwrap();
+    put_until_accepted(client, "afterwards", b"v").await;
+}
+
+pub async fn put_until_accepted(client: &mut Client, key: &str, value: &[u8]) {
+    let put = async || Ok(put_value(client, key, value.to_vec()).await.map_or_else(Look::NotYet, Look::Yes));
+    wait::until(&format!("a put of {key}"), LIMIT, put).await.unwrap();
 }
 
 /// Starts a cluster whose first member has its own volume of limited size.

@@ -102,6 +102,7 @@ fn new_folder(cluster: &Cluster, name: &str) -> PathBuf {
 
 #[tokio::test]
 async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
+    const FITTING_KEYS: i64 = 20;
     let (cluster, _volume) = full_disk::on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
     let blocks = commands("The disk is full");
@@ -111,9 +112,12 @@ async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
     // Random values can't be compressed.
     let value: Vec<u8> = rand::random_iter().take(1 << 20).collect();
     for round in 0..2 {
-        let written = full_disk::put_until_refused(&mut client, &value).await;
-        assert!(written > 10, "{written} in round {round}");
-        assert_eq!(count(&mut client).await, written);
+        // The space returns bit by bit, so that a put may be refused after another one was accepted.
+        for key in 0..FITTING_KEYS {
+            full_disk::put_until_accepted(&mut client, &format!("key {key}"), &value).await;
+        }
+        let written = full_disk::put_until_refused(&mut client, FITTING_KEYS, &value).await;
+        assert_eq!(count(&mut client).await, written, "round {round}");
         let printed = values.run(delete).unwrap();
         let revision = printed.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).unwrap();
         values.clone().set("REVISION", revision).run(compact).unwrap();
