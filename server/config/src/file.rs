@@ -73,6 +73,7 @@ pub fn read(path: &str, bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Given
     if entries.is_empty() {
         notices.push(Notice::FileEmpty { path: path.to_owned() });
     }
+    notices.extend(yaml::find_lost_values(&text).map(|line| Notice::FileValueLost { line }));
     let mut file = File { path, given: Given::default(), notices };
     file.given.from_file = true;
     file.given.typed_name = yaml::typed_name(&text);

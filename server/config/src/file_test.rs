@@ -95,6 +95,8 @@ fn an_ambiguous_value_is_refused_with_its_line_and_the_fix() {
         ("'new'", "'new.'", ["line 14", "initial-cluster-state", "write new or existing"]),
         ("'new'", "'\u{ff4e}\u{ff45}\u{ff57}'", ["line 14", "initial-cluster-state", "write new or existing"]),
         ("'blue'", "\u{201c}blue\u{201d}", ["line 13", "initial-cluster-token", "typographic quotes"]),
+        ("'blue'", "*blue", ["line 13", "first character", "put the value in quotes"]),
+        ("'blue'", "!blue", ["line 13", "first character", "put the value in quotes"]),
         ("20000", "20,000", ["line 6", "snapshot-count", "write a whole number"]),
         ("warn", "loud", ["line 20", "log-level", "use debug, info"]),
         (": 2000\n", ": 100\n", ["line 8", "election-timeout", "at least as 5 times"]),
@@ -119,6 +121,16 @@ fn a_file_without_settings_is_used_with_a_warning() {
         let (config, notices) = serve(read_bytes(nothing.as_bytes()));
         assert_eq!(config.name, "default");
         assert!(notices.contains(&Notice::FileEmpty { path: "f".to_owned() }), "{nothing:?}");
+    }
+}
+
+#[test]
+fn a_value_that_yaml_ignores_is_reported() {
+    let is_reported = |file: &str| serve(read_bytes(file.as_bytes())).1.contains(&Notice::FileValueLost { line: 2 });
+    for (value, expected) in
+        [("&abc", true), ("#abc", true), ("'&abc'", false), ("# no token", false), ("&abc\nwal-dir: *abc", false)]
+    {
+        assert_eq!(is_reported(&format!("name: m1\ninitial-cluster-token: {value}\n")), expected, "{value}");
     }
 }
 

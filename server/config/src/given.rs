@@ -64,7 +64,9 @@ impl Given {
             if flag.group == Group::Legacy {
                 notices.push(Notice::Ignored { flag: flag.name.to_owned() });
             }
-            if flag.read(flag.default).ok().as_ref() == Some(value) {
+            // etcd warns about a deprecated flag even if it has its default.
+            let is_deprecated = !self.from_file && ["max-snapshots", "v2-deprecation"].contains(&flag.name);
+            if !is_deprecated && flag.read(flag.default).ok().as_ref() == Some(value) {
                 continue;
             }
             if let Effect::None(reason) = flag.effect {

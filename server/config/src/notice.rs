@@ -17,6 +17,10 @@ pub enum Notice {
     FileKeyIgnored {
         key: String,
     },
+    /// A value in the configuration file is an anchor or a comment for YAML, so that the key has no value.
+    FileValueLost {
+        line: usize,
+    },
     EnvUsed {
         name: String,
         value: String,
@@ -108,6 +112,13 @@ fn log_without_effect(flag: &str, reason: &str) {
     tracing::warn!(flag, reason, note, "{text}");
 }
 
+fn log_lost_value(line: usize) {
+    tracing::warn!(
+        line,
+        "a key of the configuration file has its default, because YAML ignores a value that begins with & or #: put it in quotes"
+    );
+}
+
 impl Notice {
     pub fn log(&self) {
         match self {
@@ -119,6 +130,7 @@ impl Notice {
                 tracing::warn!(path, "the configuration file has no settings, so all of them have their defaults")
             }
             Self::FileKeyIgnored { key } => tracing::warn!(key, "ignored an unknown key of the configuration file"),
+            Self::FileValueLost { line } => log_lost_value(*line),
             Self::EnvUsed { name, value } => tracing::info!(
                 "variable-name" = name,
                 "variable-value" = secret::setting(name, value),

@@ -67,7 +67,7 @@ pub enum Effect {
 const BBOLT: Effect = Effect::None("it tunes bbolt, and the data is in RocksDB");
 const FSYNC_GROUPS: Effect = Effect::None("every batch of applied entries is one write");
 const ELECTIONS: Effect =
-    Effect::None("a member that starts waits one election timeout, whatever the number of members");
+    Effect::None("a member that starts waits half an election timeout, and longer only for other voters");
 const ADDRESSES: Effect = Effect::None("listeners always have SO_REUSEADDR");
 const SEGMENTS: Effect = Effect::None("log files are kept as long as their entries are needed, and no longer");
 const LOCKED: Effect = Effect::None("pages are not locked into memory");

@@ -83,8 +83,7 @@ pub fn find_mistake(text: &str) -> Option<String> {
     (1..).zip(text.lines()).find_map(|(number, line)| {
         let content = line.trim_start();
         let indent = &line[..line.len() - content.len()];
-        let is_key = |key: &str| key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-        let value = content.split_once(':').filter(|(key, _)| is_key(key)).map_or("", |(_, value)| value);
+        let value = value_of(content);
         let fix = if content.starts_with("```") {
             "is a code fence of Markdown: remove it"
         } else if indent.contains('\t') && !is_json {
@@ -93,11 +92,30 @@ pub fn find_mistake(text: &str) -> Option<String> {
             "has a no-break space, as in text from web pages: type a normal space"
         } else if !value.is_empty() && !value.starts_with("//") && !value.starts_with(char::is_whitespace) {
             "needs a space after the colon"
+        } else if value.trim_start().starts_with(['!', '*', '@', '%', '`']) {
+            "has a value whose first character has a meaning in YAML: put the value in quotes"
         } else {
             return None;
         };
         Some(format!("line {number} {fix}"))
     })
+}
+
+/// Returns the lines whose value is one word that YAML takes for a comment, or for an anchor that the text doesn't use. Generated tokens and
+/// passwords can look like that.
+pub fn find_lost_values(text: &str) -> impl Iterator<Item = usize> {
+    let is_lost = |value: &str| match value.strip_prefix('&') {
+        Some(anchor) => !text.contains(&format!("*{anchor}")),
+        None => value.len() > 1 && value.starts_with('#'),
+    };
+    let values = (1..).zip(text.lines()).map(|(number, line)| (number, value_of(line.trim_start()).trim()));
+    values.filter(move |(_, value)| !value.contains(char::is_whitespace) && is_lost(value)).map(|(number, _)| number)
+}
+
+/// Returns the text after the colon, if a line without its indentation begins with a key.
+fn value_of(line: &str) -> &str {
+    let is_key = |key: &str| key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    line.split_once(':').filter(|(key, _)| is_key(key)).map_or("", |(_, value)| value)
 }
 
 /// Where a text has values, lists and maps.
