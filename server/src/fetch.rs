@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::uri::PathAndQuery;
-use http::{Response, Uri};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use http::Response;
+use http_body_util::{BodyExt, Limited};
 use quorate_tls::address::Address;
 
 use crate::dial::Dial;
@@ -23,11 +20,7 @@ pub async fn get(dial: &Dial, url: &str, path: &'static str) -> Option<Response<
 
 async fn ask(dial: &Dial, url: &str, path: &'static str) -> Option<Response<Bytes>> {
     let address = Address::parse(url, false).ok()?;
-    let mut uri = address.uri().clone().into_parts();
-    uri.path_and_query = Some(PathAndQuery::from_static(path));
-    let uri = Uri::from_parts(uri).ok()?;
-    let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(dial.clone().to(address));
-    let (head, body) = client.get(uri).await.ok()?.into_parts();
+    let (head, body) = dial.get(&address, path).await.ok()?.into_parts();
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await.ok()?;
     Some(Response::from_parts(head, body.to_bytes()))
 }

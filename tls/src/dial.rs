@@ -6,9 +6,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use http::Uri;
+use http::uri::PathAndQuery;
+use http::{Response, Uri};
+use http_body_util::Empty;
+use hyper::body::{Bytes, Incoming};
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::{TcpStream, UnixStream};
 use tower::Service;
 
@@ -133,6 +137,15 @@ impl Dial {
                 Err(Error::Connect(io::Error::other(reason)))
             }
         }
+    }
+
+    /// Sends a request without gRPC, in the version of HTTP that the server chooses in the TLS handshake.
+    pub async fn get(&self, address: &Address, path: &'static str) -> io::Result<Response<Incoming>> {
+        let mut uri = address.uri().clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let uri = Uri::from_parts(uri).map_err(io::Error::other)?;
+        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(self.clone().to(address.clone()));
+        client.get(uri).await.map_err(io::Error::other)
     }
 
     /// Returns a connector to one address, for hyper's client and for the channels of [`grpc::endpoint`](super::grpc::endpoint). Unlike that

@@ -2,9 +2,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use quorate_format::private_file;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
 use time::{Date, Duration, OffsetDateTime};
 
@@ -59,9 +60,7 @@ fn is_complete(path: &Path) -> bool {
 /// Writes and syncs a file in `folder` that only its owner may read. The file appears only when it is complete.
 fn write(folder: &Path, path: &Path, text: &str) -> Result<(), Error> {
     let beside = path.with_extension("new");
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let written = options.open(&beside).and_then(|mut file| {
+    let written = private_file::create(&beside).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&beside, path)?;
@@ -73,6 +72,16 @@ fn write(folder: &Path, path: &Path, text: &str) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_private_even_if_an_unfinished_file_was_not() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let folder = tempfile::tempdir().unwrap();
+        File::create(folder.path().join("key.new")).unwrap().set_permissions(PermissionsExt::from_mode(0o644)).unwrap();
+        let (_, key) = pair(folder.path(), &["member.test".to_owned()], 1).unwrap();
+        assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
 
     #[test]
     fn a_certificate_is_for_its_hosts_and_is_kept() {

@@ -58,9 +58,11 @@ impl Acceptor {
         Ok(Self { config, signing: Semaphore::new(SIGNATURES) })
     }
 
-    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<TlsStream<S>> {
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<TlsStream<S>, Refused> {
+        let mut server_name = String::new();
         let handshake = handshake::explained(End::Server, async {
             let begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(named)?;
+            begun.client_hello().server_name().unwrap_or_default().clone_into(&mut server_name);
             let answered = {
                 // The semaphore is never closed.
                 let _permit = self.signing.acquire().await.ok();
@@ -72,11 +74,19 @@ impl Acceptor {
             };
             answered.await
         });
-        match tokio::time::timeout(HANDSHAKE, handshake).await {
-            Ok(done) => done,
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")),
-        }
+        let done = tokio::time::timeout(HANDSHAKE, handshake).await;
+        let done = done.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")));
+        done.map_err(|error| Refused { server_name, error })
     }
+}
+
+/// A handshake that has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct Refused {
+    /// The name that the client has asked for. Empty if it has connected to an address, or hasn't got that far.
+    pub server_name: String,
+    pub error: io::Error,
 }
 
 /// Gives the error for a client that leaves before its first message the text that it has later in the handshake. Filters for the log
@@ -156,6 +166,15 @@ mod tests {
         let (near, far) = tokio::io::duplex(64);
         drop(near);
         assert_eq!(acceptor.accept(far).await.err().unwrap().to_string(), "tls handshake eof");
+    }
+
+    #[tokio::test]
+    async fn a_refusal_has_the_name_that_the_client_has_asked_for() {
+        let folder = tempfile::tempdir().unwrap();
+        let (connector, acceptor) = both_sides(folder.path());
+        let (near, far) = tokio::io::duplex(16 << 10);
+        let (_, accepted) = tokio::join!(connector.connect("other.test", near), acceptor.accept(far));
+        assert_eq!(accepted.err().unwrap().server_name, "other.test");
     }
 
     /// A runtime with one thread would otherwise sign for all waiting clients before it answers a heartbeat.

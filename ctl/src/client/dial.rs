@@ -2,13 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use bytes::Bytes;
-use http_body_util::Empty;
-use hyper::{Response, body::Incoming, http::uri::PathAndQuery};
-use hyper_util::{
-    client::legacy::Client,
-    rt::{TokioExecutor, TokioIo},
-};
+use hyper::{Response, body::Incoming};
+use hyper_util::rt::TokioIo;
 use quorate_format::secret;
 use quorate_tls::{
     address::Address,
@@ -63,15 +58,10 @@ impl Endpoint {
         &self.name
     }
 
-    /// Sends a request without gRPC, in the version of HTTP that the server has chosen in the TLS handshake.
+    /// Sends a request without gRPC.
     pub(super) async fn get(&self, path: &'static str) -> Result<Response<Incoming>, String> {
         let address = self.address.as_ref().map_err(Clone::clone)?;
-        let mut uri = address.uri().clone().into_parts();
-        uri.path_and_query = Some(PathAndQuery::from_static(path));
-        let uri = Uri::from_parts(uri).map_err(|error| chain(&error))?;
-        let connector = self.dial.clone().to(address.clone());
-        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(connector);
-        client.get(uri).await.map_err(|error| chain(&error))
+        self.dial.get(address, path).await.map_err(|error| chain(&error))
     }
 
     /// Connects, and waits for the server's first message. Without that, only the first call would notice that the

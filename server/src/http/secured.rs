@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::Extensions;
 use quorate_tls::peer::Names;
-use quorate_tls::server::{Acceptor, TlsStream};
+use quorate_tls::server::{Acceptor, Refused, TlsStream};
 
 use super::names;
 use super::socket::{Incoming, Io};
@@ -45,8 +45,8 @@ impl Secured {
                 }
                 Some((Box::new(stream), extensions))
             }
-            Err(error) => {
-                self.refused(remote, &Shown::default(), &error);
+            Err(Refused { server_name, error }) => {
+                self.refused(remote, &Shown { server_name, names: Names::default() }, &error);
                 None
             }
         }
@@ -84,7 +84,6 @@ pub struct OverTls;
 pub struct CommonName(pub Arc<str>);
 
 /// Names from the handshake: the server name that the client has requested, and the names in its certificate.
-#[derive(Default)]
 struct Shown {
     server_name: String,
     names: Names,

@@ -123,7 +123,7 @@ fn answer(
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
     use std::time::Duration;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -133,6 +133,13 @@ pub(crate) mod tests {
     use crate::config::Url;
     use crate::http::held;
     use crate::metrics::Metrics;
+
+    /// Returns a Unix socket in this folder, and its listener.
+    pub(crate) async fn listen_in(folder: &Path) -> (PathBuf, Vec<Listener>) {
+        let socket = folder.join("socket");
+        let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
+        (socket, Listener::bind_all(&[url], None, &held::options()).await.unwrap())
+    }
 
     pub(crate) async fn ask(socket: &Path, path: &str, kind: &str) -> String {
         let mut stream = UnixStream::connect(socket).await.unwrap();
@@ -146,9 +153,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn probes_and_clients_are_answered_and_the_listener_stays_usable() {
         let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("socket");
-        let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
-        let listeners = Listener::bind_all(&[url], None, &held::options()).await.unwrap();
+        let (socket, listeners) = listen_in(folder.path()).await;
         let admin = Admin {
             probe: Arc::new(Waiting::Replacement { reason: "the disk has lost the last writes".to_owned() }),
             metrics: Arc::new(Metrics::new(false)),

@@ -87,17 +87,13 @@ impl Sockets {
 mod tests {
     use super::super::test_config;
     use super::*;
-    use crate::config::Url;
-    use crate::http::held;
-    use crate::http::waiting::tests::ask;
+    use crate::http::waiting::tests::{ask, listen_in};
 
     /// Without the answers, this rebuild would never end.
     #[tokio::test]
     async fn probes_and_clients_are_answered_during_a_long_rebuild() {
         let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("socket");
-        let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();
-        let clients = Listener::bind_all(&[url], None, &held::options()).await.unwrap();
+        let (socket, clients) = listen_in(folder.path()).await;
         let sockets = Sockets { clients, ..Sockets::default() };
         let rebuild = async {
             for (path, status, text) in [

@@ -8,7 +8,7 @@ const CRATES: [(&str, &[&str]); 19] = [
     ("proto", &[]),
     ("format", &["quorate-proto"]),
     ("dns", &[]),
-    ("tls", &[]),
+    ("tls", &["quorate-format"]),
     ("restore", &["quorate-proto", "quorate-format", "quorate-wal"]),
     (
         "server",
