@@ -5,9 +5,11 @@
 //!   of `report` are pure.
 //! - [`exec`]: runs commands in a member's pod. [`member_url`]: the address and the certificates for that. [`merge`]: sorts the lines of
 //!   several logs by time. [`redact`]: removes secrets from what users publish. [`tunnel`]: connects this machine with members.
+//!   [`as_root`]: uses such tunnels with the certificate of the user `root`.
 
 pub mod access;
 pub mod arguments;
+pub mod as_root;
 pub mod command;
 pub mod error;
 pub mod exec;

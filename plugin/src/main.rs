@@ -3,11 +3,18 @@
 use std::process::ExitCode;
 
 use quorate_plugin::arguments::Arguments;
-use quorate_plugin::{Error, command};
+use quorate_plugin::{Error, as_root, command};
+
+fn main() -> ExitCode {
+    quorate_ctl::look_up_without_libraries();
+    if std::env::args_os().next().is_some_and(|name| name == as_root::ETCDCTL) {
+        return quorate_ctl::command::run(std::env::args_os().collect());
+    }
+    plugin()
+}
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    quorate_ctl::look_up_without_libraries();
+async fn plugin() -> ExitCode {
     match command::run(Arguments::read()).await {
         Ok(()) => ExitCode::SUCCESS,
         // The reader of the output has closed the pipe, as `head` does after enough lines.

@@ -112,6 +112,19 @@ async fn until(site: &Operated, cluster: &str, user: &str, arguments: &[&str], i
     .unwrap();
 }
 
+/// Uses the commands of kubectl's plugin that need a user.
+async fn plugin_acts_as_root(site: &Operated, cluster: &Value) {
+    let plugin = site.kubernetes.plugin(&site.kubernetes.kubeconfig()).unwrap();
+    plugin.run_with_input(&["ctl", "sample", "put", "piped"], "value").await.unwrap().success().unwrap();
+    assert_eq!(plugin.run(&["ctl", "sample", "get", "piped"]).await.unwrap().success().unwrap(), "piped\nvalue\n");
+    let limited = plugin.run(&["ctl", "sample", "--user=app:one", "get", "piped"]).await.unwrap();
+    assert!(limited.code == 1 && limited.stderr.contains("permission denied"), "{limited:?}");
+    let members = cluster["status"]["members"].as_array().unwrap();
+    let heir = members.iter().find(|member| member["role"] == "Follower").unwrap()["name"].as_str().unwrap();
+    let said = plugin.run(&["promote-leader", "sample", heir]).await.unwrap().success().unwrap();
+    assert!(said.starts_with(&format!("{heir} leads")), "{said}");
+}
+
 #[tokio::test]
 async fn each_client_has_exactly_the_declared_permissions() {
     let mut site = Operated::start(1).await.unwrap();
@@ -151,7 +164,8 @@ async fn each_client_has_exactly_the_declared_permissions() {
     site.kubernetes.api().expect(Method::DELETE, &format!("{PODS}/{leader}"), None).await.unwrap();
     let is_led = |status: &Value| status["leader"].as_str().is_some_and(|name| name != leader);
     site.until("sample", "another leader", is_led).await.unwrap();
-    site.running("sample", 3).await.unwrap();
+    let whole = site.running("sample", 3).await.unwrap();
+    plugin_acts_as_root(&site, &whole).await;
     assert!(allowed(&site, "sample", "robot", &["get", "app/", "--prefix"]).await.contains("app/b"));
 
     // Changes of passwords, roles and users take effect.

@@ -1,40 +1,51 @@
-//! `ctl`: runs etcdctl in the pod of a member, with the endpoints of all members and the member's certificates.
+//! `ctl`: runs etcdctl in the pod of a member, with the endpoints of all members and the member's certificates. If the cluster
+//! has users and the command names no user, it runs on this machine as `root`.
+
+use std::process::Stdio;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quorate_operator::observe::pod;
 
 use crate::access::Access;
+use crate::as_root::{self, Connection};
 use crate::{Error, exec, member_url};
 
 /// Commands of etcdctl that can read values or passwords from the standard input.
 const READERS: [&str; 4] = ["put", "txn", "user", "watch"];
 
 pub async fn run(access: &Access, name: &str, arguments: Vec<String>) -> Result<(), Error> {
-    access.cluster(name).await?;
+    let cluster = access.cluster(name).await?;
     let pods: Vec<Pod> = access.list_of::<Pod>(name).await?.into_iter().filter(pod::is_ready).collect();
     let Some(pod) = pods.first() else {
         let remedy = format!("`kubectl quorate status {name}` says why");
         return Err(Error::situation(format!("no member of {name} serves"), remedy));
     };
-    let reads = arguments.iter().any(|word| READERS.contains(&word.as_str()));
-    let mut all = flags(pod, &pods, &arguments);
-    all.extend(arguments);
-    match exec::attach(access, &pod.name_any(), all, reads).await? {
-        0 => Ok(()),
-        code => Err(Error::Exit(code)),
-    }
+    let code = if as_root::is_needed(&cluster) && !has_flag(&arguments, "--user") {
+        let connection = Connection::open(access, name, &pods).await?;
+        let ended = connection.etcdctl(access, complete(connection.flags(), arguments), Stdio::inherit).await?;
+        ended.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
+    } else {
+        let reads = arguments.iter().any(|word| READERS.contains(&word.as_str()));
+        exec::attach(access, &pod.name_any(), complete(flags(pod, &pods), arguments), reads).await?
+    };
+    if code == 0 { Ok(()) } else { Err(Error::Exit(code)) }
 }
 
-/// Returns the flags that the user hasn't given.
-fn flags(pod: &Pod, pods: &[Pod], given: &[String]) -> Vec<String> {
+/// Returns the flags for the etcdctl in a pod.
+fn flags(pod: &Pod, pods: &[Pod]) -> Vec<String> {
     let endpoints: Vec<String> = pods.iter().filter_map(member_url::of).collect();
-    let flags = member_url::certificates(pod).into_iter().chain([format!("--endpoints={}", endpoints.join(","))]);
-    let is_given = |flag: &String| {
-        let name = flag.split('=').next().unwrap_or(flag);
-        given.iter().any(|word| word.split('=').next() == Some(name))
-    };
-    flags.filter(|flag| !is_given(flag)).collect()
+    member_url::certificates(pod).into_iter().chain([format!("--endpoints={}", endpoints.join(","))]).collect()
+}
+
+/// Puts the flags that the user hasn't given before the user's arguments.
+fn complete(mut flags: Vec<String>, given: Vec<String>) -> Vec<String> {
+    flags.retain(|flag| !has_flag(&given, flag.split('=').next().unwrap_or(flag)));
+    [flags, given].concat()
+}
+
+fn has_flag(arguments: &[String], name: &str) -> bool {
+    arguments.iter().any(|word| word.split('=').next() == Some(name))
 }
 
 #[cfg(test)]
@@ -54,7 +65,10 @@ mod tests {
         };
         let pods = [pod("a"), pod("b")];
         let flags = |given: &[&str]| -> Vec<String> {
-            flags(&pods[0], &pods, &given.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())
+            let all = complete(flags(&pods[0], &pods), given.iter().map(|word| (*word).to_owned()).collect());
+            let (added, own) = all.split_at(all.len() - given.len());
+            assert_eq!(own, given);
+            added.to_vec()
         };
         assert_eq!(flags(&["get", "x"]), ["--cert=/s/tls.crt", "--endpoints=https://a:2379,https://b:2379"]);
         assert_eq!(flags(&["--endpoints", "https://b:2379", "snapshot", "status"]), ["--cert=/s/tls.crt"]);

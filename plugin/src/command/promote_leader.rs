@@ -1,5 +1,6 @@
-//! `promote-leader`: runs `etcdctl move-leader` in the pod of the leader, with the leader's certificates.
+//! `promote-leader`: runs `etcdctl move-leader` at the leader.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -10,31 +11,55 @@ use tokio::time::Instant;
 
 use super::say;
 use crate::access::Access;
+use crate::as_root::{self, Connection};
 use crate::{Error, exec, member_url};
 
 /// Time in which the other members should follow the new leader.
 const SETTLED: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(200);
 
+/// Runs etcdctl for one member: in its pod, or on this machine if the cluster has users.
+struct Etcdctl<'a> {
+    access: &'a Access,
+    cluster: &'a str,
+    as_root: bool,
+}
+
+impl Etcdctl<'_> {
+    /// Returns the command's output.
+    async fn run(&self, pod: &Pod, command: &[&str]) -> Result<String, Error> {
+        let url = member_url::of(pod).ok_or_else(|| no_pod(&pod.name_any()))?;
+        let words: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
+        if !self.as_root {
+            let arguments = [member_url::certificates(pod), vec![format!("--endpoints={url}")], words];
+            return exec::etcdctl(self.access, &pod.name_any(), arguments.concat()).await;
+        }
+        let connection = Connection::open(self.access, self.cluster, std::slice::from_ref(pod)).await?;
+        let ended = connection.etcdctl(self.access, [connection.flags(), words].concat(), Stdio::piped).await?;
+        if ended.status.success() {
+            return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());
+        }
+        let said = String::from_utf8_lossy(&ended.stderr).trim().to_owned();
+        Err(Error::Command { pod: pod.name_any(), command: format!("etcdctl {}", command.join(" ")), said })
+    }
+}
+
 pub async fn run(access: &Access, name: &str, member: &str) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
+    let etcdctl = Etcdctl { access, cluster: name, as_root: as_root::is_needed(&cluster) };
     let heir = heir(&cluster.status.unwrap_or_default(), name, member)?;
     let pods = access.list_of::<Pod>(name).await?;
     let pod = pods.iter().find(|pod| pod.name_any() == member).ok_or_else(|| no_pod(member))?;
-    let url = member_url::of(pod).ok_or_else(|| no_pod(member))?;
-    let before = leader(access, pod, &url).await?;
+    let before = leader(&etcdctl, pod).await?;
     if before == heir {
         return say::line(&format!("{member} leads already"));
     }
-    let from = member_of(access, &pods, before).await?;
-    let from_url = member_url::of(from).ok_or_else(|| no_pod(&from.name_any()))?;
-    let mut arguments = member_url::certificates(from);
-    arguments.extend([format!("--endpoints={from_url}"), "move-leader".to_owned(), format!("{heir:x}")]);
-    exec::etcdctl(access, &from.name_any(), arguments).await?;
+    let from = member_of(&etcdctl, &pods, before).await?;
+    etcdctl.run(from, &["move-leader", &format!("{heir:x}")]).await?;
 
     let begun = Instant::now();
     loop {
-        let leader = leader(access, pod, &url).await?;
+        let leader = leader(&etcdctl, pod).await?;
         if leader == heir {
             return say::line(&format!("{member} leads; it was {} before", from.name_any()));
         }
@@ -71,16 +96,13 @@ fn no_pod(member: &str) -> Error {
 }
 
 /// Returns the id of the leader that this member follows.
-async fn leader(access: &Access, pod: &Pod, url: &str) -> Result<u64, Error> {
-    Ok(status(access, pod, url).await?.1)
+async fn leader(etcdctl: &Etcdctl<'_>, pod: &Pod) -> Result<u64, Error> {
+    Ok(status(etcdctl, pod).await?.1)
 }
 
 /// Returns the ids of the member and of its leader.
-async fn status(access: &Access, pod: &Pod, url: &str) -> Result<(u64, u64), Error> {
-    let mut arguments = member_url::certificates(pod);
-    let rest = ["endpoint", "status", "--write-out=json"].map(str::to_owned);
-    arguments.extend(std::iter::once(format!("--endpoints={url}")).chain(rest));
-    let out = exec::etcdctl(access, &pod.name_any(), arguments).await?;
+async fn status(etcdctl: &Etcdctl<'_>, pod: &Pod) -> Result<(u64, u64), Error> {
+    let out = etcdctl.run(pod, &["endpoint", "status", "--write-out=json"]).await?;
     parse(&out).ok_or_else(|| Error::Command {
         pod: pod.name_any(),
         command: "etcdctl endpoint status".to_owned(),
@@ -96,10 +118,9 @@ fn parse(out: &str) -> Option<(u64, u64)> {
 }
 
 /// Returns the pod of the member with this id. Asks each member, because the operator's status may be a minute old.
-async fn member_of<'a>(access: &Access, pods: &'a [Pod], id: u64) -> Result<&'a Pod, Error> {
+async fn member_of<'a>(etcdctl: &Etcdctl<'_>, pods: &'a [Pod], id: u64) -> Result<&'a Pod, Error> {
     for pod in pods {
-        let Some(url) = member_url::of(pod) else { continue };
-        if status(access, pod, &url).await.is_ok_and(|(own, _)| own == id) {
+        if status(etcdctl, pod).await.is_ok_and(|(own, _)| own == id) {
             return Ok(pod);
         }
     }

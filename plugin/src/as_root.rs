@@ -1,0 +1,120 @@
+//! Reaches a cluster from this machine, with the certificate in its Secret for clients. With authentication, that is the user `root`.
+//!
+//! The pods of members have no certificate of a user, and a password in a command for a pod would appear in the API server's audit log.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::{Output, Stdio};
+
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use quorate_format::private_file;
+use quorate_operator::crd::EtcdCluster;
+use quorate_operator::desired::name;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use crate::Error;
+use crate::access::Access;
+use crate::tunnel::Tunnel;
+
+/// If this program is started under this name, it is etcdctl.
+pub const ETCDCTL: &str = "etcdctl";
+
+/// Returns whether the members may refuse clients that are no user.
+pub fn is_needed(cluster: &EtcdCluster) -> bool {
+    let status = cluster.status.as_ref().and_then(|status| status.auth.as_ref());
+    cluster.spec.auth.enabled || status.is_some_and(|auth| auth.enabled)
+}
+
+/// Tunnels to members, and the files that a client needs.
+pub struct Connection {
+    tunnels: Vec<Tunnel>,
+    /// Paths of the client's certificate, its key, and the authority of the members. `None` if they serve plain text.
+    pub certificates: Option<[String; 3]>,
+    _folder: TempDir,
+}
+
+impl Connection {
+    /// Prepares the tunnels to the members in these pods.
+    pub async fn open(access: &Access, cluster: &str, pods: &[Pod]) -> Result<Self, Error> {
+        let folder = tempfile::tempdir().map_err(unprepared)?;
+        let host = format!("{}.{}.svc", name::client(cluster), access.namespace);
+        let mut tunnels = Vec::new();
+        for pod in pods {
+            tunnels.extend(Tunnel::open(&folder.path().join(tunnels.len().to_string()), &host, pod)?);
+        }
+        if tunnels.is_empty() {
+            let remedy = format!("`kubectl quorate status {cluster}` shows what its members do");
+            return Err(Error::situation(format!("{cluster} has no member that runs"), remedy));
+        }
+        let certificates = match tunnels.iter().any(Tunnel::is_secured) {
+            true => Some(certificates(access, cluster, folder.path()).await?),
+            false => None,
+        };
+        Ok(Self { tunnels, certificates, _folder: folder })
+    }
+
+    pub fn endpoints(&self) -> Vec<String> {
+        self.tunnels.iter().map(Tunnel::endpoint).collect()
+    }
+
+    /// Returns etcdctl's flags for the endpoints and the certificates.
+    pub fn flags(&self) -> Vec<String> {
+        let files = ["cert", "key", "cacert"].into_iter().zip(self.certificates.iter().flatten());
+        let endpoints = format!("--endpoints={}", self.endpoints().join(","));
+        files.map(|(flag, file)| format!("--{flag}={file}")).chain([endpoints]).collect()
+    }
+
+    /// Keeps the tunnels open until a client has finished.
+    pub async fn during<T>(&self, access: &Access, client: impl Future<Output = T>) -> T {
+        let pods = access.api::<Pod>();
+        let serving = async {
+            join_all(self.tunnels.iter().map(|tunnel| tunnel.serve(&pods))).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            ended = client => ended,
+            never = serving => never,
+        }
+    }
+
+    /// Runs etcdctl on this machine. `output` says where its standard output and its errors go.
+    pub async fn etcdctl(
+        &self,
+        access: &Access,
+        arguments: Vec<String>,
+        output: fn() -> Stdio,
+    ) -> Result<Output, Error> {
+        let failed = |source| Error::Preparation { what: ETCDCTL.to_owned(), source };
+        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        command.arg0(ETCDCTL).args(arguments).stdout(output()).stderr(output()).kill_on_drop(true);
+        // Like the etcdctl in a pod, this one must not follow the user's variables for another cluster.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
+            command.env_remove(name);
+        }
+        let running = command.spawn().map_err(failed)?.wait_with_output();
+        tokio::select! {
+            ended = self.during(access, running) => ended.map_err(failed),
+            // Without this, Ctrl-C would leave the key in its folder.
+            _ = tokio::signal::ctrl_c() => Err(Error::Exit(130)),
+        }
+    }
+}
+
+fn unprepared(source: io::Error) -> Error {
+    Error::Preparation { what: "a folder for certificates and sockets".to_owned(), source }
+}
+
+/// Writes the client's certificate, its key and the authority of the members to files that only this user can read.
+async fn certificates(access: &Access, cluster: &str, folder: &Path) -> Result<[String; 3], Error> {
+    let secret = access.api::<Secret>().get(&name::client_secret(cluster)).await;
+    let data = secret.map_err(|error| access.failed::<Secret>("get", error))?.data.unwrap_or_default();
+    let write = |key: &str| -> Result<String, Error> {
+        let path = folder.join(key);
+        let content = data.get(key).map(|content| content.0.as_slice()).unwrap_or_default();
+        private_file::create(&path).and_then(|mut file| file.write_all(content)).map_err(unprepared)?;
+        Ok(path.display().to_string())
+    };
+    Ok([write("tls.crt")?, write("tls.key")?, write("ca.crt")?])
+}
