@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, Stream, StreamExt, stream};
+use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
@@ -20,6 +21,7 @@ use crate::events::Events;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches};
 use crate::observe::secrets::Secrets;
+use crate::plan::turn;
 use crate::reconcile::{self, Context, Error, Looks, TROUBLED, Turns};
 use crate::serve::Health;
 use crate::unwatched::Unwatched;
@@ -29,6 +31,8 @@ const CONCURRENCY: u16 = 16;
 /// Longest delay after members have refused a step.
 const REFUSED: Duration = Duration::from_secs(1);
 const TIDY: Duration = Duration::from_secs(10);
+/// Time between two searches for clusters whose turn has come.
+const TURNS: Duration = Duration::from_secs(2);
 /// Time in which several events lead to a single reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
@@ -87,6 +91,7 @@ pub async fn run(
         .watches_stream(restores_of_clusters, |restore: EtcdRestore| {
             Some(ObjectRef::new(&restore.spec.cluster_name).within(&restore.namespace()?))
         })
+        .reconcile_on(next_in_turn(context.clone()))
         .graceful_shutdown_on(stop.clone())
         .run(reconcile::cluster::reconcile, error_policy, context.clone())
         .for_each(log_failure);
@@ -112,6 +117,14 @@ pub async fn run(
         _ = controllers => {}
         () = tidy(context) => {}
     }
+}
+
+/// Returns the clusters whose updates have waited for other clusters, whenever that changes.
+fn next_in_turn(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdCluster>> {
+    stream::repeat(()).then(|()| tokio::time::sleep(TURNS)).flat_map(move |()| {
+        let fleet = context.fleet();
+        stream::iter(turn::to_wake(&fleet, Timestamp::now()).into_iter().map(ObjectRef::from_obj).collect::<Vec<_>>())
+    })
 }
 
 /// Waits until the caches are complete, and then reports that this replica is ready.

@@ -14,6 +14,9 @@ use crate::observe::fleet::Fleet;
 
 /// Time after which an update counts as failed.
 const PATIENCE: SignedDuration = SignedDuration::from_hours(1);
+/// Beginnings of the messages of clusters that wait for other clusters.
+const BUSY: &str = "other clusters are first";
+const FAILED: &str = "it has failed for";
 
 /// Returns why the cluster has to wait, or `None` if its update may begin.
 pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<String> {
@@ -27,7 +30,7 @@ pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<
     let others = || fleet.clusters.iter().map(Deref::deref).filter(counts);
     if let Some(failed) = others().find(|other| has_failed(fleet, other, now)) {
         return Some(format!(
-            "it has failed for {}/{}. Repair that cluster or set its spec.paused, and the others continue",
+            "{FAILED} {}/{}. Repair that cluster or set its spec.paused, and the others continue",
             failed.namespace().unwrap_or_default(),
             failed.name_any()
         ));
@@ -35,7 +38,21 @@ pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<
     let is_proven = others().any(|other| is_done(fleet, other));
     let limit = if is_proven { fleet.at_once } else { 1 };
     let busy = others().filter(|other| is_busy(fleet, other)).count();
-    (busy >= limit).then(|| "other clusters are first".to_owned())
+    (busy >= limit).then(|| BUSY.to_owned())
+}
+
+/// Returns clusters that have waited for other clusters, and now may begin or wait for another reason. No event tells them of that.
+pub fn to_wake(fleet: &Fleet, now: Timestamp) -> Vec<&EtcdCluster> {
+    let waiting = fleet.clusters.iter().filter(|cluster| !cluster.spec.paused).filter_map(|cluster| {
+        let update = update(cluster).filter(|update| update.phase == Some(UpdatePhase::Waiting))?;
+        let why = update.message.as_ref().filter(|why| why.starts_with(BUSY) || why.starts_with(FAILED))?;
+        Some((cluster.deref(), why))
+    });
+    // A waiting cluster is in the way of no other, so all of them have the same obstacle.
+    let Some((first, _)) = waiting.clone().next() else { return Vec::new() };
+    let obstacle = obstacle(fleet, first, now);
+    let limit = if obstacle.is_some() { usize::MAX } else { fleet.at_once };
+    waiting.filter(|(_, why)| obstacle.as_ref() != Some(why)).map(|(cluster, _)| cluster).take(limit).collect()
 }
 
 fn update(cluster: &EtcdCluster) -> Option<&UpdateStatus> {
@@ -144,6 +161,23 @@ mod tests {
         set(&mut fleet, 1, UpdatePhase::Running);
         let after = |minutes| obstacle(&fleet, &fleet.clusters[2], noon() + SignedDuration::from_mins(minutes));
         assert_eq!((after(59), after(61).is_some()), (None, true));
+    }
+
+    #[test]
+    fn waiting_clusters_are_woken_when_the_others_let_them_begin_or_fail() {
+        let mut fleet = fleet(5, 2);
+        set(&mut fleet, 0, UpdatePhase::Running);
+        for (number, why) in [(1, "it needs your approval"), (2, BUSY), (3, BUSY), (4, BUSY)] {
+            set(&mut fleet, number, UpdatePhase::Waiting);
+            let status = Arc::make_mut(&mut fleet.clusters[number]).status.as_mut().unwrap();
+            status.update.as_mut().unwrap().message = Some(why.to_owned());
+        }
+        let woken = |fleet: &Fleet| to_wake(fleet, noon()).iter().filter_map(|one| one.uid()).collect::<Vec<_>>();
+        assert_eq!(woken(&fleet), [""; 0]);
+        set(&mut fleet, 0, UpdatePhase::Done);
+        assert_eq!(woken(&fleet), ["2", "3"]);
+        set(&mut fleet, 0, UpdatePhase::Failed);
+        assert_eq!(woken(&fleet), ["2", "3", "4"]);
     }
 
     #[test]

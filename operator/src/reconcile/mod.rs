@@ -114,7 +114,7 @@ impl Context {
         all.await.is_ok()
     }
 
-    fn fleet(&self) -> Fleet {
+    pub fn fleet(&self) -> Fleet {
         Fleet {
             defaults: self.defaults.clone(),
             at_once: self.updates_at_once,
