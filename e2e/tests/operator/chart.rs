@@ -162,6 +162,8 @@ fn errors_about_bad_values_name_the_values() {
         ("etcd-cluster", "spec.storage.size=1Gb", "/spec/storage/size"),
         ("etcd-cluster", "spec.resources.limits.memory=1Gb", "/spec/resources/limits/memory"),
         ("etcd-cluster", "spec.podTemplate.tolerations[0].kye=disk", "kye"),
+        ("etcd-cluster", "networkPolicy.clients[0].podSelector.matchLabel.app=a", "matchLabel"),
+        ("etcd-cluster", "networkPolicy.clients[0].ipBlock.cird=10.0.0.0/8", "cird"),
         ("etcd-cluster", "replicas=3", "replicas"),
     ] {
         let refusal = template(name, &[value]).expect_err(value);

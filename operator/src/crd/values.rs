@@ -1,5 +1,7 @@
-//! The schema of the values of the chart `etcd-cluster`. By it, Helm refuses misspelt fields of `spec`. Kubernetes would ignore them.
+//! The schema of the values of the chart `etcd-cluster`. By it, Helm refuses misspelt fields. Kubernetes would ignore them.
 
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
+use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 /// Limits that the chart repeats. They don't apply to null, which means that a field isn't given. The API server checks everything else.
@@ -23,12 +25,18 @@ pub fn schema() -> Value {
                 "properties": {
                     "enabled": {"type": "boolean"},
                     "clientLabels": {"type": ["object", "null"], "additionalProperties": {"type": "string"}},
-                    "clients": {"type": "array", "items": {"type": "object"}},
+                    "clients": {"type": "array", "items": client()},
                     "operatorNamespace": {"type": "string", "minLength": 1},
                 },
             },
         },
     })
+}
+
+/// Returns the schema of a client in a NetworkPolicy. Kubernetes would take a selector with a misspelt field for one that admits all pods.
+fn client() -> Value {
+    let settings = SchemaSettings::openapi3().with(|settings| settings.inline_subschemas = true);
+    strict(settings.into_generator().root_schema_for::<NetworkPolicyPeer>().as_value())
 }
 
 /// Returns a schema that allows only the fields of this one.
@@ -59,8 +67,8 @@ mod tests {
 
     #[test]
     fn the_chart_has_the_schema_that_the_types_give() {
-        let file = include_str!("../../../charts/etcd-cluster/values.schema.json");
-        let found: Value = serde_json::from_str(file).unwrap();
+        let file = std::fs::read_to_string("../charts/etcd-cluster/values.schema.json").unwrap();
+        let found: Value = serde_json::from_str(&file).unwrap();
         assert!(found == schema(), "the schema of etcd-cluster is not what the types say; `make fix` writes it");
     }
 
