@@ -113,9 +113,13 @@ fn compact(world: &World, answers: &[&Answer]) -> Option<(Step, String)> {
         .then(|| (Step::Compact { revision }, "its old revisions are removed".to_owned()))
 }
 
-/// Explains that only the user can make room.
+/// Explains that a defragmentation can't make room, and what can.
 fn full_of_data(world: &World, data: i64) -> String {
     let spec = &world.cluster.spec;
+    // Without a fixed quota, a larger disk may bring a larger one.
+    if let Some(progress) = volume::progress(world).filter(|_| spec.etcd.quota_backend_bytes.is_none()) {
+        return format!("its data takes {}; {progress}", quantity::shown(data));
+    }
     let quota = match &spec.storage.max_size {
         Some(_) if spec.etcd.quota_backend_bytes.is_none() => "spec.storage.maxSize",
         _ => "spec.etcd.quotaBackendBytes",

@@ -142,6 +142,15 @@ fn a_database_that_is_full_of_data_is_left_to_the_user() {
 }
 
 #[test]
+fn a_full_database_asks_for_nothing_while_its_disk_grows() {
+    let (mut sim, _) = full(2040, 2000);
+    let resizing = serde_json::json!({"phase": "Bound", "conditions": [{"type": "Resizing", "status": "True"}]});
+    sim.volumes.values_mut().for_each(|claim| claim.status = serde_json::from_value(resizing.clone()).unwrap());
+    let message = crate::plan::next(&sim.world()).situation.message;
+    assert!(message.contains("Kubernetes enlarges") && !message.contains("delete keys"), "{message}");
+}
+
+#[test]
 fn the_quota_and_the_volumes_grow_with_the_data_up_to_the_limit() {
     let (mut sim, before) = full(2040, 2000);
     sim.cluster.spec.storage.max_size = Some(Quantity("12Gi".to_owned()));
