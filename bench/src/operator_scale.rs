@@ -1,15 +1,16 @@
-//! Measures what the operator uses for many clusters that don't change: memory, processor time, and writes to the API
-//! server. Then gives it another default image, which all clusters get.
+//! Measures what the operator uses for many clusters that don't change: memory, processor time, and calls of the API
+//! server. Then gives it a default image that doesn't exist, which must cost only one cluster, and at last one that all clusters get.
 
 use std::fmt::Write as _;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use hyper::Method;
-use quorate_e2e::Error;
 use quorate_e2e::kubernetes::Operated;
 use quorate_e2e::wait::{self, Look};
+use quorate_e2e::{Error, health};
 use serde_json::Value;
 
 use crate::publish::publish;
@@ -20,13 +21,16 @@ const BATCH: usize = 10;
 const LIMIT: Duration = Duration::from_secs(900);
 /// Another name of the members' image.
 const NEXT: &str = "ghcr.io/quorate/quorate:v3.7.3";
+const MISSING: &str = "quorate.test/missing:e2e";
+/// Where the operator serves its metrics, in the control plane's network.
+const METRICS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 /// Time limit for the updates of all clusters.
 const UPDATED: Duration = Duration::from_secs(7200);
 
 /// Measures the operator with many idle clusters of one member each, on the tests' Kubernetes.
 #[derive(Args)]
 pub struct Arguments {
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 200)]
     clusters: usize,
     /// Duration of the measurement in minutes.
     #[arg(long, default_value_t = 10)]
@@ -43,25 +47,43 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         let last = (first + BATCH).min(arguments.clusters);
         let manifests: Vec<String> = (first..last).map(manifest).collect();
         site.kubernetes.apply(&manifests.join("---\n")).await?;
-        running(&site, last).await?;
+        let are_running = |list: &Value| count(list, |status| status["phase"] == "Running") == last;
+        until(&site, &format!("{last} clusters"), LIMIT, are_running).await?;
         eprintln!("{last} clusters after {:.0} s", started.elapsed().as_secs_f64());
     }
     // After this time the operator has filled its caches and finished the retries of its start.
     tokio::time::sleep(Duration::from_secs(90)).await;
-    let (cost, writes) = (site.cost()?, writes(&site).await?);
+    let (cost, calls, writes) = (site.cost()?, calls(&site).await?, writes(&site).await?);
     let since = Instant::now();
     tokio::time::sleep(Duration::from_secs(60 * arguments.minutes)).await;
     let (later, hours) = (site.cost()?, since.elapsed().as_secs_f64() / 3600.0);
     let busy = 100.0 * (later.cpu_seconds - cost.cpu_seconds) / since.elapsed().as_secs_f64();
-    let written = self::writes(&site).await? - writes;
+    let (called, written) = (self::calls(&site).await? - calls, self::writes(&site).await? - writes);
     let mut table = String::from("| | |\n|---|---:|\n");
     let _ = writeln!(table, "| clusters at rest | {} |", arguments.clusters);
     let _ = writeln!(table, "| resident memory | {:.1} MiB |", later.rss_bytes as f64 / f64::from(1 << 20));
     let _ = writeln!(table, "| processor time, of one core | {busy:.2} % |");
-    let per_cluster = written / arguments.clusters as f64 / hours;
-    let _ = writeln!(table, "| writes per cluster and hour | {per_cluster:.2} |");
+    let [called, written] = [called, written].map(|count| count / arguments.clusters as f64 / hours);
+    let _ = writeln!(table, "| API calls per cluster and hour | {called:.2} |");
+    let _ = writeln!(table, "| writes among them | {written:.2} |");
+    eprintln!("{table}");
+    table += &fail(&mut site, arguments.clusters).await?;
     table += &update(&mut site, arguments.clusters).await?;
     publish(&table, arguments.output.as_deref())
+}
+
+/// Gives the operator a default image that doesn't exist, and waits until all clusters know of the failure. Returns a row for the table.
+async fn fail(site: &mut Operated, clusters: usize) -> Result<String, Error> {
+    site.kill().await?;
+    site.launch_with(MISSING)?;
+    let is_told = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("it has failed for"));
+    let list = until(site, "a failed update", LIMIT, |list| {
+        let failed = in_phase(list, "Failed");
+        failed > 0 && failed + count(list, is_told) >= clusters
+    })
+    .await?;
+    let begun = clusters - in_phase(&list, "Waiting");
+    Ok(format!("| a default image that doesn't exist: clusters that restart | {begun} |\n"))
 }
 
 /// Lets all clusters get another default image. Returns rows for the table.
@@ -70,42 +92,68 @@ async fn update(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     site.kill().await?;
     site.launch_with(NEXT)?;
     let (since, mut most) = (Instant::now(), 0);
-    wait::until("the updates of all clusters", UPDATED, async || {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let list = site.kubernetes.api().expect(Method::GET, CLUSTERS, None).await?;
-        let in_phase = |phase: &str| {
-            let is_in = |cluster: &&Value| cluster["status"]["update"]["phase"] == phase;
-            list["items"].as_array().map_or(0, |items| items.iter().filter(is_in).count())
-        };
-        most = most.max(in_phase("Running"));
-        let done = in_phase("Done");
-        Ok(if done == clusters { Look::Yes(()) } else { Look::NotYet(format!("{done} are done")) })
+    until(site, "the updates of all clusters", UPDATED, |list| {
+        most = most.max(in_phase(list, "Running"));
+        count(list, |status| status["update"]["phase"] == "Done" && status["image"] == NEXT) == clusters
     })
     .await?;
     let (minutes, cost) = (since.elapsed().as_secs_f64() / 60.0, site.cost()?);
-    let written = (writes(site).await? - before) / clusters as f64;
+    let [called, written] = [calls(site).await?, writes(site).await? - before].map(|count| count / clusters as f64);
     let memory = cost.rss_bytes as f64 / f64::from(1 << 20);
     Ok(format!(
         "| another default image, until all clusters have it | {minutes:.1} min |\n| clusters that restart at the same time, at most | {most} |\n\
-         | writes for each cluster | {written:.1} |\n| resident memory after it | {memory:.1} MiB |\n"
+         | API calls for each cluster | {called:.1} |\n| writes among them | {written:.1} |\n| resident memory after it | {memory:.1} MiB |\n"
     ))
 }
 
+/// Returns a cluster with slow timers. With the usual ones, 200 idle members would need most of two processor cores.
 fn manifest(number: usize) -> String {
     format!(
         "apiVersion: quorate.io/v1alpha1\nkind: EtcdCluster\nmetadata: {{name: sample-{number}, namespace: default}}\n\
-         spec: {{replicas: 1, storage: {{size: 1Gi}}}}\n"
+         spec: {{replicas: 1, storage: {{size: 1Gi}}, etcd: {{heartbeatIntervalMs: 1000, electionTimeoutMs: 5000}}}}\n"
     )
 }
 
-async fn running(site: &Operated, count: usize) -> Result<(), Error> {
-    wait::until(&format!("{count} clusters"), LIMIT, async || {
+/// Lists all clusters until `is_wanted` accepts the list. Pauses between two lists, because each takes the API server some time.
+async fn until(
+    site: &Operated,
+    what: &str,
+    limit: Duration,
+    mut is_wanted: impl FnMut(&Value) -> bool,
+) -> Result<Value, Error> {
+    wait::until(what, limit, async || {
+        tokio::time::sleep(Duration::from_secs(2)).await;
         let list = site.kubernetes.api().expect(Method::GET, CLUSTERS, None).await?;
-        let is_running = |cluster: &&Value| cluster["status"]["phase"] == "Running";
-        let there = list["items"].as_array().map_or(0, |items| items.iter().filter(is_running).count());
-        Ok(if there == count { Look::Yes(()) } else { Look::NotYet(format!("{there} run")) })
+        let updates = ["Waiting", "Running", "Failed", "Done"].map(|phase| (phase, in_phase(&list, phase)));
+        let running = count(&list, |status| status["phase"] == "Running");
+        Ok(if is_wanted(&list) {
+            Look::Yes(list)
+        } else {
+            Look::NotYet(format!("{running} run; updates: {updates:?}"))
+        })
     })
     .await
+}
+
+/// Returns the number of clusters with a wanted status.
+fn count(list: &Value, is_wanted: impl Fn(&Value) -> bool) -> usize {
+    list["items"].as_array().into_iter().flatten().filter(|cluster| is_wanted(&cluster["status"])).count()
+}
+
+/// Returns the number of clusters whose update is in this phase.
+fn in_phase(list: &Value, phase: &str) -> usize {
+    count(list, |status| status["update"]["phase"] == phase)
+}
+
+/// Returns the number of requests that the operator has sent to the API server since its start.
+async fn calls(site: &Operated) -> Result<f64, Error> {
+    let (_, text) = site.inside()?.run(health::get(METRICS, "/metrics")).await??;
+    Ok(sum(text.lines().filter(|line| line.starts_with("quorate_operator_api_requests_total{"))))
+}
+
+/// Adds the values of lines of metrics.
+fn sum<'a>(lines: impl Iterator<Item = &'a str>) -> f64 {
+    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 /// Returns the number of write requests that the API server has received for the resource types that only the operator
@@ -118,6 +166,5 @@ async fn writes(site: &Operated) -> Result<f64, Error> {
         has("verb", &["APPLY", "DELETE", "PATCH", "POST", "PUT"])
             && has("resource", &["etcdclusters", "etcdmembers", "poddisruptionbudgets", "secrets"])
     };
-    let counters = text.lines().filter(|line| line.starts_with("apiserver_request_total{")).filter(is_write);
-    Ok(counters.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+    Ok(sum(text.lines().filter(|line| line.starts_with("apiserver_request_total{")).filter(is_write)))
 }

@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
+use hyper::Request;
 use hyper::header::{HeaderValue, USER_AGENT};
+use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use tower::util::MapRequestLayer;
 
 /// Time in which the API server has to answer a request. If its machine or the way to it fails, neither an answer nor an error ever comes.
 /// Webhooks may take 30 s.
@@ -13,6 +18,9 @@ const EVENT: Duration = Duration::from_secs(320);
 /// Name of the operator in the API server's logs. Without it, `metadata.managedFields` has the manager `unknown`.
 const AGENT: &str = concat!("quorate-operator/", env!("CARGO_PKG_VERSION"));
 
+/// Counters of requests, by their HTTP method.
+pub type Requests = Family<[(&'static str, String); 1], Counter>;
+
 #[derive(Clone)]
 pub struct Clients {
     pub requests: Client,
@@ -20,20 +28,25 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub async fn connect() -> kube::Result<Self> {
+    pub async fn connect(counters: &Requests) -> kube::Result<Self> {
         let config = Config::infer().await.map_err(kube::Error::InferConfig)?;
-        Ok(Self { requests: within(&config, ANSWER)?, watches: within(&config, EVENT)? })
+        Ok(Self { requests: within(&config, ANSWER, counters)?, watches: within(&config, EVENT, counters)? })
     }
 }
 
 /// Returns a client whose requests fail if the API server sends nothing for this long.
-fn within(config: &Config, silence: Duration) -> kube::Result<Client> {
+fn within(config: &Config, silence: Duration, counters: &Requests) -> kube::Result<Client> {
     let mut config = config.clone();
     config.read_timeout = Some(silence);
     // Otherwise the time since the last answer on the same connection would count too.
     config.reset_reader_on_write = true;
     config.headers.push((USER_AGENT, HeaderValue::from_static(AGENT)));
-    Client::try_from(config)
+    let counters = counters.clone();
+    let count = MapRequestLayer::new(move |request: Request<Body>| {
+        counters.get_or_create(&[("method", request.method().to_string())]).inc();
+        request
+    });
+    Ok(ClientBuilder::try_from(config)?.with_layer(&count).build())
 }
 
 #[cfg(test)]
@@ -46,11 +59,12 @@ mod tests {
 
     /// Kubernetes takes the name of the manager in `managedFields` from it.
     #[tokio::test]
-    async fn requests_name_the_operator() {
+    async fn requests_name_the_operator_and_are_counted() {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new(format!("http://{}", server.local_addr().unwrap()).parse().unwrap());
         config.root_cert = Some(Vec::new());
-        let client = within(&config, ANSWER).unwrap();
+        let counters = Requests::default();
+        let client = within(&config, ANSWER, &counters).unwrap();
         let request = async {
             let (mut connection, _) = server.accept().await.unwrap();
             let mut request = vec![0; 4096];
@@ -60,6 +74,7 @@ mod tests {
         };
         let (_, request) = tokio::join!(client.apiserver_version(), request);
         assert!(request.contains("user-agent: quorate-operator/"), "{request}");
+        assert_eq!(counters.get_or_create(&[("method", "GET".to_owned())]).get(), 1);
     }
 
     #[tokio::test]
@@ -68,7 +83,7 @@ mod tests {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new(format!("http://{}", silent.local_addr().unwrap()).parse().unwrap());
         config.root_cert = Some(Vec::new());
-        let client = within(&config, Duration::from_millis(100)).unwrap();
+        let client = within(&config, Duration::from_millis(100), &Requests::default()).unwrap();
         let asked = tokio::time::timeout(Duration::from_secs(30), client.apiserver_version()).await;
         assert!(asked.unwrap().is_err());
     }

@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
+use crate::api_client::Requests;
 use crate::crd::EtcdCluster;
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
 use crate::crd::maintenance::UpdatePhase;
@@ -44,6 +45,7 @@ pub struct Metrics {
     reconciles: Family<Outcome, Counter>,
     duration: Histogram,
     steps: Family<StepOutcome, Counter>,
+    api_requests: Requests,
     leads: Gauge,
     clusters: Clusters,
     backups: Family<Ended, Counter>,
@@ -155,6 +157,7 @@ impl Default for Metrics {
             reconciles: Family::default(),
             duration: Histogram::new([0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]),
             steps: Family::default(),
+            api_requests: Family::default(),
             leads: Gauge::default(),
             clusters: Clusters::default(),
             backups: Family::default(),
@@ -168,6 +171,7 @@ impl Default for Metrics {
             metrics.duration.clone(),
         );
         registry.register("steps", "Steps, by kind and result: ok or error", metrics.steps.clone());
+        registry.register("api_requests", "Requests to the API server, by HTTP method", metrics.api_requests.clone());
         for (name, help, family) in metrics.clusters.all() {
             registry.register(name, help, family.clone());
         }
@@ -189,6 +193,10 @@ impl Metrics {
 
     pub fn stepped(&self, kind: &'static str, is_ok: bool) {
         self.steps.get_or_create(&StepOutcome { kind, result: word(is_ok) }).inc();
+    }
+
+    pub fn api_requests(&self) -> Requests {
+        self.api_requests.clone()
     }
 
     pub fn leads(&self, leads: bool) {
@@ -319,8 +327,8 @@ mod tests {
         let recorded = serde_json::from_value(json!({"recordedTo": {"revision": 1, "time": time}})).unwrap();
         metrics.schedule_seen(&schedule, &serde_json::from_value(status).unwrap(), Some(&recorded));
         let text = metrics.text().unwrap();
-        let rules = include_str!("../../charts/quorate-operator/templates/rules.yaml");
-        let dashboard = include_str!("../../charts/quorate-operator/files/dashboards/clusters.json");
+        let read = |file: &str| std::fs::read_to_string(format!("../charts/quorate-operator/{file}")).unwrap();
+        let (rules, dashboard) = (&read("templates/rules.yaml"), &read("files/dashboards/clusters.json"));
         assert!(serde_json::from_str::<serde_json::Value>(dashboard).is_ok());
         let is_between = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
         let words = [rules, dashboard].into_iter().flat_map(|text| text.split(is_between));

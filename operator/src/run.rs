@@ -45,8 +45,8 @@ pub enum Error {
 /// again in the program.
 pub fn run(settings: Settings) -> LocalBoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
-        let clients = Clients::connect().await?;
         let (health, metrics) = (Health::default(), Arc::new(Metrics::default()));
+        let clients = Clients::connect(&metrics.api_requests()).await?;
         let address = settings.listen_address;
         let serving = serve::serve(address, health.clone(), metrics.clone());
         let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signal)?;
