@@ -18,6 +18,8 @@
 
 mod azurite;
 mod build;
+#[cfg(test)]
+mod claim_test;
 mod clients;
 mod count;
 mod debian;

@@ -21,7 +21,7 @@ fn refusal(spec: Value, old: Option<Value>) -> Option<String> {
 
 #[test]
 fn the_generated_files_match_the_types() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crds");
+    let folder = Path::new("../crds");
     for (file, definition) in definitions() {
         let wanted = yaml(&definition).unwrap();
         let found = std::fs::read_to_string(folder.join(file)).unwrap_or_default();

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::*;
 
 fn samples() -> Vec<Value> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../e2e/samples");
+    let folder = Path::new("../e2e/samples");
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path().join("resources.yaml"));
     let texts = files.filter(|file| file.exists()).map(|file| std::fs::read_to_string(file).unwrap());
     texts

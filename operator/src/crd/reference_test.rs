@@ -17,7 +17,7 @@ fn field(path: &str) -> Field {
 
 #[test]
 fn the_reference_matches_the_types() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operator/reference.md");
+    let file = Path::new("../docs/operator/reference.md");
     let found = std::fs::read_to_string(file).unwrap_or_default();
     assert!(found == markdown(), "docs/operator/reference.md is not what the types say; `make fix` writes it");
 }
@@ -91,7 +91,7 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
 /// Condition, reason and step names are read from the source of one file each. The phases come from the schema.
 #[test]
 fn every_condition_reason_phase_and_step_is_explained() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let folder = Path::new(".");
     let page = std::fs::read_to_string(folder.join("../docs/operator/conditions.md")).unwrap();
     let named = |code: &str, before: &str| {
         let names = code.lines().filter_map(|line| Some(line.split_once(before)?.1.split_once('"')?.0.to_owned()));

@@ -1,6 +1,5 @@
 //! Compares the messages with which a member ends with the table in docs/recovery.md.
 
-const PAGE: &str = include_str!("../../../docs/recovery.md");
 const MAIN: &str = include_str!("../main.rs");
 
 /// All errors whose messages can be the reason of an end, each with its source. Other errors are only the cause of one of these.
@@ -56,7 +55,8 @@ fn passed_on(source: &str) -> Vec<&str> {
 
 /// Returns the texts in the rows of the table, each as the pieces between its placeholders, such as `...` and `ID`.
 fn rows() -> Vec<Vec<String>> {
-    let (_, section) = PAGE.split_once("\n## Why a member ends by itself\n").unwrap();
+    let page = std::fs::read_to_string("../docs/recovery.md").unwrap();
+    let (_, section) = page.split_once("\n## Why a member ends by itself\n").unwrap();
     let cells = section.lines().filter_map(|line| match line.split(" | ").collect::<Vec<_>>()[..] {
         [code, text, _] if code.ends_with(|letter: char| letter.is_ascii_digit()) => Some(text),
         _ => None,

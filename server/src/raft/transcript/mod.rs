@@ -39,8 +39,8 @@ fn transcripts_show_what_members_decide() {
         ("lost_data", Box::new(losses::Losses::default())),
         ("restart", Box::new(restarts::Restarts::new())),
     ];
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/raft/testdata");
-    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), scenes.len(), "a transcript isn't in this list");
+    let folder = Path::new("src/raft/testdata");
+    assert_eq!(std::fs::read_dir(folder).unwrap().count(), scenes.len(), "a transcript isn't in this list");
     for (name, mut scene) in scenes {
         let file = folder.join(format!("{name}.txt"));
         let transcript = std::fs::read_to_string(&file).unwrap();
