@@ -12,6 +12,8 @@ use crate::{build, clients, files, images};
 /// The first release whose data, packages and charts can be upgraded.
 const COMMIT: &str = "82d7c892abf8ce37058f331ef352fb96c2c7139c";
 const PROGRAMS: [&str; 5] = ["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"];
+/// Dependencies of which this checkout uses more features than the release.
+const GROWN: [&str; 3] = ["aws-lc-sys", "libmimalloc-sys", "tonic"];
 /// Name of the operator's image.
 const IMAGE: &str = "earlier-operator";
 
@@ -70,6 +72,7 @@ fn unpack(place: &Place, source: &Path) -> Result<(), Failure> {
     run::run(extract)?;
     let manifest = source.join("Cargo.toml");
     let adapted = adapt(&files::read(&manifest)?, &files::read(&place.checkout.join("Cargo.toml"))?);
+    files::write(&source.join("features.rs"), "")?;
     files::write(&manifest, adapted)
 }
 
@@ -80,8 +83,12 @@ fn adapt(earlier: &str, present: &str) -> String {
     // so cargo writes it again and would refuse `--locked`.
     let version = format!("\nversion = \"0.1.0-earlier-{}\"\n", &COMMIT[..7]);
     let own = earlier[..profiles(earlier)].replacen("\nversion = \"0.1.0\"\n", &version, 1);
-    // Another profile would compile all dependencies again.
-    own + &present[profiles(present)..]
+    // With other features or another profile, cargo would compile the dependencies again. An empty package asks for the same features.
+    let package =
+        "[package]\nname = \"features\"\nedition = \"2024\"\n\n[lib]\npath = \"features.rs\"\n\n[dependencies]";
+    let is_grown = |line: &&str| line.split_once(" = ").is_some_and(|(name, _)| GROWN.contains(&name));
+    let grown: Vec<&str> = present.lines().filter(is_grown).collect();
+    format!("{own}\n{package}\n{}\n{}", grown.join("\n"), &present[profiles(present)..])
 }
 
 #[cfg(test)]
@@ -89,12 +96,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_earlier_crates_have_a_version_of_their_own_and_the_profiles_of_this_checkout() {
+    fn the_earlier_crates_have_a_version_of_their_own_and_the_features_and_profiles_of_this_checkout() {
         let earlier = "[workspace.package]\nversion = \"0.1.0\"\n\n[workspace.dependencies]\nhttp = \"1\"\n\n\
             [profile.release]\ndebug = true\n";
-        let present = "[workspace.package]\nversion = \"0.2.0\"\n\n[profile.release]\ncodegen-units = 4\n\n\
+        let present = "[workspace.package]\nversion = \"0.2.0\"\n\n[workspace.dependencies]\nhttp = \"1\"\ntonic = \"2\"\n\n\
+            [profile.release]\ncodegen-units = 4\n\n\
             [profile.release.package]\n\"*\" = { debug = false }\n";
         let adapted = "[workspace.package]\nversion = \"0.1.0-earlier-82d7c89\"\n\n[workspace.dependencies]\nhttp = \"1\"\n\n\
+            [package]\nname = \"features\"\nedition = \"2024\"\n\n[lib]\npath = \"features.rs\"\n\n[dependencies]\ntonic = \"2\"\n\n\
             [profile.release]\ncodegen-units = 4\n\n[profile.release.package]\n\"*\" = { debug = false }\n";
         assert_eq!(adapt(earlier, present), adapted);
     }

@@ -55,7 +55,8 @@ const GROUPS: [Group; 9] = [
             ("etcd-dump-logs", "go.etcd.io/etcd/v3/tools/etcd-dump-logs"),
         ],
     },
-    Group { name: "coredns", ldflags: "-s -w", cost: 500.0, tools: &[("coredns", "github.com/coredns/coredns")] },
+    // CoreDNS with only the plugins that the tests use.
+    Group { name: "coredns", ldflags: "-s -w", cost: 200.0, tools: &[("coredns", "quorate.test/tools/coredns")] },
     Group { name: "helm", ldflags: "-s -w", cost: 200.0, tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
     Group {
         name: "versitygw",

@@ -22,7 +22,7 @@ use crate::wait::{self, Look};
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// Time between two reads of an object. Each read takes a millisecond of processor time in the API server and its
 /// proxy.
-const STEP: Duration = Duration::from_millis(80);
+const STEP: Duration = Duration::from_millis(230);
 
 /// The Kubernetes API, reached through a Unix socket. Its path is the same in every network namespace.
 #[derive(Clone, Debug)]

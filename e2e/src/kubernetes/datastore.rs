@@ -76,6 +76,10 @@ impl Members {
             command.arg(format!("{flag}=http://{address}:2380"));
         }
         command.args(["--initial-cluster", &list.join(","), "--log-outputs", "stderr"]);
+        if self.datastore == Datastore::Upstream {
+            // This member isn't under test, and its data needn't survive a power failure.
+            command.arg("--unsafe-no-fsync");
+        }
         let log = self.logs.join(format!("{name}.log"));
         self.processes[at] = Some(Process::start(&name, command, &log)?);
         Ok(())

@@ -122,7 +122,8 @@ impl Sandbox {
     fn enter(&self, more: &[&str], program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
-        command.arg("--").arg(program).env_clear().env("PATH", PATH);
+        // Programs in Go take less processor time if they collect their garbage less often.
+        command.arg("--").arg(program).env_clear().env("PATH", PATH).env("GOGC", "300");
         command
     }
 

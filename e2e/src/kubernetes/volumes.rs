@@ -21,7 +21,7 @@ const PROVISIONER: &str = "quorate.test/local";
 /// Folder of the volumes in the mounts of a node. [`super::node`] has the path outside the node.
 pub(super) const FOLDER: &str = "/var/lib/volumes";
 /// Time between two reads of the claims.
-const STEP: Duration = Duration::from_millis(250);
+const STEP: Duration = Duration::from_millis(500);
 
 const CLAIMS: &str = "/api/v1/persistentvolumeclaims?resourceVersion=0";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
