@@ -57,6 +57,8 @@ enum Answer {
     /// The lease exists, and so does its key.
     Granted(Duration),
     Renewed,
+    /// The leader has renewed the lease, but its store still has this remaining time, in seconds, for the next leader.
+    StillRecorded(i64),
     /// The lease has this many whole seconds left.
     Remaining(i64),
     Missing,
@@ -144,8 +146,12 @@ impl World {
 
     fn ask_about_lease(&mut self, member: Id, id: i64, question: Question) {
         self.ask_for_lease(member, id, move |parts| async move {
-            Ok(match (question, ask_leader(&parts, question, id).await?) {
+            let asks_itself = parts.raft.leader_client().is_none();
+            let answer = ask_leader(&parts, question, id).await?;
+            let recorded = parts.store.lease(id).map_or(0, |lease| lease.remaining_ttl);
+            Ok(match (question, answer) {
                 (_, None) => Answer::Missing,
+                (Question::Renew, Some(_)) if asks_itself && recorded > 0 => Answer::StillRecorded(recorded),
                 (Question::Renew, Some(_)) => Answer::Renewed,
                 (Question::Remaining, Some(seconds)) => Answer::Remaining(seconds),
             })
@@ -218,6 +224,9 @@ impl Lease {
                 self.renewed = self.renewed.max(asked);
                 Ok(())
             }
+            Answer::StillRecorded(seconds) => {
+                Err(format!("lease {} was renewed, but the next leader would give it only {seconds} s", self.id))
+            }
             // A new leader gives each lease an election timeout more.
             Answer::Remaining(seconds) if Duration::from_secs(seconds.unsigned_abs()) > self.time + ELECTION => {
                 Err(format!("lease {} of {:?} has {seconds} s left", self.id, self.time))
@@ -281,6 +290,7 @@ mod tests {
         assert!(lease.hear(Answer::Renewed, six, seven, five).is_ok());
         assert!(lease.hear(Answer::Missing, seven, seven, five).is_err());
         assert!(lease.hear(Answer::Remaining(4), seven, seven, five).is_err());
+        assert!(lease.hear(Answer::StillRecorded(1), seven, seven, five).is_err());
         lease.is_revoked = true;
         assert!(lease.check_end(seven, start).is_ok());
     }

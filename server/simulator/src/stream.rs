@@ -10,6 +10,9 @@ use tokio::sync::mpsc;
 
 use crate::ledger::Change;
 
+/// Before a watcher joins, the client reads nothing for the time of this many messages. So the stream mostly has unread revisions then.
+const PAUSED_MESSAGES: u32 = 10;
+
 pub enum Request {
     /// Begins a watch with this number.
     Begin {
@@ -61,6 +64,9 @@ pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, pace: Du
             }
         };
         if let Some(request) = request {
+            if matches!(request, Request::Begin { .. }) {
+                tokio::time::sleep(PAUSED_MESSAGES * pace).await;
+            }
             take(&mut cursor, &mut watches, request, &tell);
             continue;
         }
