@@ -306,3 +306,17 @@ async fn move_leader_often(cluster: &Cluster, members: [usize; 2]) {
         client.move_leader(other.header().unwrap().member_id()).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn only_a_new_member_needs_a_name_that_fits_into_the_initial_cluster() {
+    let mut cluster = stopped().await;
+    let member = cluster.member(0);
+    member.flag("--name=a,b");
+    member.start("").unwrap();
+    member.ready().await.unwrap();
+    member.terminate().await.unwrap();
+    fs::remove_dir_all(member.data_dir()).unwrap();
+    member.start("").unwrap();
+    let said = refusal(&mut cluster, 0).await;
+    assert!(said.lines().last().unwrap().contains("choose a name without"), "{said}");
+}

@@ -39,8 +39,6 @@ pub enum Error {
         "--advertise-client-urls {urls:?} must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" ({reason})"
     )]
     AdvertiseClient { urls: String, reason: url::Error },
-    #[error("--name {0:?} can't be a part of --initial-cluster: choose a name without \",\" and \"=\"")]
-    Name(String),
     #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
     UnsetAdvertiseClient,
     #[error("{url} is in both --listen-client-urls and --listen-client-http-urls; remove it from one of them")]
@@ -136,7 +134,6 @@ impl Error {
         Some(match self {
             Self::AdvertisePeer { .. } => "initial-advertise-peer-urls",
             Self::AdvertiseClient { .. } => "advertise-client-urls",
-            Self::Name(_) => "name",
             Self::SameUrlTwice { .. } => "listen-client-http-urls",
             Self::DiscoveryProxyAlone => "discovery-proxy",
             Self::DiscoveryEndpoint => "discovery-endpoints",

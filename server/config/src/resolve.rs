@@ -212,7 +212,7 @@ pub fn resolve(given: &Given, sources: &Sources, notices: &mut Vec<Notice>) -> R
         name,
         data_dir,
     };
-    default_addresses(&mut config, &*sources.default_host, r.notices)?;
+    default_addresses(&mut config, &*sources.default_host, r.notices);
     Ok(config)
 }
 
@@ -399,11 +399,7 @@ fn gates(r: &mut Reader) -> Result<FeatureGates, Error> {
 /// Replaces a default advertised address by the machine's own address if this member listens on all interfaces, because
 /// other machines can't reach `localhost`. Also replaces the default initial cluster by `<name>=<url>` if the member's
 /// name isn't `default`.
-fn default_addresses(
-    config: &mut Config,
-    default_host: &dyn Fn() -> Option<IpAddr>,
-    notices: &mut Vec<Notice>,
-) -> Result<(), Error> {
+fn default_addresses(config: &mut Config, default_host: &dyn Fn() -> Option<IpAddr>, notices: &mut Vec<Notice>) {
     let everywhere = |listen: &[Url], advertise: &[Url], default: &str| match (listen, advertise) {
         ([first, ..], [only]) if first.host() == "0.0.0.0" && only.as_str() == default => Some(first.port()),
         _ => None,
@@ -422,11 +418,7 @@ fn default_addresses(
         notices.push(Notice::DefaultHost { host: host.to_string() });
     }
     if config.name != "default" && config.initial_cluster == DEFAULT_INITIAL_CLUSTER {
-        if config.name.contains([',', '=']) {
-            return Err(Error::Name(config.name.clone()));
-        }
         let members = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
         config.initial_cluster = members.collect::<Vec<_>>().join(",");
     }
-    Ok(())
 }

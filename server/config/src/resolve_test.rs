@@ -166,14 +166,6 @@ fn an_empty_value_counts_as_not_set() {
 }
 
 #[test]
-fn a_name_that_would_break_the_initial_cluster_is_refused() {
-    for name in ["--name=a,b", "--name=a=b"] {
-        let refusal = refusal(read(&[name], &[], &[]));
-        assert!(refusal.starts_with("--name") && refusal.contains("choose a name without"), "{refusal}");
-    }
-}
-
-#[test]
 fn a_deprecated_flag_is_reported_even_with_its_default() {
     let is_reported = |notice: &Notice| matches!(notice, Notice::NoEffect { flag, .. } if flag == "v2-deprecation");
     assert!(notices(&["--v2-deprecation=write-only"]).iter().any(is_reported));

@@ -38,6 +38,9 @@ pub fn check_learners(store: &Store, max_learners: usize) -> Result<(), Error> {
 
 /// Determines this member's identity and the cluster's first members.
 pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
+    if config.name.contains([',', '=']) {
+        return Err(Error::Name(config.name.clone()));
+    }
     let is_joining = config.initial_cluster_state == InitialClusterState::Existing;
     if is_joining && config.discovery.is_some() {
         return Err(Error::DiscoveryWhenJoining);

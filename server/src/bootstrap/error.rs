@@ -22,6 +22,8 @@ pub enum Error {
     TooManyLearners { learners: usize, max_learners: usize },
     #[error("discovery is for new clusters; joining one with --initial-cluster-state=existing needs --initial-cluster")]
     DiscoveryWhenJoining,
+    #[error("--name {0:?} can't be a part of --initial-cluster: choose a name without \",\" and \"=\"")]
+    Name(String),
     #[error(
         "member {0:x} has already been bootstrapped: its data folder is gone; remove the member from the cluster and add it again"
     )]
