@@ -65,11 +65,11 @@ impl Given {
                 notices.push(Notice::Ignored { flag: flag.name.to_owned() });
             }
             // etcd warns about a deprecated flag even if it has its default.
-            let is_deprecated = !self.from_file && ["max-snapshots", "v2-deprecation"].contains(&flag.name);
+            let is_deprecated = !self.from_file && matches!(flag.effect, Effect::Deprecated { .. });
             if !is_deprecated && flag.read(flag.default).ok().as_ref() == Some(value) {
                 continue;
             }
-            if let Effect::None(reason) = flag.effect {
+            if let Effect::None(reason) | Effect::Deprecated { reason, .. } = flag.effect {
                 notices.push(Notice::NoEffect { flag: flag.name.to_owned(), reason });
             }
             unbuilt::check_flag(flag.name)?;

@@ -2,6 +2,8 @@
 
 use quorate_format::secret;
 
+use super::table::{self, Effect};
+
 /// One log message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
@@ -99,17 +101,13 @@ fn log_renamed(flag: &str, successor: &str) {
     tracing::warn!(flag, successor, note, "--{flag} is deprecated{end}. Use '--{successor}{value}' instead.");
 }
 
-/// Logs that a flag has no effect. Two such flags are deprecated in etcd and have its texts.
+/// Logs that a flag has no effect.
 fn log_without_effect(flag: &str, reason: &str) {
     let note = "flag has no effect in this server";
-    let text = match flag {
-        "max-snapshots" => "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
-        "v2-deprecation" => {
-            "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input."
-        }
-        _ => return tracing::warn!(flag, reason, "{note}"),
-    };
-    tracing::warn!(flag, reason, note, "{text}");
+    match table::find(flag).map(|flag| flag.effect) {
+        Some(Effect::Deprecated { warning, .. }) => tracing::warn!(flag, reason, note, "{warning}"),
+        _ => tracing::warn!(flag, reason, "{note}"),
+    }
 }
 
 fn log_lost_value(line: usize) {

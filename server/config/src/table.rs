@@ -62,6 +62,11 @@ pub enum Effect {
     Used,
     /// The value is checked, then ignored with a warning that gives this reason.
     None(&'static str),
+    /// The same for a flag that etcd has deprecated. The warning has etcd's text.
+    Deprecated {
+        reason: &'static str,
+        warning: &'static str,
+    },
 }
 
 const BBOLT: Effect = Effect::None("it tunes bbolt, and the data is in RocksDB");
@@ -71,6 +76,14 @@ const ELECTIONS: Effect =
 const ADDRESSES: Effect = Effect::None("listeners always have SO_REUSEADDR");
 const SEGMENTS: Effect = Effect::None("log files are kept as long as their entries are needed, and no longer");
 const LOCKED: Effect = Effect::None("pages are not locked into memory");
+const SNAPSHOTS: Effect = Effect::Deprecated {
+    reason: "one snapshot is kept; deprecated since 3.6",
+    warning: "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
+};
+const V2_STORE: Effect = Effect::Deprecated {
+    reason: "there is no v2 store",
+    warning: "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
+};
 
 impl Flag {
     /// Parses a value from the command line or the environment. Errors have Go's texts.
@@ -151,7 +164,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Member, "listen-peer-urls", Urls, "http://localhost:2380", Used, "Addresses on which this member serves other members."),
     flag(Member, "listen-client-urls", Urls, "http://localhost:2379", Used, "Addresses on which this member serves clients: gRPC, and HTTP unless --listen-client-http-urls is set."),
     flag(Member, "listen-client-http-urls", Urls, "", Used, "Addresses on which this member serves HTTP to clients. If set, --listen-client-urls serves only gRPC."),
-    flag(Member, "max-snapshots", Uint, "5", Effect::None("one snapshot is kept; deprecated since 3.6"), "Number of snapshot files to keep. Deprecated, without effect."),
+    flag(Member, "max-snapshots", Uint, "5", SNAPSHOTS, "Number of snapshot files to keep. Deprecated, without effect."),
     flag(Member, "max-wals", Uint, "5", SEGMENTS, "Number of write-ahead log files to keep. Without effect: the server keeps those that it needs."),
     flag(Member, "memory-mlock", Bool, "false", LOCKED, "Lock memory pages into RAM. Without effect."),
     flag(Member, "quota-backend-bytes", Int, "0", Used, "Size of the data in bytes at which writes are refused (0 means 2 GiB, a negative value no quota)."),
@@ -198,7 +211,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Clustering, "pre-vote", Bool, "true", Used, "Before an election, ask the other members whether they would vote, so that a returning member doesn't depose a healthy leader."),
     flag(Clustering, "auto-compaction-retention", Text, "0", Used, "History to keep: a duration (a bare number is hours), or a number of revisions. 0 turns compaction off."),
     flag(Clustering, "auto-compaction-mode", Text, "periodic", Used, "Meaning of --auto-compaction-retention: 'periodic' for a duration, 'revision' for a number of revisions."),
-    flag(Clustering, "v2-deprecation", Choice(&["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "write-only", Effect::None("there is no v2 store"), "Phase of the v2 store's removal. Without effect."),
+    flag(Clustering, "v2-deprecation", Choice(&["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "write-only", V2_STORE, "Phase of the v2 store's removal. Without effect."),
 
     flag(Security, "cert-file", Text, "", Used, "Certificate shown to clients."),
     flag(Security, "key-file", Text, "", Used, "Private key of --cert-file."),
