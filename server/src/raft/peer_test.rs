@@ -127,6 +127,19 @@ async fn a_member_whose_disk_hangs_answers_heartbeats() {
     }
 }
 
+/// The first membership is committed only with the leader's first entry, and openraft refuses the next one before that.
+#[tokio::test]
+async fn a_change_of_the_members_waits_for_a_leader_that_has_just_been_elected() {
+    for _ in 0..3 {
+        let place = Place::new();
+        let member = place.start(place.create_log(&[OWN])).await;
+        member.changes().wait_for(|status| status.leader == OWN).await.unwrap();
+        let change = Change::Add { id: 9, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true };
+        member.change_members(change).await.unwrap();
+        member.shutdown().await;
+    }
+}
+
 #[tokio::test]
 async fn only_removed_members_are_refused_a_vote() {
     const NEW: u64 = 9;

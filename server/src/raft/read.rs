@@ -145,6 +145,17 @@ impl Core {
             Ok(Err(RaftError::Fatal(_))) => Err(Error::Stopped),
         }
     }
+
+    /// Confirms that this member leads, and waits until it has applied an entry of its own term. All entries of former leaders are then
+    /// committed. Fails on other members.
+    pub(super) async fn catch_up_as_leader(&self, is_stuck: watch::Receiver<bool>) -> Answer {
+        let term = self.status.borrow().term;
+        let index = self.read_index().await?;
+        match wait_applied(index, term, self.applied.clone(), self.status.clone(), is_stuck).await {
+            Err(Error::LeaderFailed) => Err(Error::NotLeader),
+            waited => waited,
+        }
+    }
 }
 
 #[cfg(test)]

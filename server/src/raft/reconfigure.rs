@@ -172,10 +172,10 @@ impl Handle {
     }
 
     async fn carry_out(&self, change: Change) -> Result<(), Error> {
-        let Inner { core, members, .. } = &*self.0;
+        let Inner { core, members, health, .. } = &*self.0;
         let _one_at_a_time = members.reconfiguring.lock().await;
         // A leader may not know the current members if another one has replaced it, or if it hasn't committed an entry in its term yet.
-        core.read_index().await?;
+        core.catch_up_as_leader(health.is_stuck.subscribe()).await?;
         members.finish_joint_change().await?;
         let membership = core.membership();
         match change.next_step(core.identity.member_id, &membership) {
