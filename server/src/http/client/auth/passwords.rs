@@ -1,16 +1,18 @@
-//! Hashing and comparison of passwords. Both are slow by design, so they run one at a time, on a thread with low priority.
+//! Hashing and comparison of passwords. Both are slow by design, so they run one at a time. During a flood of wrong passwords, comparisons
+//! have low priority. At other times they don't: on a busy machine, logins would miss their time limit.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use crate::background;
 use crate::http::status;
+use crate::{background, threads};
 
 /// bcrypt ignores all bytes after this length.
 const MAX_PASSWORD_BYTES: usize = 72;
@@ -18,6 +20,10 @@ const MAX_PASSWORD_BYTES: usize = 72;
 /// Largest number of passwords that may wait to be compared for one user. At etcd's default cost of 10, the last one waits for
 /// about a second.
 const WAITING_OF_A_USER: usize = 16;
+
+/// This many wrong passwords within [`FLOOD_TIME`] are a flood.
+const FLOOD: usize = 10;
+const FLOOD_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub struct Passwords {
@@ -28,6 +34,24 @@ pub struct Passwords {
     turn: Arc<Semaphore>,
     /// Comparisons in progress, by the stored hash. `None` is the key for all unknown users.
     lines: Arc<Mutex<HashMap<Option<String>, Line>>>,
+    failures: Arc<Mutex<Failures>>,
+}
+
+/// Times of the last wrong passwords, the oldest first.
+#[derive(Default)]
+struct Failures(VecDeque<Instant>);
+
+impl Failures {
+    fn add(&mut self, now: Instant) {
+        if self.0.len() == FLOOD {
+            self.0.pop_front();
+        }
+        self.0.push_back(now);
+    }
+
+    fn is_flood(&self, now: Instant) -> bool {
+        self.0.len() == FLOOD && now.saturating_duration_since(self.0[0]) < FLOOD_TIME
+    }
 }
 
 /// Comparisons in progress for one user.
@@ -53,7 +77,7 @@ impl Line {
 
 impl Passwords {
     pub fn new(cost: u32) -> Self {
-        Self { cost, turn: Arc::new(Semaphore::new(1)), lines: Arc::default() }
+        Self { cost, turn: Arc::new(Semaphore::new(1)), lines: Arc::default(), failures: Arc::default() }
     }
 
     /// Returns the bcrypt hash of a password, in the version that etcd writes. Errors have the text of Go's bcrypt, which etcd
@@ -63,7 +87,8 @@ impl Passwords {
             return Err(Status::unknown(format!("bcrypt: password length exceeds {MAX_PASSWORD_BYTES} bytes")));
         }
         let cost = self.cost;
-        let hashed = in_turn(&self.turn, move || bcrypt::hash_with_result(password, cost)).await?;
+        let turn = self.turn.clone().acquire_owned().await.map_err(|_| status::stopped())?;
+        let hashed = run(turn, false, move || bcrypt::hash_with_result(password, cost)).await?;
         let hashed = hashed.map_err(|error| Status::unknown(format!("bcrypt: {error}")))?;
         Ok(hashed.format_for_version(bcrypt::Version::TwoA))
     }
@@ -91,9 +116,20 @@ impl Passwords {
             return Err(status::raft(crate::raft::Error::Overloaded));
         }
         let (own_turn, turn, cost, asked) = (line.turn.clone(), self.turn.clone(), self.cost, password.clone());
+        let failures = self.failures.clone();
         let compared = async move {
             let _own_turn = own_turn.acquire().await.map_err(|_| status::stopped())?;
-            in_turn(&turn, move || is_right(&asked, hash.as_deref(), cost)).await
+            let turn = turn.acquire_owned().await.map_err(|_| status::stopped())?;
+            let gives_way = failures.lock().is_flood(Instant::now());
+            let compare = move || {
+                let is_right = is_right(&asked, hash.as_deref(), cost);
+                // Counted on the thread, because the caller may have disconnected.
+                if !is_right {
+                    failures.lock().add(Instant::now());
+                }
+                is_right
+            };
+            run(turn, gives_way, compare).await
         };
         let answer = compared.boxed().shared();
         line.asked.extend(answer.downgrade().map(|answer| (password, answer)));
@@ -101,16 +137,23 @@ impl Passwords {
     }
 }
 
-/// Waits for a permit, and holds it until the work is complete, even if the caller has disconnected.
-async fn in_turn<T: Send + 'static>(
-    turn: &Arc<Semaphore>,
+/// Runs `work` on another thread, with low priority if it `gives_way`. Holds the turn until the work is complete, even if the caller has
+/// disconnected.
+async fn run<T: Send + 'static>(
+    turn: OwnedSemaphorePermit,
+    gives_way: bool,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let turn = turn.clone().acquire_owned().await.map_err(|_| status::stopped())?;
-    let worked = background::run("password", move || {
+    let in_turn = move || {
         let _turn = turn;
-        background::be_interruptible();
         work()
+    };
+    if !gives_way {
+        return threads::spawn_blocking(in_turn).await.map_err(|error| Status::internal(error.to_string()));
+    }
+    let worked = background::run("password", move || {
+        background::be_interruptible();
+        in_turn()
     });
     worked.await.map_err(|error| Status::internal(error.to_string()))
 }
@@ -133,26 +176,49 @@ mod tests {
     const COST: u32 = 4;
 
     #[tokio::test]
+    async fn only_many_wrong_passwords_are_a_flood_and_it_ends_by_itself() {
+        let passwords = Passwords::new(COST);
+        let hash = Some(passwords.hash("right".to_owned()).await.unwrap());
+        let begun = Instant::now();
+        for _ in 0..FLOOD {
+            assert!(passwords.check("right".to_owned(), hash.clone()).await.unwrap());
+            assert!(!passwords.failures.lock().is_flood(begun));
+            assert!(!passwords.check("wrong".to_owned(), hash.clone()).await.unwrap());
+        }
+        assert!(passwords.failures.lock().is_flood(begun));
+        assert!(!passwords.failures.lock().is_flood(Instant::now() + FLOOD_TIME));
+    }
+
+    #[tokio::test]
+    async fn work_has_low_priority_only_if_it_gives_way() {
+        let niceness = || rustix::process::getpriority_process(Some(rustix::thread::gettid())).unwrap();
+        for (gives_way, expected) in [(false, niceness()), (true, niceness().max(10))] {
+            let turn = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
+            assert_eq!(run(turn, gives_way, niceness).await.unwrap(), expected);
+        }
+    }
+
+    #[tokio::test]
     async fn many_wrong_passwords_of_one_user_wait_for_each_other_and_let_others_in() {
         let passwords = Passwords::new(COST);
         let hash = async |password: &str| Some(passwords.hash(password.to_owned()).await.unwrap());
         let (flooded, other) = (hash("right").await, hash("another").await);
         let ask = |hash: &Option<String>, password: &str| passwords.answer(password.to_owned(), hash.clone());
         let running = passwords.turn.clone().acquire_owned().await.unwrap();
-        let wrong: Vec<_> = (1..WAITING_OF_A_USER).map(|n| ask(&flooded, &n.to_string()).unwrap()).collect();
+        let mut wrong: Vec<_> = (1..WAITING_OF_A_USER).map(|n| ask(&flooded, &n.to_string()).unwrap()).collect();
         let right: Vec<_> = (0..1000).map(|_| ask(&flooded, "right").unwrap()).collect();
         assert_eq!(ask(&flooded, "one too many").err().unwrap().code(), Code::ResourceExhausted);
-        let mut wrong = tokio::spawn(join_all(wrong));
-        tokio::task::yield_now().await;
-        let others = ask(&other, "another").unwrap();
-        drop(running);
-        // The comparison for the other user was requested last, but only one runs before it.
-        tokio::select! {
-            biased;
-            _ = &mut wrong => panic!("all that was tried on the one user came first"),
-            is_right = others => assert!(is_right.unwrap()),
+        for answer in &mut wrong {
+            assert!(futures::poll!(answer).is_pending());
         }
-        assert!(wrong.await.unwrap().into_iter().all(|is_right| !is_right.unwrap()));
+        let mut others = ask(&other, "another").unwrap();
+        assert!(futures::poll!(&mut others).is_pending());
+        drop(running);
+        // The comparison for the other user was requested last, but only one runs before it. The rest isn't polled yet, so it can't end.
+        assert!(!wrong.remove(0).await.unwrap());
+        let others = tokio::time::timeout(std::time::Duration::from_secs(30), others).await;
+        assert!(others.expect("all that was tried on the one user came first").unwrap());
+        assert!(join_all(wrong).await.into_iter().all(|is_right| !is_right.unwrap()));
         assert!(join_all(right).await.into_iter().all(|is_right| is_right.unwrap()));
         // Completed comparisons make room for new ones.
         assert!(!ask(&flooded, "the next").unwrap().await.unwrap());
