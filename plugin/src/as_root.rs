@@ -59,10 +59,15 @@ impl Connection {
         self.tunnels.iter().map(Tunnel::endpoint).collect()
     }
 
-    /// Returns etcdctl's flags for the endpoints and the certificates.
-    pub fn flags(&self) -> Vec<String> {
+    /// Returns the endpoint of the member in this pod, if it has a tunnel.
+    pub fn endpoint(&self, pod: &str) -> Option<String> {
+        self.tunnels.iter().find(|tunnel| tunnel.pod() == pod).map(Tunnel::endpoint)
+    }
+
+    /// Returns etcdctl's flags for these endpoints and the certificates.
+    pub fn flags(&self, endpoints: &[String]) -> Vec<String> {
         let files = ["cert", "key", "cacert"].into_iter().zip(self.certificates.iter().flatten());
-        let endpoints = format!("--endpoints={}", self.endpoints().join(","));
+        let endpoints = format!("--endpoints={}", endpoints.join(","));
         files.map(|(flag, file)| format!("--{flag}={file}")).chain([endpoints]).collect()
     }
 

@@ -22,7 +22,7 @@ pub enum Error {
     Refused { verb: &'static str, resource: String, said: String },
     #[error("{what}")]
     Situation { what: String, remedy: String },
-    #[error("in the pod {pod}, {command} failed: {said}")]
+    #[error("{command} failed for the member {pod}: {said}")]
     Command { pod: String, command: String, said: String },
     #[error("{what} took longer than {limit_s} s; last, the operator said: {last}")]
     TooLate { what: String, limit_s: i64, last: String },

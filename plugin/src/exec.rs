@@ -1,7 +1,6 @@
 //! Runs commands in a member's pod.
 
 use std::io::{Read as _, Write};
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
@@ -13,36 +12,26 @@ use tokio::sync::mpsc::{self, Receiver};
 use crate::Error;
 use crate::access::Access;
 
-const LIMIT: Duration = Duration::from_secs(30);
 /// Limit on the output that is read, in bytes.
 const OUTPUT_LIMIT: u64 = 1 << 20;
 const ETCDCTL: &str = "/usr/local/bin/etcdctl";
 /// Size of the parts in which input and output are passed on, in bytes.
 const PART: usize = 1 << 14;
 
-/// Runs etcdctl in a pod, and returns its output.
-pub async fn etcdctl(access: &Access, pod: &str, arguments: Vec<String>) -> Result<String, Error> {
-    let shown = format!(
-        "etcdctl {}",
-        arguments.iter().filter(|word| !word.starts_with("--")).cloned().collect::<Vec<_>>().join(" ")
-    );
-    let failed = |said: String| Error::Command { pod: pod.to_owned(), command: shown.clone(), said };
-    let running = run(access, pod, arguments);
-    let (out, errors, is_success) = tokio::time::timeout(LIMIT, running)
-        .await
-        .map_err(|_| failed(format!("no answer in {} s", LIMIT.as_secs())))??;
-    if is_success {
-        return Ok(out);
-    }
-    Err(failed(if errors.trim().is_empty() { out.trim().to_owned() } else { errors.trim().to_owned() }))
+/// Output and result of a command.
+pub struct Ended {
+    pub out: String,
+    pub errors: String,
+    pub is_success: bool,
 }
 
-async fn run(access: &Access, pod: &str, arguments: Vec<String>) -> Result<(String, String, bool), Error> {
+/// Runs etcdctl in a pod, and collects its output.
+pub async fn etcdctl(access: &Access, pod: &str, arguments: Vec<String>) -> Result<Ended, Error> {
     let mut process = start(access, pod, arguments, false).await?;
     let (out, errors) = (process.stdout(), process.stderr());
     let (out, errors, status) = tokio::join!(read(out), read(errors), end(&mut process));
     let is_success = status.is_some_and(|status| status.status.as_deref() == Some("Success"));
-    Ok((out, errors, is_success))
+    Ok(Ended { out, errors, is_success })
 }
 
 /// Starts etcdctl in a pod. `reads` says whether it gets an input.

@@ -45,6 +45,11 @@ impl Tunnel {
         format!("{}://{}", if self.is_secured { "unixs" } else { "unix" }, self.path.display())
     }
 
+    /// Returns the name of the member's pod.
+    pub fn pod(&self) -> &str {
+        &self.pod
+    }
+
     pub fn is_secured(&self) -> bool {
         self.is_secured
     }

@@ -23,7 +23,8 @@ pub async fn run(access: &Access, name: &str, arguments: Vec<String>) -> Result<
     };
     let code = if as_root::is_needed(&cluster) && !has_flag(&arguments, "--user") {
         let connection = Connection::open(access, name, &pods).await?;
-        let ended = connection.etcdctl(access, complete(connection.flags(), arguments), Stdio::inherit).await?;
+        let flags = connection.flags(&connection.endpoints());
+        let ended = connection.etcdctl(access, complete(flags, arguments), Stdio::inherit).await?;
         ended.status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
     } else {
         let reads = arguments.iter().any(|word| READERS.contains(&word.as_str()));

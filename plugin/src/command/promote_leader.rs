@@ -12,8 +12,11 @@ use tokio::time::Instant;
 use super::say;
 use crate::access::Access;
 use crate::as_root::{self, Connection};
-use crate::{Error, exec, member_url};
+use crate::exec::{self, Ended};
+use crate::{Error, member_url};
 
+/// Time limit of one run of etcdctl.
+const LIMIT: Duration = Duration::from_secs(30);
 /// Time in which the other members should follow the new leader.
 const SETTLED: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(200);
@@ -21,35 +24,45 @@ const STEP: Duration = Duration::from_millis(200);
 /// Runs etcdctl for one member: in its pod, or on this machine if the cluster has users.
 struct Etcdctl<'a> {
     access: &'a Access,
-    cluster: &'a str,
-    as_root: bool,
+    as_root: Option<Connection>,
 }
 
 impl Etcdctl<'_> {
     /// Returns the command's output.
     async fn run(&self, pod: &Pod, command: &[&str]) -> Result<String, Error> {
-        let url = member_url::of(pod).ok_or_else(|| no_pod(&pod.name_any()))?;
-        let words: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
-        if !self.as_root {
-            let arguments = [member_url::certificates(pod), vec![format!("--endpoints={url}")], words];
-            return exec::etcdctl(self.access, &pod.name_any(), arguments.concat()).await;
+        let shown = format!("etcdctl {}", command.join(" "));
+        let failed = |said: &str| Error::Command { pod: pod.name_any(), command: shown.clone(), said: said.to_owned() };
+        let running = self.collect(pod, command.iter().map(|word| (*word).to_owned()).collect());
+        let too_late = |_| failed(&format!("no answer in {} s", LIMIT.as_secs()));
+        let Ended { out, errors, is_success } = tokio::time::timeout(LIMIT, running).await.map_err(too_late)??;
+        if is_success {
+            return Ok(out);
         }
-        let connection = Connection::open(self.access, self.cluster, std::slice::from_ref(pod)).await?;
-        let ended = connection.etcdctl(self.access, [connection.flags(), words].concat(), Stdio::piped).await?;
-        if ended.status.success() {
-            return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());
-        }
-        let said = String::from_utf8_lossy(&ended.stderr).trim().to_owned();
-        Err(Error::Command { pod: pod.name_any(), command: format!("etcdctl {}", command.join(" ")), said })
+        Err(failed(if errors.trim().is_empty() { out.trim() } else { errors.trim() }))
+    }
+
+    async fn collect(&self, pod: &Pod, command: Vec<String>) -> Result<Ended, Error> {
+        let name = pod.name_any();
+        let Some(connection) = &self.as_root else {
+            let url = member_url::of(pod).ok_or_else(|| no_pod(&name))?;
+            let arguments = [member_url::certificates(pod), vec![format!("--endpoints={url}")], command];
+            return exec::etcdctl(self.access, &name, arguments.concat()).await;
+        };
+        let flags = connection.flags(&[connection.endpoint(&name).ok_or_else(|| no_pod(&name))?]);
+        let ended = connection.etcdctl(self.access, [flags, command].concat(), Stdio::piped).await?;
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        Ok(Ended { out: text(&ended.stdout), errors: text(&ended.stderr), is_success: ended.status.success() })
     }
 }
 
 pub async fn run(access: &Access, name: &str, member: &str) -> Result<(), Error> {
     let cluster = access.cluster(name).await?;
-    let etcdctl = Etcdctl { access, cluster: name, as_root: as_root::is_needed(&cluster) };
+    let needs_root = as_root::is_needed(&cluster);
     let heir = heir(&cluster.status.unwrap_or_default(), name, member)?;
     let pods = access.list_of::<Pod>(name).await?;
     let pod = pods.iter().find(|pod| pod.name_any() == member).ok_or_else(|| no_pod(member))?;
+    let as_root = if needs_root { Some(Connection::open(access, name, &pods).await?) } else { None };
+    let etcdctl = Etcdctl { access, as_root };
     let before = leader(&etcdctl, pod).await?;
     if before == heir {
         return say::line(&format!("{member} leads already"));
