@@ -91,7 +91,11 @@ async fn lead_and_act(
         // Another replica holds the Lease, so unfinished work is abandoned.
         lost = leadership.lost() => return Err(lost.into()),
     }
-    Ok(leadership.release().await?)
+    // `helm uninstall` removes the operator's rights before its pods end.
+    if let Err(error) = leadership.release().await {
+        tracing::warn!(error = &error as &dyn std::error::Error, "the Lease wasn't released, and expires by itself");
+    }
+    Ok(())
 }
 
 /// Reconciles until `stop` ends, then finishes the reconciles that have begun.
