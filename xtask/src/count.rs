@@ -4,6 +4,9 @@ use std::time::{Duration, Instant};
 
 /// Number of tests that are listed as the slowest.
 const SLOWEST: usize = 10;
+/// Number of lines of a panic's message that are kept, and of characters in each.
+const PANIC_LINES: usize = 6;
+const PANIC_WIDTH: usize = 400;
 
 /// Results of one or more test programs.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -12,14 +15,19 @@ pub struct Count {
     pub failed: u64,
     /// Names of failed tests, and descriptions of test programs that ended without a count.
     pub failures: Vec<String>,
+    /// The beginning of each failed test's panic, as libtest prints it after all tests of a program.
+    pub panics: Vec<String>,
+    /// Number of following lines that belong to the last panic.
+    panic_lines_left: usize,
     /// Duration and name of each test.
     tests: Vec<(Duration, String)>,
 }
 
 impl Count {
     /// Adds the results in a line of libtest's output, such as `test NAME ... FAILED <1.234s>` or `test result: ok. 3 passed; 0 failed; …`.
-    /// Ignores other lines.
+    /// Keeps the lines of panics too.
     pub fn add_line(&mut self, line: &str) {
+        self.add_to_panics(line);
         if let Some(result) = line.strip_prefix("test result: ") {
             let number = |word: &str| {
                 let before = result.split(word).next()?;
@@ -39,11 +47,23 @@ impl Count {
         }
     }
 
+    fn add_to_panics(&mut self, line: &str) {
+        if line.starts_with("thread '") && line.contains(" panicked at ") {
+            self.panic_lines_left = 1 + PANIC_LINES;
+        } else if line.is_empty() || line.starts_with("note: run with") {
+            self.panic_lines_left = 0;
+        }
+        if self.panic_lines_left > 0 {
+            self.panic_lines_left -= 1;
+            self.panics.push(line.chars().take(PANIC_WIDTH).collect());
+        }
+    }
+
     /// Returns a line for each of the slowest tests, the slowest first.
-    pub fn slowest(mut self) -> Vec<String> {
-        self.tests.sort_by(|one, other| other.cmp(one));
-        self.tests.truncate(SLOWEST);
-        self.tests.iter().map(|(time, name)| format!("{:>7.1} s  {name}", time.as_secs_f64())).collect()
+    pub fn slowest(&self) -> Vec<String> {
+        let mut tests: Vec<_> = self.tests.iter().collect();
+        tests.sort_by(|one, other| other.cmp(one));
+        tests.iter().take(SLOWEST).map(|(time, name)| format!("{:>7.1} s  {name}", time.as_secs_f64())).collect()
     }
 }
 
@@ -119,7 +139,19 @@ mod tests {
         ] {
             count.add_line(line);
         }
-        assert_eq!(count, Count { passed: 27, failed: 1, failures: vec!["a::c".into()], tests: vec![] });
+        assert_eq!(count, Count { passed: 27, failed: 1, failures: vec!["a::c".into()], ..Count::default() });
+    }
+
+    #[test]
+    fn the_beginning_of_each_panic_is_kept() {
+        let mut count = Count::default();
+        let short = ["thread 'a::b' (7) panicked at src/a.rs:1:2:", "1 is not 2"];
+        let long = [&["thread 'a::c' (8) panicked at src/a.rs:3:4:"][..], &["a line of a log"; 100]].concat();
+        for line in [&["---- a::b stdout ----", "printed"][..], &short, &["", "---- a::c stdout ----"], &long].concat()
+        {
+            count.add_line(line);
+        }
+        assert_eq!(count.panics, [&short[..], &long[..=PANIC_LINES]].concat());
     }
 
     #[test]

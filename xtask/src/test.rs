@@ -92,18 +92,21 @@ pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
             count.failures.push(text);
         }
     }
-    print(count, &parts)
+    print(&count, &parts)
 }
 
-/// Prints failures, the slowest tests and the duration of each part. The last line is the count.
-fn print(count: Count, parts: &Parts) -> Result<(), Failure> {
+/// Prints the slowest tests, the duration of each part, and the failures. The last line is the count. CI systems show the end of a long log.
+fn print(count: &Count, parts: &Parts) -> Result<(), Failure> {
     let (passed, failed) = (count.passed, count.failed);
-    for failure in &count.failures {
-        println!("failed: {failure}");
-    }
     println!("the slowest tests:");
     for line in count.slowest().iter().chain(["the parts of this run:".to_owned()].iter()).chain(&parts.lines()) {
         println!("{line}");
+    }
+    for line in &count.panics {
+        println!("{line}");
+    }
+    for failure in &count.failures {
+        println!("failed: {failure}");
     }
     println!("{passed} passed, {failed} failed");
     if failed > 0 || passed == 0 { Err(Failure("the tests did not pass".into())) } else { Ok(()) }
