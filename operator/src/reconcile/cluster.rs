@@ -429,6 +429,8 @@ mod tests {
         let world = Sim::new(3).world();
         let decision = plan::next(&world);
         let write = || log(&world.cluster, decision.step.as_ref().unwrap(), &decision.situation.message);
+        // With only one subscriber in the process, a thread of another test could switch the logging statement off for all threads.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(lines, write);
         let mut text = String::new();
         reader.read_to_string(&mut text).unwrap();

@@ -1,17 +1,27 @@
 //! Log lines for tests.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tracing::subscriber::DefaultGuard;
-use tracing::{Event, Subscriber};
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
+use tracing::{Dispatch, Event, Subscriber};
+use tracing_subscriber::Registry;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use super::{EtcdLayer, Handle};
 use crate::config::{Log, LogFormat, LogLevel, LogOutput};
+
+/// Gives this thread's lines to `layer`, until the result is dropped.
+fn subscribe(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
+    // tracing decides once for each logging statement whether any subscriber wants it. If the process has only one subscriber, it asks that of
+    // the thread which reaches the statement first. The thread of another test has no subscriber, and would switch the statement off.
+    static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
+    LazyLock::force(&SECOND);
+    tracing::subscriber::set_default(Registry::default().with(layer))
+}
 
 /// Captures what one thread logs, until it is dropped.
 pub(crate) struct Capture {
@@ -31,8 +41,7 @@ impl Capture {
         let outputs = vec![LogOutput::File(folder.path().join("log"))];
         let layer = EtcdLayer::new(&Log { level, format, outputs, rotation: None }).unwrap();
         let handle = Handle { level: Arc::clone(&layer.level) };
-        let subscriber = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
-        Self { folder, handle, _subscriber: subscriber }
+        Self { folder, handle, _subscriber: subscribe(layer) }
     }
 
     /// Returns the lines so far, without time and caller.
@@ -53,8 +62,8 @@ pub(crate) fn lines(scene: impl FnOnce()) -> Vec<String> {
 /// `scene` holds. Returns the number of lines.
 pub(crate) fn during_lines(check: impl Fn() + Send + Sync + 'static, scene: impl FnOnce()) -> usize {
     let lines = Arc::new(AtomicUsize::new(0));
-    let during = During { check: Arc::new(check), lines: lines.clone() };
-    tracing::subscriber::with_default(tracing_subscriber::registry().with(during), scene);
+    let _subscriber = subscribe(During { check: Arc::new(check), lines: lines.clone() });
+    scene();
     lines.load(Ordering::Relaxed)
 }
 
@@ -81,4 +90,14 @@ fn without(line: impl AsRef<str>, from: &str, to: &str) -> String {
         Some((before, rest)) => format!("{before}{}", rest.split_once(to).unwrap().1),
         None => line.to_owned(),
     }
+}
+
+#[test]
+fn a_line_is_captured_although_another_thread_reached_its_statement_first() {
+    let log = || tracing::warn!("twice");
+    let captured = lines(|| {
+        std::thread::spawn(log).join().unwrap();
+        log();
+    });
+    assert_eq!(captured, [r#"{"level":"warn","msg":"twice"}"#]);
 }

@@ -207,20 +207,15 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, File};
-
     use super::*;
+    use crate::telemetry::capture;
 
     #[test]
     fn the_log_says_when_a_member_was_not_compared() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
         let own = HashKv { hash: 1, compact_revision: -1, hash_revision: 5, revision: 5 };
         let not_compared = vec![(0xab, NotCompared::NoAnswer("it is stopped".to_owned()))];
         let comparison = Comparison { own, said: Vec::new(), not_compared };
-        let log = tracing_subscriber::fmt().with_writer(File::create(&path).unwrap());
-        tracing::subscriber::with_default(log.finish(), || comparison.log_not_compared());
-        let logged = fs::read_to_string(path).unwrap();
+        let logged = capture::lines(|| comparison.log_not_compared()).concat();
         // The docs have quoted this text from the first release on, so users search for it.
         assert!(logged.contains("nothing was compared with a member"), "{logged}");
     }
