@@ -10,7 +10,7 @@ use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
 use crate::etcdctl::etcdctl;
-use crate::verdicts::Verdicts;
+use crate::verdicts::{TERMINATING, Verdicts};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
@@ -213,6 +213,7 @@ async fn a_running_cluster_gets_a_backups_data_after_its_id_was_quoted() {
     apply(&site, &backup("nowhere", json!({"store": bucket}))).await;
     let failed = until(&site, "a missing bucket", "etcdbackups/nowhere", phase("Failed")).await;
     assert_eq!(failed["status"]["conditions"][0]["reason"], "StoreMissing", "{failed:#}");
+    failures_reach_restores_and_schedules(&site, &running, bucket).await;
 
     apply(&site, &backup("good", json!({"deletionPolicy": "Delete"}))).await;
     let good = until(&site, "a backup", "etcdbackups/good", phase("Completed")).await;
@@ -258,9 +259,27 @@ async fn a_running_cluster_gets_a_backups_data_after_its_id_was_quoted() {
     })
     .await;
     assert_eq!(waits["status"]["phase"], "Forming", "{waits:#}");
-    let of_backups = ["Pending", "Running", "Completed", "Failed"].map(|phase| ("EtcdBackup", phase));
-    let of_restores = ["Pending", "Checking", "Restoring", "Completed"].map(|phase| ("EtcdRestore", phase));
-    verdicts.check(&[of_backups, of_restores].concat()).await;
+    site.kubernetes.kubectl(&["delete", "etcdcluster/none", "--cascade=foreground"]).await.unwrap().success().unwrap();
+    let of_backups = ["Pending", "Running", "Completed", "Failed", TERMINATING].map(|phase| ("EtcdBackup", phase));
+    let of_restores = ["Pending", "Checking", "Restoring", "Completed", "Failed"].map(|phase| ("EtcdRestore", phase));
+    let others = [("EtcdBackupSchedule", "Failing"), ("EtcdCluster", TERMINATING)];
+    verdicts.check(&[&of_backups[..], &of_restores, &others].concat()).await;
+}
+
+/// A restore of the failed backup `nowhere` fails, and so does a schedule for its store.
+async fn failures_reach_restores_and_schedules(site: &Operated, cluster: &Value, store: Value) {
+    let restore = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore", "metadata": {"name": "vain"},
+        "spec": {"clusterName": "sample", "origin": {"backupName": "nowhere"}, "confirm": cluster["status"]["clusterId"]}});
+    let schedule = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackupSchedule", "metadata": {"name": "vain"},
+        "spec": {"clusterName": "sample", "schedule": "0 0 1 1 *", "immediate": true, "retries": 0, "store": store}});
+    for object in [restore, schedule] {
+        apply(site, &object).await;
+    }
+    let failed = until(site, "a failed restore", "etcdrestores/vain", phase("Failed")).await;
+    assert!(failed["status"]["message"].as_str().unwrap().contains("nowhere"), "{failed:#}");
+    let failing = until(site, "a failing schedule", "etcdbackupschedules/vain", phase("Failing")).await;
+    assert!(failing["status"]["message"].as_str().unwrap().contains("NoSuchBucket"), "{failing:#}");
+    site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/vain"), None).await.unwrap();
 }
 
 /// Runs `quorate-backup` for the store and returns its output, which has a JSON object on each line.

@@ -13,11 +13,12 @@ use crate::chart::Site;
 
 const NAMESPACE: &str = "prod";
 
-/// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod.
-async fn read(site: &Site, name: &str, labels: Value) -> Value {
+/// Reads a key from a pod with these labels and a valid client certificate. Returns the final phase of the pod. The network admits a new
+/// pod only after some seconds.
+async fn read(site: &Site, name: &str, labels: Value, limit_s: u32) -> Value {
     let certificate = ["--cacert=/tls/ca.crt", "--cert=/tls/tls.crt", "--key=/tls/tls.key"];
-    let get =
-        ["--endpoints=https://sample-client:2379", "--dial-timeout=3s", "--command-timeout=5s", "get", "greeting"];
+    let [dial, answer] = ["dial", "command"].map(|what| format!("--{what}-timeout={limit_s}s"));
+    let get = ["--endpoints=https://sample-client:2379", &dial, &answer, "get", "greeting"];
     let command = [&["/usr/local/bin/etcdctl"], &certificate[..], &get[..]].concat();
     let confined = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}});
     let container = json!({"name": "etcdctl", "image": Image::server(Flavour::under_test()).name(), "imagePullPolicy": "Never",
@@ -65,8 +66,8 @@ async fn members_serve_the_clients_that_the_policy_names_and_the_operators_own_p
     every_address_answers(&site, if stack == Stack::Dual { 2 } else { 1 }).await;
 
     let client = || json!({"quorate.io/client": "true"});
-    assert_eq!(read(&site, "stranger", json!({"app": "other"})).await, "Failed");
-    assert_eq!(read(&site, "client", client()).await, "Succeeded");
+    assert_eq!(read(&site, "stranger", json!({"app": "other"}), 10).await, "Failed");
+    assert_eq!(read(&site, "client", client(), 60).await, "Succeeded");
 
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "backups", "namespace": NAMESPACE},
@@ -74,12 +75,19 @@ async fn members_serve_the_clients_that_the_policy_names_and_the_operators_own_p
     let backup = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup",
         "metadata": {"name": "now", "namespace": NAMESPACE},
         "spec": {"clusterName": "sample", "store": {"volume": {"claimName": "backups"}}}});
-    for object in [claim, backup] {
+    let schedule = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackupSchedule",
+        "metadata": {"name": "yearly", "namespace": NAMESPACE},
+        "spec": {"clusterName": "sample", "schedule": "0 0 1 1 *", "immediate": true, "recorder": {},
+            "store": {"volume": {"claimName": "backups"}}}});
+    for object in [claim, backup, schedule] {
         site.kubernetes.apply(&object.to_string()).await.unwrap();
     }
     let path = format!("/apis/quorate.io/v1alpha1/namespaces/{NAMESPACE}/etcdbackups/now");
     let is_complete = |backup: &Value| backup["status"]["phase"] == "Completed";
     site.kubernetes.api().until("a backup", LIMIT, &path, is_complete).await.unwrap();
+    let path = format!("/apis/quorate.io/v1alpha1/namespaces/{NAMESPACE}/etcdbackupschedules/yearly");
+    let records = |schedule: &Value| schedule["status"]["recorder"]["phase"] == "Recording";
+    site.kubernetes.api().until("the recorder", LIMIT, &path, records).await.unwrap();
 
     // `null` as labels must select no pod.
     let open_to_none = [enabled, "networkPolicy.clientLabels=null"];
@@ -87,5 +95,5 @@ async fn members_serve_the_clients_that_the_policy_names_and_the_operators_own_p
     let policy = format!("/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/networkpolicies/sample");
     let policy = site.kubernetes.api().expect(Method::GET, &policy, None).await.unwrap();
     assert!(!policy["spec"].to_string().contains("quorate.io/client"), "{policy:#}");
-    assert_eq!(read(&site, "late", client()).await, "Failed");
+    assert_eq!(read(&site, "late", client(), 10).await, "Failed");
 }

@@ -12,6 +12,8 @@ use serde_json::Value;
 
 /// All kinds that have a status.
 const KINDS: [&str; 4] = ["etcdclusters", "etcdbackups", "etcdbackupschedules", "etcdrestores"];
+/// Verdict on a resource that is being deleted. [`Verdicts::check`] takes it as a phase.
+pub const TERMINATING: &str = "Terminating";
 
 /// Watches that write each state of the operator's resources to files.
 pub struct Verdicts {
@@ -51,7 +53,8 @@ impl Verdicts {
             let is_right = expected(state).is_none_or(|expected| expected == verdict);
             assert!(is_right, "{verdict}, but {:?} is expected of {state:#}", expected(state));
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            seen.insert((text(&state["kind"]), text(&state["status"]["phase"])));
+            let phase = if verdict == TERMINATING { verdict.to_owned() } else { text(&state["status"]["phase"]) };
+            seen.insert((text(&state["kind"]), phase));
         }
         for (kind, phase) in phases {
             assert!(seen.contains(&((*kind).to_owned(), (*phase).to_owned())), "no {kind} was {phase}: {seen:?}");
@@ -63,7 +66,7 @@ impl Verdicts {
 fn expected(resource: &Value) -> Option<&'static str> {
     let (metadata, status) = (&resource["metadata"], &resource["status"]);
     if !metadata["deletionTimestamp"].is_null() {
-        return Some("Terminating");
+        return Some(TERMINATING);
     }
     if status["observedGeneration"] != metadata["generation"] {
         return Some("InProgress");

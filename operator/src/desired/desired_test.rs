@@ -496,6 +496,7 @@ fn a_restores_data_is_fetched_where_and_as_the_member_will_run() {
     assert_eq!(before["spec"]["containers"][0]["env"], json!([state("QUORATE_MEMBER_STATE")]));
     assert_eq!(before["spec"]["nodeSelector"], json!({"disk": "fast", "zone": "z"}));
     assert_eq!(before["metadata"]["annotations"], json!({"note": "x"}));
+    assert_eq!(before["metadata"]["labels"]["azure.workload.identity/use"], "true");
     for label in ["azure.workload.identity/use", "team"] {
         assert_eq!(before["metadata"]["labels"][label], member["metadata"]["labels"][label], "{label}");
     }
