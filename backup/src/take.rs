@@ -428,7 +428,9 @@ mod tests {
         let stop = CancellationToken::new();
         assert_eq!(take(&store, &order, &stop).await.unwrap_err().reason(), Reason::ClusterUnavailable);
         stop.cancel();
-        let stuck = Members { endpoints: vec!["http://192.0.2.1:1".to_owned()], ..Members::default() };
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stuck =
+            Members { endpoints: vec![format!("http://{}", silent.local_addr().unwrap())], ..Members::default() };
         let order = Order { members: &stuck, ..order };
         assert_eq!(take(&store, &order, &stop).await.unwrap_err().reason(), Reason::Stopped);
         assert!(store.head(&object_store::path::Path::from("backups/id/another/00000")).await.is_ok());

@@ -118,7 +118,10 @@ mod tests {
         let _full = full.listen(0).unwrap();
         // The kernel ignores further connections while this one waits to be accepted.
         let _waiting = TcpStream::connect(silent).await.unwrap();
-        let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        // This socket keeps its port, and doesn't listen.
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let refusing = closed.local_addr().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serving = listener.local_addr().unwrap();
         let opened = timeout(Duration::from_secs(30), first(vec![silent, refusing, serving], None)).await.unwrap();

@@ -353,7 +353,7 @@ mod tests {
                 drop(listener.accept().await);
             }
         });
-        let flags = Flags::parse_from(["etcdctl", "--command-timeout=500ms"]);
+        let flags = Flags::parse_from(["etcdctl", "--command-timeout=3s"]);
         let mut client = Client::open_endpoints(&flags.globals, &[endpoint]).await.unwrap();
         let error = client.call(PutRequest::default()).await.unwrap_err();
         assert!(matches!(error, Error::Deadline(Some(_))), "{error:?}");

@@ -29,6 +29,8 @@ use crate::wait;
 /// Time limit from the start of a kubelet until its node is ready, on a busy machine.
 const NODE_LIMIT: Duration = Duration::from_secs(120);
 const DNS_LIMIT: Duration = Duration::from_secs(120);
+/// Time limit of kubectl, helm and other tools. It is longer than the limits that tests give them.
+const TOOL_LIMIT: Duration = Duration::from_secs(300);
 
 /// Shell script that prepares the control plane's network. Programs in it use the same name server as pods.
 const PREPARATION: &str = r#"
@@ -216,7 +218,7 @@ impl Kubernetes {
     /// Returns a command that runs its arguments in the control plane's network with this kubeconfig.
     fn with(&self, kubeconfig: &Path) -> Ctl {
         let command = self.sandbox.command("env");
-        let mut ctl = Ctl::of(command.get_program().into());
+        let mut ctl = Ctl::of(command.get_program().into()).limit(TOOL_LIMIT);
         for argument in command.get_args() {
             ctl = ctl.argument(argument.to_string_lossy());
         }

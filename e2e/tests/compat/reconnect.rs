@@ -65,7 +65,7 @@ async fn check_keep_alive(server: Flavour) {
     let mut cluster = Cluster::single(server).await.unwrap();
     for flavour in CLIENTS {
         let mut client = cluster.client().await.unwrap();
-        let id = format!("{:x}", client.lease_grant(6, None).await.unwrap().id());
+        let id = format!("{:x}", client.lease_grant(12, None).await.unwrap().id());
         let mut process = started(flavour, &cluster, &["lease", "keep-alive", &id]);
         let before = keepalives(&mut process, 0).await;
         restart(&mut cluster).await;

@@ -82,8 +82,7 @@ async fn certificate(site: &Operated, cluster: &str, user: &str) -> (PathBuf, Pa
 async fn as_user(site: &Operated, cluster: &str, user: &str, arguments: &[&str]) -> Output {
     let (cert, key) = certificate(site, cluster, user).await;
     let authority = site.kubernetes.folder().join(format!("{cluster}-{user}.ca.crt"));
-    let mut etcdctl = site.kubernetes.tool("etcdctl").unwrap();
-    etcdctl = etcdctl.argument(format!("--endpoints=https://{cluster}-client.default.svc:2379"));
+    let mut etcdctl = crate::etcdctl::at_service(&site.kubernetes, cluster, "default");
     for (flag, file) in [("cacert", authority), ("cert", cert), ("key", key)] {
         etcdctl = etcdctl.argument(format!("--{flag}={}", file.display()));
     }

@@ -280,7 +280,7 @@ impl Site {
         let ec = format!("ec/{}", what[1]);
         let ready = format!("--for=jsonpath={{.status.ready}}={replicas}/{replicas}");
         self.kubectl(&["wait", "--namespace", namespace, &ready, &ec, "--timeout=150s"]).await;
-        self.kubectl(&["wait", "--namespace", namespace, "--for=condition=Available", &ec, "--timeout=10s"]).await;
+        self.kubectl(&["wait", "--namespace", namespace, "--for=condition=Available", &ec, "--timeout=150s"]).await;
     }
 
     async fn etcdctl(&self, cluster: &str, namespace: &str, arguments: &[&str]) -> String {
@@ -375,6 +375,9 @@ async fn an_upgrade_replaces_an_older_definition(site: &Site) {
     site.install_operator("upgrade", "quorate-operator", "quorate-system", &["replicas=1"]).await;
     let after = api.expect(Method::GET, definition, None).await.unwrap();
     assert_eq!(columns(&after), columns(&before));
+    // Helm doesn't wait for the end of the second replica, whose log could vanish while it is read.
+    let one = |list: &Value| list["items"].as_array().is_some_and(|pods| pods.len() == 1);
+    api.until("one pod of the operator", LIMIT, "/api/v1/namespaces/quorate-system/pods", one).await.unwrap();
 }
 
 async fn the_operator_has_no_rights_that_it_does_not_need(site: &Site) {

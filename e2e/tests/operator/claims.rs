@@ -163,7 +163,9 @@ async fn claims_deleted_during_a_restore_cost_neither_the_old_data_nor_the_new()
     put(&site, "written later").await;
 
     restore(&site, "second").await;
-    let takes_over = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("makes room"));
+    // The first of these states may pass between two looks.
+    let states = ["makes room", "old members stop", "old members to stop"];
+    let takes_over = |status: &Value| states.iter().any(|words| status["message"].to_string().contains(words));
     site.until_within("sample", "the second restoration", 2 * LIMIT, takes_over).await.unwrap();
     delete_claims(&site).await;
     let done = until(&site, "etcdrestores/second", &["Completed", "Failed"]).await;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use quorate_e2e::ctl::Output;
+use quorate_e2e::ctl::{Ctl, Output};
 use quorate_e2e::kubernetes::Kubernetes;
 
 /// Runs etcdctl, which must succeed, and returns its standard output.
@@ -22,10 +22,20 @@ pub async fn run(kubernetes: &Kubernetes, cluster: &str, namespace: &str, argume
         std::fs::write(&path, STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap();
         path
     };
-    let mut etcdctl = kubernetes.tool("etcdctl").unwrap();
-    etcdctl = etcdctl.argument(format!("--endpoints=https://{cluster}-client.{namespace}.svc:2379"));
+    let mut etcdctl = at_service(kubernetes, cluster, namespace);
     for (flag, key) in [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")] {
         etcdctl = etcdctl.argument(format!("--{flag}={}", file(key).display()));
     }
     etcdctl.run(arguments).await.unwrap()
+}
+
+/// Returns etcdctl for the cluster's Service. It waits long for a connection: the Service gets its endpoints after the status has changed.
+pub fn at_service(kubernetes: &Kubernetes, cluster: &str, namespace: &str) -> Ctl {
+    let endpoints = format!("--endpoints=https://{cluster}-client.{namespace}.svc:2379");
+    kubernetes
+        .tool("etcdctl")
+        .unwrap()
+        .argument(endpoints)
+        .argument("--dial-timeout=60s")
+        .argument("--command-timeout=60s")
 }

@@ -61,8 +61,11 @@ async fn the_status_names_each_obstacle_and_its_remedy_works() {
     let dial = site.dial("sample").await.unwrap();
     let refusal = async move {
         for number in 0..64 {
-            if let Err(refusal) = put(&dial, number).await {
-                return refusal;
+            // A put may also fail because of an election.
+            match put(&dial, number).await {
+                Err(refusal) if refusal.contains("database space exceeded") => return refusal,
+                Err(error) => println!("k{number}: {error}"),
+                Ok(()) => {}
             }
         }
         "none".to_owned()

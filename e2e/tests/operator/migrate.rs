@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use etcd_client::{Txn, TxnOp};
+use etcd_client::{Client, Txn, TxnOp};
 use hyper::Method;
 use quorate_e2e::history::Dial;
 use quorate_e2e::kubernetes::operated::LIMIT;
@@ -27,12 +27,21 @@ fn cluster(name: &str, more: &Value) -> String {
         .to_string()
 }
 
+/// Repeats a write until it is acknowledged, because an election may lose it.
+async fn commit(client: &mut Client, operations: Vec<TxnOp>) {
+    let begun = Instant::now();
+    while let Err(error) = client.txn(Txn::new().and_then(operations.clone())).await {
+        assert!(begun.elapsed() < LIMIT, "{error}");
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 async fn fill(dial: Dial) {
     let mut client = dial.connect(0).await.unwrap();
     for first in (0..KEYS).step_by(KEYS_PER_TRANSACTION) {
         let puts = (first..first + KEYS_PER_TRANSACTION)
             .map(|key| TxnOp::put(format!("kept/{key:06}"), "x".repeat(100), None));
-        client.txn(Txn::new().and_then(puts.collect::<Vec<_>>())).await.unwrap();
+        commit(&mut client, puts.collect()).await;
     }
 }
 
@@ -42,9 +51,10 @@ async fn write(dial: Dial, stop: Arc<AtomicBool>, acknowledged: Arc<AtomicU64>) 
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {
         number += 1;
-        client.put(format!("live/{}", number % 1000), number.to_string(), None).await.unwrap();
+        commit(&mut client, vec![TxnOp::put(format!("live/{}", number % 1000), number.to_string(), None)]).await;
         if number % 10 == 0 {
-            client.delete(format!("live/{}", (number * 7) % 1000), None).await.unwrap();
+            // This is never the key that was just written.
+            commit(&mut client, vec![TxnOp::delete(format!("live/{}", (number * 7 + 1) % 1000), None)]).await;
         }
         acknowledged.store(number, Ordering::Relaxed);
         tokio::time::sleep(PAUSE).await;

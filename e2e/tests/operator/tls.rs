@@ -184,9 +184,8 @@ async fn certificates_may_come_from_cert_manager_or_from_given_secrets() {
     let (mut first, mut second) =
         (Authority::new(&folder, "first").unwrap(), Authority::new(&folder, "second").unwrap());
     let issuer = json!({"mode": "CertManager", "issuerRef": {"name": "ours"}});
-    let spec = json!({"tls": {"client": issuer, "peer": issuer}, "replicas": 1});
-    site.kubernetes.apply(MANIFEST).await.unwrap();
-    site.change("sample", spec).await.unwrap();
+    let spec = format!("replicas: 1\n  tls: {{client: {issuer}, peer: {issuer}, ");
+    site.kubernetes.apply(&MANIFEST.replace("tls: {", &spec)).await.unwrap();
     let says = |words: &'static str| {
         move |status: &Value| status["message"].as_str().is_some_and(|message| message.contains(words))
     };

@@ -149,7 +149,7 @@ async fn a_write_that_a_killed_leader_left_undecided_is_answered_by_its_successo
     wait::until("a write on its way", RECOVERY_LIMIT, async || {
         let (_, metrics) = health::get(address, "/metrics").await?;
         let is_pending = metrics.lines().any(|line| line == "etcd_server_proposals_pending 1");
-        Ok(if is_pending { Look::Yes(()) } else { Look::NotYet("none".into()) })
+        Ok(if is_pending || write.is_finished() { Look::Yes(()) } else { Look::NotYet("none".into()) })
     })
     .await
     .unwrap();

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_client::{Client, GetOptions};
-use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::health;
@@ -221,13 +220,26 @@ pub async fn comes_back_as_new(cluster: &mut Cluster, at: usize, before: &BTreeS
     cluster.must_agree().await.unwrap();
     let now = ids(cluster).await;
     assert_eq!((now.len(), now.difference(before).count()), (before.len(), 1), "{before:x?} {now:x?}");
+    until_vote(cluster, at, before).await;
+}
+
+/// Waits until a member votes, unless its id is one of those `before`. Only the leader's log says so: for clients, it is a voter all along.
+pub async fn until_vote(cluster: &mut Cluster, at: usize, before: &BTreeSet<u64>) {
     let mut client = cluster.members()[at].client().await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    if before.contains(&id) {
+        return;
+    }
     wait::until("the new member's vote", END_LIMIT, async || {
-        let status = client.status().await.map_err(Error::client("status"))?;
-        Ok(if status.is_learner() { Look::NotYet("a learner".to_owned()) } else { Look::Yes(()) })
+        let logs = (0..cluster.members().len()).filter_map(|other| Some(cluster.member(other).running().ok()?.log()));
+        let logs: String = logs.collect();
+        let is_given = logs.lines().any(|line| line.contains("gets its vote") && line.contains(&format!("{id:x}")));
+        Ok(if is_given { Look::Yes(()) } else { Look::NotYet("no vote".to_owned()) })
     })
     .await
     .unwrap();
+    // The leader makes one change at a time, so it refuses this one only after the vote is committed.
+    assert!(client.member_promote(id).await.is_err());
 }
 
 #[tokio::test]
@@ -248,6 +260,7 @@ async fn a_member_whose_disk_lost_the_last_writes_takes_no_part_until_the_others
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let before = ids(&cluster).await;
     cluster.member(2).terminate().await.unwrap();
+    cluster.leader().await.unwrap();
     put_many(&cluster, 0, 0, 100).await;
     for at in 0..2 {
         cluster.member(at).kill().unwrap();

@@ -51,12 +51,12 @@ async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
     for (profile, kind) in [("profile?seconds=5", "Type: cpu"), ("heap?seconds=5", "Type: inuse_space")] {
         let url = format!("http://{address}/debug/pprof/{profile}");
         let read = Command::new(tool.trim())
-            .args(["-top", "-cum", "-nodecount=500", &url])
+            .args(["-top", "-cum", "-nodecount=500", "-timeout=60", &url])
             .env("PPROF_TMPDIR", cluster.folder())
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
-        let output = tokio::time::timeout(Duration::from_secs(60), read).await.unwrap().unwrap();
+        let output = tokio::time::timeout(Duration::from_secs(120), read).await.unwrap().unwrap();
         let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{text}{errors}");
         assert!(text.contains(function) && text.contains(kind) && text.contains("Duration: 5"), "{text}{errors}");

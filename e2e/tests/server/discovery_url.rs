@@ -288,8 +288,8 @@ async fn plain_requests_go_through_a_proxy_too() {
 }
 
 #[tokio::test]
-async fn the_service_has_limits_and_forgets() {
-    let service = Service::start(&["--max-size=5", "--max-tokens=2", "--token-ttl=2s"]).await;
+async fn the_service_has_limits() {
+    let service = Service::start(&["--max-size=5", "--max-tokens=2"]).await;
     for path in ["/new?size=6", "/new?size=0", "/new?size=three"] {
         let (code, text) = service.put(path).await;
         assert!(code == 400 && text.contains("from 1 to 5 (--max-size)"), "{code} {text}");
@@ -312,6 +312,13 @@ async fn the_service_has_limits_and_forgets() {
     }
     let (_, waited) = service.get(&format!("/{token}?wait=true&waitIndex=1&recursive=true")).await;
     assert!(waited.contains(r#""action":"create""#) && waited.contains("/1\""), "{waited}");
+}
+
+#[tokio::test]
+async fn the_service_forgets_a_token_and_has_room_for_another() {
+    let service = Service::start(&["--max-tokens=1", "--token-ttl=2s"]).await;
+    let url = service.url(5).await;
+    let token = url.rsplit('/').next().unwrap();
     wait::until("the token's end", LIMIT, async || {
         let (code, text) = service.get(&format!("/{token}")).await;
         Ok(if code == 404 && text.contains(r#""errorCode":100"#) { Look::Yes(()) } else { Look::NotYet(text) })

@@ -58,6 +58,21 @@ async fn run(ctl: &Ctl, arguments: &[&str]) -> String {
     ctl.run(arguments).await.unwrap().success().unwrap()
 }
 
+/// Starts a watch and waits until it is created. `Client::watch` returns before that, so a put could overtake it.
+async fn created(client: &mut Client, key: &str, options: Option<WatchOptions>) -> WatchStream {
+    let mut watch = client.watch(key, options).await.unwrap();
+    let message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
+    assert!(message.created() && !message.canceled(), "{message:?}");
+    watch
+}
+
+/// Waits until every member has applied all acknowledged writes. Watches and serializable reads don't wait for that.
+async fn until_applied(cluster: &Cluster) {
+    for member in cluster.members() {
+        member.client().await.unwrap().get("key", None).await.unwrap();
+    }
+}
+
 /// Returns the keys and values of the next message that contains puts.
 async fn next_puts(watch: &mut WatchStream) -> Vec<(String, String)> {
     loop {
@@ -112,6 +127,7 @@ async fn both_etcdctls_work_through_the_proxy() {
             assert_eq!(run(&ctl, &["get", "key"]).await, "key\nvalue\n");
             let txn = ctl.run_with_input(&["txn"], "value(\"key\") = \"value\"\n\nput key other\n\n\n").await.unwrap();
             assert!(txn.success().unwrap().starts_with("SUCCESS"));
+            until_applied(&cluster).await;
             assert_eq!(run(&ctl, &["get", "key", "--consistency=s", "--print-value-only"]).await.trim(), "other");
             assert_eq!(run(&ctl, &["del", "key"]).await, "1\n");
 
@@ -151,23 +167,24 @@ async fn watchers_of_the_same_keys_share_one_watch_whenever_they_started() {
     let mut writer = cluster.client().await.unwrap();
     let first = writer.put("key", "0", None).await.unwrap().header().unwrap().revision();
     writer.put("key", "1", None).await.unwrap();
+    until_applied(&cluster).await;
 
     let mut clients = Vec::new();
     let mut new = Vec::new();
     for _ in 0..5 {
         let mut client = proxy.client().await;
-        new.push(client.watch("key", None).await.unwrap());
+        new.push(created(&mut client, "key", None).await);
         clients.push(client);
     }
     until_watchers(&cluster, 1).await;
     // This watcher starts at an old revision. When it has caught up, it must share the watch of the others.
     let mut client = proxy.client().await;
-    let mut old = client.watch("key", Some(WatchOptions::new().with_start_revision(first))).await.unwrap();
+    let mut old = created(&mut client, "key", Some(WatchOptions::new().with_start_revision(first))).await;
     assert_eq!(values(&mut old, 2).await, ["0", "1"]);
     until_watchers(&cluster, 1).await;
     // This watcher starts at the next revision, as clients do after they have listed keys.
     let next = Some(WatchOptions::new().with_start_revision(first + 2));
-    let mut following = client.watch("key", next).await.unwrap();
+    let mut following = created(&mut client, "key", next).await;
     until_watchers(&cluster, 1).await;
 
     writer.put("key", "2", None).await.unwrap();
@@ -180,7 +197,7 @@ async fn watchers_of_the_same_keys_share_one_watch_whenever_they_started() {
 
     // A watcher with other options needs a second watch, which must end when the watcher leaves.
     let mut client = proxy.client().await;
-    let mut other = client.watch("key", Some(WatchOptions::new().with_prev_key())).await.unwrap();
+    let mut other = created(&mut client, "key", Some(WatchOptions::new().with_prev_key())).await;
     until_watchers(&cluster, 2).await;
     other.cancel(0).await.unwrap();
     until_watchers(&cluster, 1).await;
@@ -193,7 +210,7 @@ async fn a_watch_misses_nothing_and_repeats_nothing_when_members_are_killed() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
-    let mut watch = client.watch("key", None).await.unwrap();
+    let mut watch = created(&mut client, "key", None).await;
     let mut written = 0;
     for killed in 0..3 {
         for turn in 0..20 {
@@ -229,8 +246,8 @@ async fn a_watcher_with_a_future_revision_does_not_delay_other_watchers() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
-    let mut future = client.watch("key", Some(WatchOptions::new().with_start_revision(5))).await.unwrap();
-    let mut present = client.watch("key", None).await.unwrap();
+    let mut future = created(&mut client, "key", Some(WatchOptions::new().with_start_revision(5))).await;
+    let mut present = created(&mut client, "key", None).await;
     for value in ["2", "3", "4", "5"] {
         client.put("key", value, None).await.unwrap();
     }
@@ -243,9 +260,9 @@ async fn a_slow_watcher_does_not_delay_other_watchers() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut slow_client = proxy.client().await;
-    let mut slow = slow_client.watch("key", None).await.unwrap();
+    let mut slow = created(&mut slow_client, "key", None).await;
     let mut quick_client = proxy.client().await;
-    let mut quick = quick_client.watch("key", None).await.unwrap();
+    let mut quick = created(&mut quick_client, "key", None).await;
     let mut writer = cluster.client().await.unwrap();
     // The values are larger than all buffers on the way together.
     let large = "x".repeat(256 << 10);
@@ -265,13 +282,10 @@ async fn progress_is_reported_on_request_and_compacted_revisions_are_refused() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
-    let mut watch = client.watch("key", None).await.unwrap();
+    let mut watch = created(&mut client, "key", None).await;
     let revision = client.put("other", "value", None).await.unwrap().header().unwrap().revision();
     watch.request_progress().await.unwrap();
-    let mut message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
-    if message.created() {
-        message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
-    }
+    let message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
     assert!(message.events().is_empty() && message.header().unwrap().revision() >= revision, "{message:?}");
 
     client.put("key", "value", None).await.unwrap();
@@ -327,7 +341,7 @@ async fn clients_with_a_namespace_see_only_its_keys() {
     outside.put("key", "outside", None).await.unwrap();
     outside.put("tenanu", "behind", None).await.unwrap();
     let mut inside = proxy.client().await;
-    let mut watch = inside.watch("", Some(WatchOptions::new().with_all_keys())).await.unwrap();
+    let mut watch = created(&mut inside, "", Some(WatchOptions::new().with_all_keys())).await;
     inside.put("key", "inside", None).await.unwrap();
     assert_eq!(next_puts(&mut watch).await, [("key".into(), "inside".into())]);
     assert_eq!(outside.get("tenant/key", None).await.unwrap().kvs()[0].value_str().unwrap(), "inside");

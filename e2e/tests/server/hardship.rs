@@ -69,7 +69,7 @@ fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {
 #[tokio::test]
 async fn a_cluster_is_restored_in_place_one_member_after_the_other() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
-    cluster.client().await.unwrap().put("key", "saved", None).await.unwrap();
+    cluster.members()[0].client().await.unwrap().put("key", "saved", None).await.unwrap();
     let snapshot = cluster.folder().join("snapshot.db");
     let endpoint = cluster.members()[0].endpoint();
     let ctl = Ctl::etcdctl(Flavour::under_test(), &[endpoint]).unwrap();

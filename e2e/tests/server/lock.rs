@@ -106,7 +106,9 @@ async fn contend_all(endpoints: &[String], guarded: &Guarded) {
     futures::future::join_all(all).await;
     assert_eq!(guarded.rounds.load(Ordering::SeqCst), CONTENDERS * ROUNDS);
     let mut client = Client::connect(endpoints, None).await.unwrap();
-    assert_eq!(contenders(&mut client, "counter").await, 0);
+    // A member may be down at this moment.
+    let options = GetOptions::new().with_prefix().with_count_only();
+    assert_eq!(retried(async || client.get("counter/", Some(options.clone())).await).await.count(), 0);
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
-use crate::damage::{copy, copy_between_runs, put_back};
+use crate::damage::{copy, copy_between_runs, ids, put_back, until_vote};
 
 const REPAIR_LIMIT: Duration = Duration::from_secs(60);
 /// Number of damages after which a new cluster is started, so that logs of all ages are tested.
@@ -162,7 +162,7 @@ async fn a_damaged_member_of_a_cluster_is_repaired_by_the_others() {
         let mut cluster = builder.start().await.unwrap();
         let writing = Writing::start(cluster.endpoints());
         for _ in first..count.min(first + PER_CLUSTER) {
-            let victim = random.random_range(0..3);
+            let (victim, before) = (random.random_range(0..3), ids(&cluster).await);
             let folder = cluster.members()[victim].data_dir();
             let older = cluster.folder().join("older");
             if random.random_bool(0.3) {
@@ -187,6 +187,7 @@ async fn a_damaged_member_of_a_cluster_is_repaired_by_the_others() {
                 break;
             }
             println!("repaired after {:.1?}", begun.elapsed());
+            until_vote(&mut cluster, victim, &before).await;
             let acknowledged = writing.acknowledged.load(Ordering::Relaxed);
             for at in 0..3 {
                 check(&cluster, at, acknowledged, &said).await;

@@ -213,6 +213,7 @@ async fn the_folder_with_the_newest_entry_has_all_acknowledged_writes() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 4).start().await.unwrap();
     put_many(&cluster, 0, 0, 50).await;
     cluster.member(3).terminate().await.unwrap();
+    cluster.leader().await.unwrap();
     // The quorum has this write in its logs. The members may not know yet that it is committed.
     put_many(&cluster, 0, 50, 1).await;
     for at in 0..3 {

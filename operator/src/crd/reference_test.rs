@@ -91,8 +91,7 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
 /// Condition, reason and step names are read from the source of one file each. The phases come from the schema.
 #[test]
 fn every_condition_reason_phase_and_step_is_explained() {
-    let folder = Path::new(".");
-    let page = std::fs::read_to_string(folder.join("../docs/operator/conditions.md")).unwrap();
+    let page = std::fs::read_to_string("../docs/operator/conditions.md").unwrap();
     let named = |code: &str, before: &str| {
         let names = code.lines().filter_map(|line| Some(line.split_once(before)?.1.split_once('"')?.0.to_owned()));
         sorted(names.collect())

@@ -308,14 +308,12 @@ async fn an_import_keeps_keys_that_were_written_after_the_user_saw_its_plan() {
     .await;
 }
 
-fn impatient(endpoints: Vec<String>) -> Globals {
-    Globals { endpoints, command_timeout: Duration::from_millis(300), ..Globals::default() }
-}
-
 #[tokio::test]
 async fn a_member_that_does_not_answer_delays_one_page_only() {
     let silent = start(Member { is_silent: true, ..Member::default() }).await;
-    let globals = impatient(vec![silent, start(Member::with(&KEYS)).await]);
+    let endpoints = vec![silent, start(Member::with(&KEYS)).await];
+    // The member that answers has the same limit.
+    let globals = Globals { endpoints, command_timeout: Duration::from_secs(3), ..Globals::default() };
     serve_at(globals, Options::default(), async |address| {
         let browser = Browser::open(&address).await;
         let late = browser.get("keys", "text/html").await;
@@ -336,7 +334,8 @@ async fn a_cluster_that_does_not_answer_does_not_delay_the_start() {
 
 #[tokio::test]
 async fn a_missing_answer_is_not_reported_as_a_refusal() {
-    let globals = impatient(vec![start(Member { is_silent: true, ..Member::default() }).await]);
+    let endpoints = vec![start(Member { is_silent: true, ..Member::default() }).await];
+    let globals = Globals { endpoints, command_timeout: Duration::from_millis(300), ..Globals::default() };
     serve_at(globals, Options::default(), async |address| {
         let browser = Browser::open(&address).await;
         let saved = browser.post("edit?expected=0", "key=/a&value=mine").await.content;
