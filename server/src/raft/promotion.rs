@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
 
 use super::handle::{Core, Error};
 use super::reconfigure::Members;
@@ -19,7 +20,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_AGAIN: Duration = Duration::from_secs(30);
 
 /// Runs until Raft ends.
-pub fn start(members: &Arc<Members>) {
+pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>) {
     let mut removed = members.core.transport.removed();
     let mut removal = Removal::new(members.core.transport.timing().call, Instant::now());
     let members = Arc::downgrade(members);
@@ -47,7 +48,7 @@ pub fn start(members: &Arc<Members>) {
             }
             // A change that a client requested is under way. It finishes incomplete changes itself.
             let Ok(_one_at_a_time) = members.reconfiguring.try_lock() else { continue };
-            match members.complete_changes().await {
+            match members.complete_changes(&is_stuck).await {
                 Ok(()) | Err(Error::NotLeader) => {}
                 Err(Error::Stopped) => return,
                 Err(error) => tracing::warn!(%error, "failed to complete a change of the members; trying again"),
@@ -57,10 +58,10 @@ pub fn start(members: &Arc<Members>) {
 }
 
 impl Members {
-    async fn complete_changes(&self) -> Result<(), Error> {
+    async fn complete_changes(&self, is_stuck: &watch::Receiver<bool>) -> Result<(), Error> {
         let membership = self.core.membership();
         if membership.membership().get_joint_config().len() > 1 {
-            self.core.read_index().await?;
+            self.core.catch_up_as_leader(is_stuck.clone()).await?;
             return self.finish_joint_change().await;
         }
         let is_ready = |id| self.has_caught_up(id) && self.core.transport.answers(id);

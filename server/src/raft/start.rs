@@ -109,8 +109,8 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         health,
         core,
     });
-    read::serve(&inner.core, is_stuck, waiting_reads);
-    promotion::start(&inner.members);
+    read::serve(&inner.core, is_stuck.clone(), waiting_reads);
+    promotion::start(&inner.members, is_stuck);
     handle_reminders(&inner);
     let Options { heartbeat, election, pre_vote, .. } = options;
     candidacy::start(Arc::downgrade(&inner.core), candidacy::Timing { heartbeat, election, pre_vote });
