@@ -55,6 +55,8 @@ impl Visitor {
                     Ok(_) => visits += 1,
                     // The first connections may fail, because the Service has no member yet.
                     Err(_) if visits == 0 => {}
+                    // A member has accepted the connection, but an election has lost the put.
+                    Err(error) if error.contains("etcdserver: ") => {}
                     Err(error) => refusals.push(format!("after {visits} visits, in {:?}: {error}", begin.elapsed())),
                 }
                 tokio::time::sleep(PACE).await;

@@ -562,11 +562,15 @@ async fn the_console_stays_small_with_a_million_keys() {
     };
     join_all((0..CLIENTS).map(write)).await;
     let console = Console::of(&cluster).await;
-    for page in ["keys", "keys?prefix=/tenants/", "keys?prefix=/tenants/0500/", "overview"] {
+    for (page, text) in [
+        ("keys", "1,000,000 keys"),
+        ("keys?prefix=/tenants/", "1,000,000 keys"),
+        ("keys?prefix=/tenants/0500/", "1,000 keys"),
+        ("overview", "1 of 1 member reached"),
+    ] {
         console.open(page).await;
+        console.shows(text).await;
     }
-    console.open("keys?prefix=/tenants/").await;
-    console.shows("1,000,000 keys").await;
     let bytes = Cost::of(console.process.pid()).unwrap().rss_bytes;
     assert!(bytes < 100 << 20, "{bytes} bytes");
 }

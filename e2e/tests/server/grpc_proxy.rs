@@ -59,7 +59,7 @@ async fn run(ctl: &Ctl, arguments: &[&str]) -> String {
 }
 
 /// Starts a watch and waits until it is created. `Client::watch` returns before that, so a put could overtake it.
-async fn created(client: &mut Client, key: &str, options: Option<WatchOptions>) -> WatchStream {
+pub async fn created(client: &mut Client, key: &str, options: Option<WatchOptions>) -> WatchStream {
     let mut watch = client.watch(key, options).await.unwrap();
     let message = tokio::time::timeout(LIMIT, watch.message()).await.unwrap().unwrap().unwrap();
     assert!(message.created() && !message.canceled(), "{message:?}");

@@ -43,7 +43,8 @@ fn with(lease: i64) -> Option<LockOptions> {
 /// Returns the number of clients that hold or wait for a lock or leadership with this name.
 async fn contenders(client: &mut Client, name: &str) -> i64 {
     let options = GetOptions::new().with_prefix().with_count_only();
-    client.get(format!("{name}/"), Some(options)).await.unwrap().count()
+    // A member may be down at this moment.
+    retried(async || client.get(format!("{name}/"), Some(options.clone())).await).await.count()
 }
 
 async fn until_contenders(client: &mut Client, name: &str, expected: i64) {
@@ -77,12 +78,8 @@ impl Guarded {
 }
 
 /// Repeats a call until it succeeds. The call must be safe to repeat.
-async fn retried<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
-    wait::until("a call that succeeds", LIMIT, async || {
-        Ok(call().await.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes))
-    })
-    .await
-    .unwrap()
+async fn retried<T>(call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
+    wait::success(LIMIT, call).await.unwrap()
 }
 
 /// Takes and releases the lock several times. Repeats failed calls with the same lease.
@@ -106,9 +103,7 @@ async fn contend_all(endpoints: &[String], guarded: &Guarded) {
     futures::future::join_all(all).await;
     assert_eq!(guarded.rounds.load(Ordering::SeqCst), CONTENDERS * ROUNDS);
     let mut client = Client::connect(endpoints, None).await.unwrap();
-    // A member may be down at this moment.
-    let options = GetOptions::new().with_prefix().with_count_only();
-    assert_eq!(retried(async || client.get("counter/", Some(options.clone())).await).await.count(), 0);
+    assert_eq!(contenders(&mut client, "counter").await, 0);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use etcd_client::{Client, ConnectOptions, Permission};
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
-use crate::grpc_proxy::Proxy;
+use crate::grpc_proxy::{Proxy, created};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -31,11 +31,9 @@ async fn a_user_whose_rights_have_ended_joins_no_watch_that_runs() {
     let mut users = Vec::new();
     for name in ["revoked", "changed", "deleted"] {
         let mut user = log_in(&proxy, name).await;
-        let mut running = user.watch("key", None).await.unwrap();
-        assert!(running.message().await.unwrap().unwrap().created());
+        let running = created(&mut user, "key", None).await;
         // A user that has its rights may share the running watch.
-        let mut second = user.watch("key", None).await.unwrap();
-        assert!(second.message().await.unwrap().unwrap().created());
+        created(&mut user, "key", None).await;
         users.push((user, running));
     }
     admin.user_revoke_role("revoked", "reading").await.unwrap();

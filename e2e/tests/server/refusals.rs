@@ -316,7 +316,10 @@ async fn only_a_new_member_needs_a_name_that_fits_into_the_initial_cluster() {
     member.ready().await.unwrap();
     member.terminate().await.unwrap();
     fs::remove_dir_all(member.data_dir()).unwrap();
-    member.start("").unwrap();
-    let said = refusal(&mut cluster, 0).await;
-    assert!(said.lines().last().unwrap().contains("choose a name without"), "{said}");
+    for name in ["a,b", "a=b"] {
+        cluster.member(0).flag(format!("--name={name}"));
+        cluster.member(0).start("").unwrap();
+        let said = refusal(&mut cluster, 0).await;
+        assert!(said.lines().last().unwrap().contains("choose a name without"), "{said}");
+    }
 }
