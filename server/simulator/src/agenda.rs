@@ -26,6 +26,8 @@ pub enum Event {
     Storm,
     /// Something breaks.
     Strike,
+    /// A scenario takes its next step.
+    Step,
     /// A machine starts its member again, unless that runs.
     Restart(Id),
     /// A paused member continues.
@@ -58,7 +60,7 @@ impl Event {
     /// Returns whether the event breaks or repairs something.
     pub fn is_fate(self) -> bool {
         match self {
-            Self::Storm | Self::Strike | Self::Calm => true,
+            Self::Storm | Self::Strike | Self::Step | Self::Calm => true,
             Self::CheckWrites(_) | Self::AskForReads | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::MendDisk(_) | Self::MendLink(..) => true,
             Self::Request(_) | Self::GiveUp(..) | Self::Watch(_) | Self::Lease => false,

@@ -49,7 +49,7 @@ impl World {
     }
 
     /// Returns the machine of the leader that the most advanced member follows.
-    fn known_leader(&self) -> Option<Id> {
+    pub fn known_leader(&self) -> Option<Id> {
         let leader = self.most_advanced().map(|parts| parts.raft.leader());
         leader.filter(|leader| *leader != 0).map(machine_of)
     }
@@ -75,8 +75,7 @@ impl World {
             let at = self.fate.random.below(others.len() as u64) as usize;
             others.swap_remove(at);
         }
-        self.log_fault(format_args!("the leader {leader} doesn't reach {others:?}"));
         self.fate.minority_leader = Some(leader);
-        others.into_iter().for_each(|other| self.cut_until(leader, other, end));
+        self.separate_until(leader, &others, end);
     }
 }

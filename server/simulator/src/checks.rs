@@ -32,7 +32,12 @@ impl Checks {
 
     /// Compares what a member has done since the last look with what the others have done.
     pub fn look_at(&mut self, member: Id, parts: &Parts) -> Result<(), String> {
-        let store = &parts.store;
+        let Parts { log, store, .. } = parts;
+        // The store flushes what the log calls durable, and the log must have all of that after a crash.
+        let (durable, last) = (log.last_on_disk(), log.last().index);
+        if durable > last {
+            return Err(format!("its log ends at entry {last}, but calls entry {durable} durable"));
+        }
         let (applied, revision) = (store.applied().index, store.revision());
         let before = self.compared.get(&member).copied().unwrap_or_else(|| self.first(store));
         if before.revision > revision || before.index > applied {

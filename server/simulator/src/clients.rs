@@ -15,6 +15,7 @@ use crate::trace::Actor;
 use crate::world::World;
 use crate::{Id, Time};
 
+/// Number of regular clients. Those with higher numbers are guests, which make only one request.
 const CLIENTS: usize = 4;
 /// Percentage of reads.
 const READS: u64 = 37;
@@ -80,12 +81,22 @@ impl World {
     pub fn request(&mut self, client: usize) {
         let running = self.running();
         let Some(id) = self.clients.random.pick(&running) else { return self.continue_soon(client) };
-        let Some(member) = self.members.get_mut(&id) else { return };
-        let Some(parts) = member.parts() else { return };
         let number = self.clients.clients[client].last + 1;
         let Clients { random, is_quiet, .. } = &mut self.clients;
         let may_write = !*is_quiet || !self.fate.is_calm() && random.chance(3);
         let operation = choose(random, &self.checks.ledger, format!("{client}-{number}"), may_write);
+        self.send_request(client, number, id, operation);
+    }
+
+    /// Lets a new client make one request.
+    pub fn request_as_guest(&mut self, id: Id, operation: Operation) {
+        self.clients.clients.push(Client::default());
+        self.send_request(self.clients.clients.len() - 1, 1, id, operation);
+    }
+
+    fn send_request(&mut self, client: usize, number: u64, id: Id, operation: Operation) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        let Some(parts) = member.parts() else { return };
         self.trace.log(self.now, Actor::Client(client), format_args!("asks member {id}: {operation}"));
         let (asked, answers) = (operation.clone(), self.clients.answers.clone());
         member.spawn(async move {
@@ -110,7 +121,7 @@ impl World {
 
     /// Lets a client make its next request after a short pause.
     fn continue_soon(&mut self, client: usize) {
-        if self.clients.is_silent {
+        if self.clients.is_silent || client >= CLIENTS {
             return;
         }
         let pause = self.clients.random.time(Duration::from_millis(2), Duration::from_millis(60));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::member::machine_of;
 use crate::world::World;
 use crate::{Id, Time, said};
 
@@ -24,6 +25,7 @@ impl World {
             Some(known) => Err(format!("it follows {leader} in term {term}, and another member {known}")),
             None => {
                 self.elections.last = self.now;
+                self.note_election(machine_of(leader));
                 self.check_votes(term, leader)
             }
         }

@@ -7,11 +7,14 @@ use crate::Id;
 use crate::agenda::Event;
 use crate::member::Death;
 use crate::random::Random;
+use crate::scenarios::Scenario;
 use crate::trace::Actor;
 use crate::world::World;
 
 pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
+/// Percentage of the storms that follow a scenario.
+const SCENARIOS: u64 = 25;
 
 pub struct Fate {
     pub random: Random,
@@ -22,6 +25,8 @@ pub struct Fate {
     pub minority_leader: Option<Id>,
     /// Members that lose power as soon as they write a newer term, because they vote or follow another leader.
     pub ambushed: BTreeMap<Id, u64>,
+    /// What this storm does instead of random faults.
+    pub scenario: Option<Scenario>,
     /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
 }
@@ -29,7 +34,7 @@ pub struct Fate {
 impl Fate {
     pub fn new(random: Random) -> Self {
         let (ambushed, faults) = (BTreeMap::new(), BTreeMap::new());
-        Self { random, is_calm: true, is_over: false, minority_leader: None, ambushed, faults }
+        Self { random, is_calm: true, is_over: false, minority_leader: None, ambushed, scenario: None, faults }
     }
 
     pub fn is_calm(&self) -> bool {
@@ -40,6 +45,7 @@ impl Fate {
     pub fn begin_calm(&mut self, is_last: bool) {
         (self.is_calm, self.is_over, self.minority_leader) = (true, is_last, None);
         self.ambushed.clear();
+        self.scenario = None;
     }
 
     /// Counts a fault of this kind.
@@ -55,8 +61,10 @@ impl World {
         self.clients.is_quiet = self.fate.random.chance(30);
         self.trace.log(self.now, Actor::Fate, "a storm begins");
         let end = self.now + self.fate.random.time(5 * SECOND, 15 * SECOND);
-        self.agenda.add(self.now, Event::Strike);
         self.agenda.add(end, Event::Calm);
+        if !(self.fate.random.chance(SCENARIOS) && self.begin_scenario()) {
+            self.agenda.add(self.now, Event::Strike);
+        }
     }
 
     /// Breaks something.

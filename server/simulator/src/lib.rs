@@ -18,7 +18,7 @@
 //! - [`clients`] make requests ([`operation`]), [`watchers`] share a [`stream`] of changes, and some clients hold [`leases`].
 //! - An [`administrator`] changes the members and their [`voters`], and does their [`maintenance`].
 //! - [`fate`] breaks things in storms: [`process_faults`], [`link_faults`], [`disk_faults`], and [`damage`] to data. Transfers of [`snapshots`] are
-//!   interrupted. After each storm comes a [`calm`]. Near the end, a member's disk may [`relapse`].
+//!   interrupted. Some storms follow [`scenarios`]. After each storm comes a [`calm`]. Near the end, a member's disk may [`relapse`].
 //!
 //! The checks:
 //!
@@ -60,6 +60,7 @@ mod rejoin;
 mod relapse;
 pub mod runs;
 mod said;
+mod scenarios;
 pub mod simulation;
 mod snapshots;
 mod stream;

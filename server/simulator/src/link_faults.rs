@@ -23,12 +23,26 @@ impl World {
         "cut links"
     }
 
-    /// Cuts the link between two machines in both directions until `end`.
-    pub fn cut_until(&mut self, one: Id, other: Id, end: Time) {
+    /// Cuts all links between two groups of machines in both directions.
+    pub fn separate(&mut self, some: &[Id], others: &[Id]) {
+        self.log_fault(format_args!("{some:?} and {others:?} don't reach each other"));
         let cut = Link { is_cut: true, ..Link::default() };
-        self.network.set_link(one, other, cut);
-        self.network.set_link(other, one, cut);
-        self.agenda.add(end, Event::MendLink(one, other));
+        for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
+            self.network.set_link(one, other, cut);
+            self.network.set_link(other, one, cut);
+        }
+    }
+
+    /// Cuts the links between a machine and some others until `end`.
+    pub fn separate_until(&mut self, one: Id, others: &[Id], end: Time) {
+        self.separate(&[one], others);
+        others.iter().for_each(|other| self.agenda.add(end, Event::MendLink(one, *other)));
+    }
+
+    /// Mends the links between a machine and some others.
+    pub fn connect(&mut self, one: Id, others: &[Id]) {
+        self.log_fault(format_args!("member {one} reaches {others:?} again"));
+        others.iter().for_each(|other| self.mend_link(one, *other));
     }
 
     /// Cuts a machine from all others, in one direction or in both.

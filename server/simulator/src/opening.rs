@@ -14,19 +14,11 @@ use quorate_server::{last_words, raft};
 
 use crate::database::Databases;
 use crate::disk::{MEMBER, STORE};
+use crate::kernel;
 use crate::process::Ended;
 
 /// Name of the folder for a temporary copy of the store, in the member's folder.
 pub const COPY: &str = "copy";
-/// Few events stay in memory, and streams get few at a time. So watchers often fall behind, and read the store.
-const WATCH: watch::Options = watch::Options {
-    ring_bytes: 4 << 10,
-    max_watchers: 1000,
-    max_watchers_per_stream: 100,
-    history_readers: 2,
-    chunk_bytes: 1 << 10,
-    batch_bytes: 512,
-};
 
 /// Opens a member's store. `log` is an error if the log is damaged or gone.
 pub async fn open(log: Result<Wal, String>, databases: &Databases) -> Result<(Wal, Store, Writer), Ended> {
@@ -59,8 +51,21 @@ pub async fn open(log: Result<Wal, String>, databases: &Databases) -> Result<(Wa
 }
 
 fn open_store(databases: &Databases) -> Result<(Store, Writer), store::Error> {
-    let options = store::Options { engine: Arc::new(databases.clone()), watch: WATCH, ..store::Options::default() };
+    let options =
+        store::Options { engine: Arc::new(databases.clone()), watch: watch_options(), ..store::Options::default() };
     Store::open(Path::new(STORE), options)
+}
+
+/// Few events stay in memory, and streams get few at a time, in some processes only one. So watchers often fall behind, and read the store.
+fn watch_options() -> watch::Options {
+    watch::Options {
+        ring_bytes: 4 << 10,
+        max_watchers: 1000,
+        max_watchers_per_stream: 100,
+        history_readers: 2,
+        chunk_bytes: 1 << 10,
+        batch_bytes: 1 << (kernel::random() % 12),
+    }
 }
 
 /// Removes what an earlier process has left of its snapshots, except tables that it has received completely.

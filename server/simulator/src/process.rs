@@ -57,6 +57,7 @@ pub struct Given {
 #[derive(Clone)]
 pub struct Parts {
     pub raft: raft::Handle,
+    pub log: Wal,
     pub store: Store,
     pub lessor: Lessor,
 }
@@ -90,16 +91,16 @@ impl fmt::Display for Ended {
 /// Runs a member. Fills `parts` when it has started.
 pub async fn run(given: Given, parts: Rc<RefCell<Option<Parts>>>) -> Ended {
     let (own, disk) = (given.interface.own, given.databases.disk());
-    let (log, started) = match start(given).await {
+    let started = match start(given).await {
         Ok(started) => started,
         Err(ended) => return ended,
     };
     *parts.borrow_mut() = Some(started.clone());
     start_jobs(&started, own, disk);
-    wait_for_end(&started, &log).await
+    wait_for_end(&started).await
 }
 
-async fn start(given: Given) -> Result<(Wal, Parts), Ended> {
+async fn start(given: Given) -> Result<Parts, Ended> {
     let Given { identity, log, databases, interface } = given;
     let incoming = interface.network.listen(interface.own);
     let (log, store, writer) = opening::open(log, &databases).await?;
@@ -120,10 +121,10 @@ async fn start(given: Given) -> Result<(Wal, Parts), Ended> {
     let raft = raft::start(options, log.clone(), store.clone(), writer).await;
     let raft = raft.map_err(|error| Ended::Failed(last_words::chain(&error)))?;
     let lessor = Lessor::start(raft.clone(), store.clone(), Arc::new(Metrics::new(false)), ELECTION);
-    let parts = Parts { raft, store, lessor };
-    let Parts { raft, store, lessor } = parts.clone();
+    let parts = Parts { raft, log, store, lessor };
+    let Parts { raft, store, lessor, .. } = parts.clone();
     serve(incoming, peer::Service { raft, store, lessor, snapshot_dir: MEMBER.into() });
-    Ok((log, parts))
+    Ok(parts)
 }
 
 /// Starts the background jobs that matter in a simulation.
@@ -161,7 +162,7 @@ fn serve(mut incoming: mpsc::Receiver<Socket>, service: peer::Service) {
     });
 }
 
-async fn wait_for_end(Parts { raft, store, .. }: &Parts, log: &Wal) -> Ended {
+async fn wait_for_end(Parts { raft, log, store, .. }: &Parts) -> Ended {
     let (mut failed, own) = (log.failed(), raft.identity().member_id);
     let (own_log, read) = (log.clone(), log.clone());
     let watched = jobs::Watched {

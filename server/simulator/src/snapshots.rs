@@ -104,7 +104,7 @@ impl World {
 
     fn cut_links(&mut self, host: Id, back: Time) {
         let others: Vec<Id> = self.members.keys().copied().filter(|other| *other != host).collect();
-        others.into_iter().for_each(|other| self.cut_until(host, other, back));
+        self.separate_until(host, &others, back);
     }
 
     /// Ends a member whose disk takes no more operations, because it has met [`Fault::End`].

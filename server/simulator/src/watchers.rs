@@ -12,12 +12,15 @@ use tokio::sync::mpsc;
 use crate::Id;
 use crate::agenda::Event;
 use crate::ledger::{Change, Ledger};
+use crate::operation::KEYS;
 use crate::random::Random;
 use crate::stream::{self, News, Request};
 use crate::trace::Actor;
 use crate::world::World;
 
-const WATCHERS: usize = 4;
+/// Number of watchers. The first ones watch one key each, and the others everything.
+const WATCHERS: usize = 6;
+const WATCHED_KEYS: usize = 4;
 /// Pause before a watcher looks for another member.
 const PAUSE: Duration = Duration::from_millis(50);
 /// A watcher begins up to this many revisions before or after the newest one.
@@ -53,9 +56,8 @@ struct Place {
 impl Watchers {
     pub fn new(random: Random) -> Self {
         let everything = Range::Span { start: Bytes::from_static(b"\0"), end: None };
-        let watched = |number: usize| {
-            if number.is_multiple_of(2) { everything.clone() } else { Range::Key(Bytes::from_static(b"a")) }
-        };
+        let watched =
+            |number: usize| if number < WATCHED_KEYS { Range::Key(KEYS[number].clone()) } else { everything.clone() };
         let watchers = (0..WATCHERS).map(|number| Watcher { range: watched(number), next: None, place: None });
         Self { random, watchers: watchers.collect(), heard: Arc::default() }
     }

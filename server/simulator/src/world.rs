@@ -140,6 +140,7 @@ impl World {
             Event::Maintain => self.maintain(),
             Event::Storm => self.storm(),
             Event::Strike => self.strike()?,
+            Event::Step => self.take_step()?,
             Event::Restart(id) => self.restart(id)?,
             Event::Resume(id) => self.resume(id),
             Event::MendDisk(id) => self.mend_disk(id),
