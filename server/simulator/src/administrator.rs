@@ -105,10 +105,11 @@ impl World {
     /// its result may get lost.
     pub fn replace(&mut self, gone: Id, new: Id) {
         let known = self.known_members();
-        let lists = |wanted: Id| known.iter().any(|member| member.id == wanted);
-        if known.is_empty() || lists(gone) {
-            self.ask_for_change(Change::Remove(gone));
-        } else if lists(new) || self.fate.is_over {
+        // The others may have replaced the member by another one on the same machine, shortly before that was gone.
+        let listed = known.iter().map(|member| member.id).find(|id| machine_of(*id) == machine_of(gone));
+        if known.is_empty() || listed.is_some() {
+            self.ask_for_change(Change::Remove(listed.unwrap_or(gone)));
+        } else if known.iter().any(|member| member.id == new) || self.fate.is_over {
             // Near the end, a new member would have no time to catch up.
             return;
         } else {

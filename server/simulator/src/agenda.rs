@@ -10,6 +10,8 @@ pub enum Event {
     Request(usize),
     /// A client stops waiting for the answer to the request with this number.
     GiveUp(usize, u64),
+    /// A guest puts a key.
+    Guest,
     /// A watcher looks for a member, unless it has one.
     Watch(usize),
     /// A holder of leases grants or renews one.
@@ -60,7 +62,7 @@ impl Event {
     /// Returns whether the event breaks or repairs something.
     pub fn is_fate(self) -> bool {
         match self {
-            Self::Storm | Self::Strike | Self::Step | Self::Calm => true,
+            Self::Storm | Self::Strike | Self::Step | Self::Guest | Self::Calm => true,
             Self::CheckWrites(_) | Self::AskForReads | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::MendDisk(_) | Self::MendLink(..) => true,
             Self::Request(_) | Self::GiveUp(..) | Self::Watch(_) | Self::Lease => false,

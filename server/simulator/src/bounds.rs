@@ -1,10 +1,15 @@
 //! Checks that the members take a bounded amount of memory. After a while without requests, nothing may be left of the earlier ones.
 
 use crate::Id;
+use crate::member::Member;
+use crate::process::Parts;
 use crate::world::World;
 
 /// Maximum number of tasks of an idle member. Each connection to another member has several.
 const TASKS: usize = 500;
+/// Maximum numbers of tasks and of pending requests at any time.
+const BUSY_TASKS: usize = 1000;
+const BUSY_PENDING: u64 = 200;
 /// Maximum number of a member's connections for each machine that was ever there. Each pair has up to four in each direction, and twice as
 /// many after a loss of power, until the old ones are closed.
 const CONNECTIONS: usize = 16;
@@ -12,6 +17,15 @@ const CONNECTIONS: usize = 16;
 const PENDING: u64 = 10;
 
 impl World {
+    /// Checks a member after each of its steps, also while requests pile up behind a fault.
+    pub fn check_load(&self, id: Id, parts: &Parts) -> Result<(), String> {
+        let (tasks, pending) = (self.members.get(&id).map_or(0, Member::tasks), parts.raft.pending());
+        if tasks > BUSY_TASKS || pending > BUSY_PENDING {
+            return Err(format!("it has {tasks} tasks and {pending} pending requests"));
+        }
+        Ok(())
+    }
+
     /// Checks a member at the end, when no client has made requests for a while.
     pub fn check_bounds(&self, id: Id) -> Result<(), String> {
         let Some((member, parts)) = self.members.get(&id).and_then(|member| Some((member, member.parts()?))) else {

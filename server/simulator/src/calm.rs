@@ -1,15 +1,21 @@
 //! Repairs everything between two storms. The cluster must work then, although a few members or links may still be missing.
 
+use std::time::Duration;
+
 use crate::agenda::Event;
 use crate::fate::SECOND;
-use crate::liveness::RECOVERY;
-use crate::member::{Death, machine_of};
+use crate::liveness::{READ, RECOVERY};
+use crate::member::{Death, Member, machine_of};
 use crate::trace::Actor;
 use crate::world::World;
 use crate::{Id, Time};
 
+/// Time between two puts of guests while all disks are slow. The regular clients mostly wait then.
+const GUEST_PAUSE: Duration = Duration::from_millis(150);
+
 impl World {
-    /// Begins a calm. If it isn't the last one, a minority of the members may stay away, or the leader may reach only a few of them.
+    /// Begins a calm. If it isn't the last one, a minority of the members may stay away, all disks may be slow, or the leader may reach
+    /// only a few members.
     pub fn calm(&mut self, is_last: bool) -> Result<(), String> {
         self.trace.log(self.now, Actor::Fate, if is_last { "the last calm begins" } else { "a calm begins" });
         self.agenda.cancel(Event::is_fate);
@@ -21,9 +27,12 @@ impl World {
         let minority_leader = leader.filter(|_| is_cut_off);
         let absent =
             if may_lack_some && minority_leader.is_none() { self.choose_absent(voters.spare()) } else { Vec::new() };
-        // A leader that reaches a few members tries to win the others back, which may delay their election.
-        let recovery = if minority_leader.is_some() { 2 * RECOVERY } else { RECOVERY };
-        let end = self.plan_verdicts(recovery) + self.fate.random.time(SECOND, 3 * SECOND);
+        let is_slow = may_lack_some && minority_leader.is_none() && self.fate.random.chance(15);
+        // A leader that reaches a few members tries to win the others back, which may delay their election. So do slow disks.
+        let recovery = if minority_leader.is_some() || is_slow { 2 * RECOVERY } else { RECOVERY };
+        self.clients.is_quiet &= !is_slow;
+        let end = self.plan_verdicts(recovery, if is_slow { 2 * READ } else { READ })
+            + self.fate.random.time(SECOND, 3 * SECOND);
         for id in &absent {
             self.log_fault(format_args!("member {id} stays away"));
             self.end_process(*id, Death::PowerLoss);
@@ -35,6 +44,9 @@ impl World {
             self.mend_disk(id);
             self.uncover_damage(id);
             self.restart(id)?;
+        }
+        if is_slow {
+            self.slow_down_cluster(leader, end)?;
         }
         if let Some(leader) = minority_leader {
             let others = voters.machines().into_iter().filter(|id| *id != leader).collect();
@@ -65,6 +77,18 @@ impl World {
             absent.push(ids.swap_remove(at));
         }
         absent
+    }
+
+    /// Makes all disks slow and keeps them busy until `end`. Restarts the leader, so that there is an election too.
+    fn slow_down_cluster(&mut self, leader: Option<Id>, end: Time) -> Result<(), String> {
+        self.slow_down_all_disks(end);
+        let times = std::iter::successors(Some(self.now), |time| Some(*time + GUEST_PAUSE));
+        times.take_while(|time| *time < end).for_each(|time| self.agenda.add(time, Event::Guest));
+        let Some(leader) = leader.filter(|leader| self.members.get(leader).is_some_and(Member::runs)) else {
+            return Ok(());
+        };
+        self.end_process(leader, Death::Killed);
+        self.restart(leader)
     }
 
     /// Cuts a leader from so many voters that it has no quorum until `end`. If there are four voters, the others don't have one either without

@@ -16,6 +16,8 @@ pub struct Checks {
     sums: BTreeMap<u64, Sum>,
     /// State of each process at the last comparison.
     compared: BTreeMap<Id, Compared>,
+    /// Index of the last durable entry, by the id of the member.
+    durable: BTreeMap<Id, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -30,14 +32,15 @@ impl Checks {
         self.compared.remove(&member);
     }
 
+    /// Allows the member with this id to start without some durable entries, because its own data can't show their loss.
+    pub fn excuse_loss(&mut self, id: Id) {
+        self.durable.remove(&id);
+    }
+
     /// Compares what a member has done since the last look with what the others have done.
     pub fn look_at(&mut self, member: Id, parts: &Parts) -> Result<(), String> {
-        let Parts { log, store, .. } = parts;
-        // The store flushes what the log calls durable, and the log must have all of that after a crash.
-        let (durable, last) = (log.last_on_disk(), log.last().index);
-        if durable > last {
-            return Err(format!("its log ends at entry {last}, but calls entry {durable} durable"));
-        }
+        self.check_log(member, parts)?;
+        let store = &parts.store;
         let (applied, revision) = (store.applied().index, store.revision());
         let before = self.compared.get(&member).copied().unwrap_or_else(|| self.first(store));
         if before.revision > revision || before.index > applied {
@@ -48,6 +51,20 @@ impl Checks {
         self.ledger.note_compacted(store.compact_revision());
         self.compared.insert(member, Compared { revision, index: applied });
         Ok(())
+    }
+
+    /// Checks that the log has all entries that it calls durable, and in a new process all that the former one called so.
+    fn check_log(&mut self, member: Id, Parts { raft, log, .. }: &Parts) -> Result<(), String> {
+        let (durable, last) = (log.last_on_disk(), log.last().index);
+        if durable > last {
+            return Err(format!("its log ends at entry {last}, but calls entry {durable} durable"));
+        }
+        match self.durable.insert(raft.identity().member_id, durable) {
+            Some(before) if before > last && !self.compared.contains_key(&member) => {
+                Err(format!("it has started with a log that ends at entry {last}, although entry {before} was durable"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns where the comparison of a new process begins. Compacted revisions aren't complete any more.

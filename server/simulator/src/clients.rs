@@ -88,8 +88,24 @@ impl World {
         self.send_request(client, number, id, operation);
     }
 
-    /// Lets a new client make one request.
-    pub fn request_as_guest(&mut self, id: Id, operation: Operation) {
+    /// Lets a guest put a value at any running member.
+    pub fn put_anywhere(&mut self) {
+        let running = self.running();
+        if let Some(id) = self.clients.random.pick(&running) {
+            self.put_as_guest(id);
+        }
+    }
+
+    pub fn put_as_guest(&mut self, id: Id) {
+        let value = Bytes::from(format!("{}-1", self.clients.clients.len()));
+        self.request_as_guest(id, Operation::Put { key: KEYS[0].clone(), value });
+    }
+
+    pub fn get_as_guest(&mut self, id: Id) {
+        self.request_as_guest(id, Operation::Get { key: None, is_serializable: false });
+    }
+
+    fn request_as_guest(&mut self, id: Id, operation: Operation) {
         self.clients.clients.push(Client::default());
         self.send_request(self.clients.clients.len() - 1, 1, id, operation);
     }

@@ -17,12 +17,19 @@ enum Damage {
     Log,
     /// A bit of the store flips. The member notices it at the next start, or when it reads the row.
     Store,
-    /// The log or the store disappears, while the member doesn't run.
+    /// The log, its newest segment or the store disappears, while the member doesn't run.
     Missing(Lost),
 }
 
-const DAMAGES: [Damage; 6] =
-    [Damage::Log, Damage::Log, Damage::Store, Damage::Store, Damage::Missing(Lost::Log), Damage::Missing(Lost::Store)];
+const DAMAGES: [Damage; 7] = [
+    Damage::Log,
+    Damage::Log,
+    Damage::Store,
+    Damage::Store,
+    Damage::Missing(Lost::Log),
+    Damage::Missing(Lost::Segment),
+    Damage::Missing(Lost::Store),
+];
 
 impl World {
     /// Returns the voters, as the most advanced member knows them.
@@ -63,6 +70,7 @@ impl World {
         Ok(match damage {
             Damage::Log => "damaged logs",
             Damage::Store => "damaged stores",
+            Damage::Missing(Lost::Segment) => "missing segments",
             Damage::Missing(_) => "missing folders",
         })
     }

@@ -50,14 +50,18 @@ pub struct Disk {
     /// Time when the queued commands are written.
     done: Option<Time>,
     space: Space,
-    /// Longest time for one batch of commands.
+    /// Shortest and longest time for one batch of commands.
+    fastest: Duration,
     slowest: Duration,
+    /// Time since which no operation fails. `None` while one may.
+    healed: Option<Time>,
     /// All files as they were once.
     copy: Option<MemoryDisk>,
 }
 
 impl Disk {
-    /// Longest time that a healthy disk needs.
+    /// Shortest and longest time that a healthy disk needs.
+    const FASTEST: Duration = Duration::from_micros(100);
     pub const HEALTHY: Duration = Duration::from_millis(4);
 
     /// Returns a disk with a new log, which has the entries `first`.
@@ -76,7 +80,9 @@ impl Disk {
             writer: None,
             done: None,
             space: Space::Enough,
+            fastest: Self::FASTEST,
             slowest: Self::HEALTHY,
+            healed: Some(Time::ZERO),
             copy: None,
         })
     }
@@ -120,7 +126,7 @@ impl Disk {
     /// Returns the time when the disk has finished what it writes. Begins with what the log has queued.
     pub fn due(&mut self) -> Option<Time> {
         if self.is_writing() && !self.is_full() && self.done.is_none() {
-            self.done = Some(kernel::now() + self.random.time(Duration::from_micros(100), self.slowest));
+            self.done = Some(kernel::now() + self.random.time(self.fastest, self.slowest));
         }
         self.done.filter(|_| !self.is_full())
     }
@@ -149,16 +155,23 @@ impl Disk {
     }
 
     pub fn set_pace(&mut self, slowest: Duration) {
-        self.slowest = slowest;
+        (self.fastest, self.slowest) = (Self::FASTEST, slowest);
+    }
+
+    /// Lets every batch take about this time.
+    pub fn set_steady_pace(&mut self, pace: Duration) {
+        (self.fastest, self.slowest) = (pace, pace + Self::HEALTHY);
     }
 
     /// Makes the next sync of a file fail.
-    pub fn fail_next_sync(&self) {
+    pub fn fail_next_sync(&mut self) {
+        self.healed = None;
         self.files.set_fault(Some(Fault { operation: Operation::Sync, after: 0, error: io::ErrorKind::Other }));
     }
 
     pub fn set_space(&mut self, space: Space) {
         self.space = space;
+        self.healed = self.healed.filter(|_| space == Space::Enough);
         self.files.set_full(space == Space::Nothing);
     }
 
@@ -171,7 +184,13 @@ impl Disk {
         self.files.set_fault(None);
         self.files.end_after(None);
         self.set_space(Space::Enough);
-        self.slowest = Self::HEALTHY;
+        self.set_pace(Self::HEALTHY);
+        self.healed.get_or_insert(kernel::now());
+    }
+
+    /// Returns whether no operation has failed after this time.
+    pub fn has_worked_since(&self, time: Time) -> bool {
+        self.healed.is_some_and(|healed| healed <= time)
     }
 
     /// Flips a bit of the log. No process may run. Returns false if there is no log.
@@ -205,14 +224,22 @@ impl Disk {
         Ok(true)
     }
 
-    /// Removes the log or the store for good. No process may run.
-    pub fn lose(&self, folder: Lost) -> io::Result<()> {
-        let path = match folder {
+    /// Removes files for good. No process may run.
+    pub fn lose(&self, lost: Lost) -> io::Result<()> {
+        let path = match lost {
+            Lost::Segment => return self.lose_segment(),
             Lost::Log => LOG,
             Lost::Store => STORE,
         };
         self.files.remove_dir_all(Path::new(path))?;
         self.files.sync_dir(Path::new(MEMBER))
+    }
+
+    fn lose_segment(&self) -> io::Result<()> {
+        let log = Path::new(LOG);
+        let newest = self.files.list(log)?.into_iter().filter(|name| name.ends_with(SEGMENT)).max();
+        newest.map_or(Ok(()), |name| self.files.remove_file(&log.join(name)))?;
+        self.files.sync_dir(log)
     }
 
     /// Copies everything that is durable.
@@ -225,6 +252,18 @@ impl Disk {
         if let Some(copy) = self.copy.take() {
             self.replace_files(copy);
         }
+    }
+
+    /// Returns to the copy's log, and keeps the store. No process may run.
+    pub fn restore_log(&mut self) -> io::Result<()> {
+        let (Some(copy), log) = (self.copy.take(), Path::new(LOG)) else { return Ok(()) };
+        self.files.remove_dir_all(log)?;
+        self.files.create_dir(log)?;
+        for path in copy.list(log)?.into_iter().map(|name| log.join(name)) {
+            self.files.write(&path, &copy.content(&path)?)?.sync_all()?;
+        }
+        self.files.sync_dir(log)?;
+        self.files.sync_dir(Path::new(MEMBER))
     }
 
     /// Takes no more operations of the process after this number of further ones.
@@ -274,6 +313,8 @@ impl Disk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
     Log,
+    /// The newest segment of the log.
+    Segment,
     Store,
 }
 

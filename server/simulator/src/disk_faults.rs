@@ -1,10 +1,15 @@
 //! Makes disks slow, full or faulty. No data is lost for good by that.
 
-use crate::Id;
+use std::time::Duration;
+
 use crate::agenda::Event;
 use crate::disk::{Disk, Space};
 use crate::fate::{MS, SECOND};
 use crate::world::World;
+use crate::{Id, Time};
+
+/// Time for a sync of a slow disk. An election takes two of them, which just fit into the election timeout.
+const SLOW_SYNC: Duration = Duration::from_millis(430);
 
 impl World {
     pub fn slow_down_disk(&mut self, id: Id) -> &'static str {
@@ -15,6 +20,16 @@ impl World {
         }
         self.plan_disk_repair(id);
         "slow disks"
+    }
+
+    /// Lets each sync of all members take long until `end`. The cluster must work nevertheless.
+    pub fn slow_down_all_disks(&mut self, end: Time) {
+        self.log_fault(format_args!("the disks of all members take {SLOW_SYNC:?}"));
+        self.fate.count("calms with slow disks");
+        for (id, member) in &mut self.members {
+            member.disk.set_steady_pace(SLOW_SYNC);
+            self.agenda.add(end, Event::MendDisk(*id));
+        }
     }
 
     /// Fills a disk. The log then writes nothing, and the member soon notices it.

@@ -10,8 +10,15 @@ use crate::{Id, Time, said};
 pub struct Elections {
     /// The leader of each term.
     leaders: BTreeMap<u64, Id>,
-    /// Time when the last leader was elected.
+    /// Time when the leader of the newest term was elected.
     pub last: Time,
+}
+
+impl Elections {
+    /// Returns the newest term that has had a leader.
+    pub fn term(&self) -> u64 {
+        self.leaders.last_key_value().map_or(0, |(term, _)| *term)
+    }
 }
 
 impl World {
@@ -24,8 +31,11 @@ impl World {
             Some(known) if known == leader => Ok(()),
             Some(known) => Err(format!("it follows {leader} in term {term}, and another member {known}")),
             None => {
-                self.elections.last = self.now;
-                self.note_election(machine_of(leader));
+                // Late votes may elect the leader of a term that is already over.
+                if term == self.elections.term() {
+                    self.elections.last = self.now;
+                    self.note_election(machine_of(leader));
+                }
                 self.check_votes(term, leader)
             }
         }

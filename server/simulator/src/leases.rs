@@ -59,6 +59,8 @@ enum Answer {
     Renewed,
     /// The leader has renewed the lease, but its store still has this remaining time, in seconds, for the next leader.
     StillRecorded(i64),
+    /// The leader of this term has renewed the lease, although a newer one was elected before the holder asked.
+    RenewedByFormer(u64),
     /// The lease has this many whole seconds left.
     Remaining(i64),
     Missing,
@@ -76,6 +78,10 @@ enum Question {
 impl Leases {
     pub fn new(random: Random) -> Self {
         Self { random, last_id: 0, leases: Vec::new(), heard: Arc::default(), looked_at: 0 }
+    }
+
+    fn kept(&self) -> Vec<i64> {
+        self.leases.iter().filter(|lease| lease.is_kept).map(|lease| lease.id).collect()
     }
 
     fn find(&mut self, id: i64) -> Option<&mut Lease> {
@@ -96,7 +102,7 @@ impl World {
         }
         let running = self.running();
         let Some(member) = self.leases.random.pick(&running) else { return };
-        let kept: Vec<i64> = self.leases.leases.iter().filter(|lease| lease.is_kept).map(|lease| lease.id).collect();
+        let kept = self.leases.kept();
         let action = self.leases.random.below(100);
         match self.leases.random.pick(&kept) {
             Some(id) if action < 5 => self.abandon_lease(id),
@@ -104,6 +110,13 @@ impl World {
             Some(id) if action < 20 => self.ask_about_lease(member, id, Question::Remaining),
             Some(id) if action < 80 || kept.len() == MOST => self.ask_about_lease(member, id, Question::Renew),
             _ => self.grant_lease(member),
+        }
+    }
+
+    /// Asks a member to renew all leases that have a holder.
+    pub fn renew_leases(&mut self, member: Id) {
+        for id in self.leases.kept() {
+            self.ask_about_lease(member, id, Question::Renew);
         }
     }
 
@@ -145,13 +158,16 @@ impl World {
     }
 
     fn ask_about_lease(&mut self, member: Id, id: i64, question: Question) {
+        let newest_term = self.elections.term();
         self.ask_for_lease(member, id, move |parts| async move {
             let asks_itself = parts.raft.leader_client().is_none();
             let answer = ask_leader(&parts, question, id).await?;
             let recorded = parts.store.lease(id).map_or(0, |lease| lease.remaining_ttl);
+            let term = parts.raft.term();
             Ok(match (question, answer) {
                 (_, None) => Answer::Missing,
                 (Question::Renew, Some(_)) if asks_itself && recorded > 0 => Answer::StillRecorded(recorded),
+                (Question::Renew, Some(_)) if asks_itself && term < newest_term => Answer::RenewedByFormer(term),
                 (Question::Renew, Some(_)) => Answer::Renewed,
                 (Question::Remaining, Some(seconds)) => Answer::Remaining(seconds),
             })
@@ -226,6 +242,9 @@ impl Lease {
             }
             Answer::StillRecorded(seconds) => {
                 Err(format!("lease {} was renewed, but the next leader would give it only {seconds} s", self.id))
+            }
+            Answer::RenewedByFormer(term) => {
+                Err(format!("lease {} was renewed by the leader of term {term}, which was replaced", self.id))
             }
             // A new leader gives each lease an election timeout more.
             Answer::Remaining(seconds) if Duration::from_secs(seconds.unsigned_abs()) > self.time + ELECTION => {

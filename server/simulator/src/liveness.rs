@@ -18,7 +18,7 @@ use crate::{Id, Time};
 /// split, and a new leader reaches the others. The members measure this with clocks that may be slow.
 pub const RECOVERY: Duration = hardware::longest(Duration::from_secs(3 * ELECTION.as_secs() + 1));
 /// Time in which a member must answer a read when there is a leader again.
-const READ: Duration = Duration::from_secs(1);
+pub const READ: Duration = Duration::from_secs(1);
 /// Time for a write after a calm in which the clients have only read.
 const WRITE: Duration = Duration::from_secs(2);
 
@@ -30,18 +30,19 @@ pub struct Liveness {
 }
 
 impl World {
-    /// Plans the checks of a calm in which the cluster must work after `recovery`. Returns the time when they are over.
-    pub fn plan_verdicts(&mut self, recovery: Duration) -> Time {
+    /// Plans the checks of a calm in which the cluster must work after `recovery`, and then answer within `read`. Returns the time when they
+    /// are over.
+    pub fn plan_verdicts(&mut self, recovery: Duration, read: Duration) -> Time {
         let recovered = self.now + recovery;
         self.agenda.add(recovered, Event::AskForReads);
-        self.agenda.add(recovered + READ, Event::CheckReads);
+        self.agenda.add(recovered + read, Event::CheckReads);
         // In a quiet time, the clients write only after the reads. So these can't depend on later writes.
         let (begin, limit) = match self.clients.is_quiet {
-            true => (recovered + READ, recovered + READ + WRITE),
+            true => (recovered + read, recovered + read + WRITE),
             false => (self.now, recovered),
         };
         self.agenda.add(limit, Event::CheckWrites(begin));
-        limit.max(recovered + READ)
+        limit.max(recovered + read)
     }
 
     /// Checks that a write has succeeded that began after `begin`.
@@ -82,9 +83,7 @@ impl World {
         let answered = answered.lock();
         let runs = |(id, begun): &(Id, Time)| self.members.get(id).and_then(Member::begun) == Some(*begun);
         match asked.iter().find(|asked| runs(asked) && !answered.contains(&asked.0)) {
-            Some((id, _)) => {
-                Err(format!("member {id} has not answered a read for {READ:?}, although there is a leader"))
-            }
+            Some((id, _)) => Err(format!("member {id} has not answered a read in time, although there is a leader")),
             None => Ok(()),
         }
     }

@@ -1,5 +1,6 @@
 //! Simulates clusters from seeds, and prints for each finding the command that repeats it.
 
+use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,17 +15,19 @@ use quorate_simulator::tally::Tally;
 
 /// Time between two lines about the progress.
 const PROGRESS: Duration = Duration::from_secs(60);
+/// The arguments for many seeds.
+const MANY: [&str; 3] = ["seeds", "first", "at_once"];
 
 #[derive(Parser)]
 #[command(
     about = "Simulates clusters of members that lose power, disks and connections, and checks that they keep their promises"
 )]
 struct Arguments {
-    /// Simulates this seed and prints its report.
-    #[arg(long, conflicts_with = "seeds")]
+    /// Simulates this seed and prints its report as JSON.
+    #[arg(long, conflicts_with_all = MANY)]
     seed: Option<u64>,
     /// Prints every event. Only with --seed.
-    #[arg(long, requires = "seed")]
+    #[arg(long, requires = "seed", conflicts_with_all = MANY)]
     trace: bool,
     /// Number of seeds to simulate, each in a process of its own. By default, simulates until Ctrl-C.
     #[arg(long)]
@@ -35,8 +38,8 @@ struct Arguments {
     /// Number of simulations at the same time. By default, one for each processor.
     #[arg(long)]
     at_once: Option<usize>,
-    /// Simulated seconds for each seed.
-    #[arg(long, default_value_t = 60)]
+    /// Simulated seconds for each seed. Nothing breaks in the first 4 and the last 14.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(20..=86_400))]
     seconds: u64,
 }
 
@@ -54,7 +57,8 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
     let length = Duration::from_secs(arguments.seconds);
     let report = simulate(Options { seed, length, is_traced: arguments.trace });
     match serde_json::to_string(&report) {
-        Ok(line) => println!("{line}"),
+        // Fails if the reader has seen enough, as `head` does.
+        Ok(line) => drop(writeln!(io::stdout(), "{line}")),
         Err(error) => eprintln!("the report can't be printed: {error}"),
     }
     report.finding.is_some()

@@ -137,6 +137,11 @@ impl Member {
         self.replacement.is_none() && self.damaged.is_none_or(|damaged| checked > Some(damaged))
     }
 
+    /// Returns whether the process has no reason to fail: neither its disk nor its data has had a fault.
+    pub fn has_to_work(&self) -> bool {
+        self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
+    }
+
     /// Lets the next process ask the others for a new member. This one knows that the entries up to `committed` are committed.
     pub fn give_up(&mut self, committed: Position) {
         let (former_id, id) = (self.id, successor(self.id));

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::Id;
 use crate::agenda::Event;
 use crate::fate::{MS, SECOND};
 use crate::member::Death;
-use crate::operation::{KEYS, Operation};
 use crate::world::World;
 
 static PLANS: [Plan; 3] = [
@@ -18,7 +15,7 @@ static PLANS: [Plan; 3] = [
         steps: &[
             (Cue::Within(MS), pause_leader),
             (Cue::Election, write_at_leader),
-            (Cue::Within(Duration::from_millis(100)), read_at_former_leader),
+            (Cue::Within(Duration::from_millis(100)), ask_former_leader),
         ],
     },
     Plan {
@@ -143,16 +140,6 @@ impl World {
             }
         }
     }
-
-    /// Lets a guest put a value that no other client writes.
-    fn put_as_guest(&mut self, id: Id) {
-        let value = Bytes::from(format!("guest-{}", self.fate.random.number()));
-        self.request_as_guest(id, Operation::Put { key: KEYS[0].clone(), value });
-    }
-
-    fn get_as_guest(&mut self, id: Id) {
-        self.request_as_guest(id, Operation::Get { key: None, is_serializable: false });
-    }
 }
 
 fn pause_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
@@ -169,10 +156,11 @@ fn write_at_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
 }
 
 /// The former leader reaches a quorum, but not its successor. Only the followers can tell it that it was replaced.
-fn read_at_former_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+fn ask_former_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
     world.connect(roles.former, &roles.except(&[roles.former, roles.leader]));
     world.resume(roles.former);
     world.get_as_guest(roles.former);
+    world.renew_leases(roles.former);
     Ok(())
 }
 

@@ -15,8 +15,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::{hardware, kernel, said};
 
-/// Real time after which a simulation counts as stuck.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// A simulation counts as stuck if it takes this many times as long as the time that it simulates.
+const PATIENCE: u32 = 5;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -51,9 +51,10 @@ pub fn simulate(options: Options) -> Report {
     if let Err(error) = simulated {
         return failed(format!("the thread can't be started: {error}"));
     }
-    match result.recv_timeout(PATIENCE) {
+    let limit = PATIENCE * options.length;
+    match result.recv_timeout(limit) {
         Ok(report) => report,
-        Err(RecvTimeoutError::Timeout) => failed(format!("it has not ended after {PATIENCE:?}")),
+        Err(RecvTimeoutError::Timeout) => failed(format!("it has not ended after {limit:?}")),
         Err(RecvTimeoutError::Disconnected) => failed("it has panicked".to_owned()),
     }
 }

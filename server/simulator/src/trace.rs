@@ -3,6 +3,7 @@
 use std::collections::hash_map::DefaultHasher;
 use std::fmt::Display;
 use std::hash::{Hash, Hasher};
+use std::io::{self, Write};
 
 use crate::{Id, Time};
 
@@ -33,9 +34,7 @@ impl Trace {
     pub fn log(&mut self, now: Time, actor: Actor, event: impl Display) {
         let line = format!("{:>11.6} {actor:<13} {event}", now.as_secs_f64());
         line.hash(&mut self.hash);
-        if self.is_printed {
-            println!("{line}");
-        }
+        self.is_printed = self.is_printed && writeln!(io::stdout(), "{line}").is_ok();
     }
 
     /// Adds a number to the hash that no line shows.

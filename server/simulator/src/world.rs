@@ -132,6 +132,7 @@ impl World {
         match event {
             Event::Request(client) => self.request(client),
             Event::GiveUp(client, number) => self.give_up(client, number),
+            Event::Guest => self.put_anywhere(),
             Event::Watch(watcher) => self.watch(watcher),
             Event::Lease => self.hold_leases(),
             Event::Administer => self.administer(),
@@ -191,6 +192,7 @@ impl World {
             self.check_leader(parts.raft.term(), parts.raft.leader())?;
             self.checks.look_at(id, &parts)?;
             self.check_snapshot(id, &parts)?;
+            self.check_load(id, &parts)?;
         }
         self.take_answers()?;
         self.take_events()?;
@@ -218,8 +220,10 @@ impl World {
     /// Cleans up after a process that has ended by itself.
     fn bury(&mut self, id: Id, ended: Ended) -> Result<(), String> {
         self.trace.log(self.now, Actor::Member(id), &ended);
+        let had_to_work = self.members.get(&id).is_some_and(Member::has_to_work);
         self.end_process(id, Death::Killed);
         match ended {
+            Ended::Failed(reason) if had_to_work => return Err(format!("it has failed on a working disk: {reason}")),
             Ended::Failed(_) => self.agenda.add(self.now + RESTART, Event::Restart(id)),
             Ended::DataLost { reason, committed } => self.replace_member(id, committed, reason)?,
             Ended::Replaced => self.begin_anew(id)?,

@@ -39,6 +39,7 @@ pub fn run(program: &Path, names: &[String], limit: Duration) -> Result<(), Fail
         };
         println!("{name:width$}  {seed:>6}  {seconds:>7}  {finding}");
     }
+    println!("to see the events of a finding: {CHOICE}=MUTANT {} --seed SEED --trace", program.display());
     println!("{found} of {} mutants found", names.len());
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
 }
