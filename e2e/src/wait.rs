@@ -1,6 +1,5 @@
 //! Waits for conditions. Tests use it instead of sleeping for a fixed time.
 
-use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use crate::Error;
@@ -33,10 +32,4 @@ pub async fn until<T>(
         }
         tokio::time::sleep(STEP).await;
     }
-}
-
-/// Repeats a call until it succeeds, at most for `limit`. A call that fails may have taken effect.
-pub async fn success<T, E: Display>(limit: Duration, mut call: impl AsyncFnMut() -> Result<T, E>) -> Result<T, Error> {
-    let look = async move || Ok(call().await.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes));
-    until("a call that succeeds", limit, look).await
 }

@@ -29,8 +29,11 @@ fn cluster(name: &str, more: &Value) -> String {
 
 /// Repeats a write until it is acknowledged, because an election may lose it.
 async fn commit(client: &mut Client, operations: Vec<TxnOp>) {
-    let txn = Txn::new().and_then(operations);
-    wait::success(LIMIT, async move || client.txn(txn.clone()).await).await.unwrap();
+    let begun = Instant::now();
+    while let Err(error) = client.txn(Txn::new().and_then(operations.clone())).await {
+        assert!(begun.elapsed() < LIMIT, "{error}");
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 async fn fill(dial: Dial) {

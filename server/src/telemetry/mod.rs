@@ -43,6 +43,9 @@ const OWN_TARGETS: &str = "quorate";
 /// Prefix of openraft's lines. It warns at every heartbeat if a member doesn't answer, while `raft` logs this only once.
 const REPEATING_TARGET: &str = "openraft";
 
+/// Modules in which openraft logs each call after its end, also during a normal stop. The callers get these errors too.
+const CALL_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot open {path} of --log-outputs")]
@@ -106,6 +109,7 @@ impl EtcdLayer {
         let least = match self.level.load(Ordering::Relaxed) {
             0 if own => Level::DEBUG,
             1 if own => Level::INFO,
+            1..=3 if CALL_TARGETS.contains(&metadata.target()) => return false,
             1..=2 if metadata.target().starts_with(REPEATING_TARGET) => Level::ERROR,
             0..=2 => Level::WARN,
             3 => Level::ERROR,
@@ -201,6 +205,15 @@ mod tests {
     fn a_message_that_repeats_quickly_is_written_less_often() {
         let lines = capture::lines(|| (0..1000).for_each(|n| tracing::warn!(target: "quorate_server::x", n, "again")));
         assert!(lines.len() >= 100 && lines.len() < 1000, "{}", lines.len());
+    }
+
+    #[test]
+    fn a_call_after_the_end_of_raft_is_no_error_but_a_failure_of_raft_is() {
+        let lines = lines_of(LogLevel::Info, LogFormat::Json, |_| {
+            tracing::error!(target: "openraft::raft::raft_inner", "raft stopped");
+            tracing::error!(target: "openraft::core::raft_core", "the disk failed");
+        });
+        assert_eq!(lines, [r#"{"level":"error","msg":"the disk failed"}"#]);
     }
 
     #[test]
