@@ -78,8 +78,12 @@ impl Guarded {
 }
 
 /// Repeats a call until it succeeds. The call must be safe to repeat.
-async fn retried<T>(call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
-    wait::success(LIMIT, call).await.unwrap()
+async fn retried<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
+    wait::until("a call that succeeds", LIMIT, async || {
+        Ok(call().await.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes))
+    })
+    .await
+    .unwrap()
 }
 
 /// Takes and releases the lock several times. Repeats failed calls with the same lease.
