@@ -56,6 +56,9 @@ impl Processor {
         run::run(run::command(place, script("build-rocksdb"), &[name]))?;
         let rustc = run::output(run::command(place, script("rustc-for"), &[name]))?;
         let rocksdb = std::env::var("ROCKSDB_LIB_DIR").map_err(|_| Failure("call this task through make".into()))?;
+        // This compiler may be newer than the one that `etcd --version` names by default.
+        let version = run::output(run::command(place, rustc.trim(), &["--version"]))?;
+        build.envs(version.split(' ').nth(1).map(|number| ("QUORATE_RUSTC_VERSION", number)));
         build.env("RUSTC", rustc.trim()).env("ROCKSDB_LIB_DIR", format!("{rocksdb}-{name}"));
         build.env(
             format!("CARGO_TARGET_{}_LINKER", triple.to_uppercase().replace('-', "_")),
