@@ -60,8 +60,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Shortest and longest time that a healthy disk needs.
     const FASTEST: Duration = Duration::from_micros(100);
+    /// Longest time that a healthy disk needs.
     pub const HEALTHY: Duration = Duration::from_millis(4);
 
     /// Returns a disk with a new log, which has the entries `first`.
