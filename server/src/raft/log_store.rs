@@ -68,7 +68,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read_aside(start + 1, end + 1, APPEND_LIMIT_BYTES).await
+        let first = start + 1;
+        match self.read_aside(first, end + 1, APPEND_LIMIT_BYTES).await {
+            // A stream to a follower may outlive this member's leadership, and its entries may be purged meanwhile. openraft ends after an
+            // error. Without entries, it notices the new leader and ends only the stream.
+            Err(_) if first < self.wal.first_index() => Ok(Vec::new()),
+            read => read,
+        }
     }
 }
 

@@ -37,6 +37,13 @@ async fn log_and_state_machine_keep_openrafts_contract() {
     assert!(lines.iter().any(|logged| logged.starts_with(line)), "{lines:?}");
 }
 
+#[tokio::test]
+async fn a_stream_whose_entries_are_purged_gets_no_error() {
+    let (_dir, FromAnywhere { mut log, .. }, _machine) = Real.build().await.unwrap();
+    log.purge(LogId::new(CommittedLeaderId::new(3), 350)).await.unwrap();
+    assert!(log.limited_get_log_entries(251, 300).await.unwrap().is_empty());
+}
+
 struct Real;
 
 impl StoreBuilder<TypeConfig, FromAnywhere, WithFiles, TempDir> for Real {
