@@ -78,7 +78,10 @@ impl World {
 
     /// Checks that these members have answered, unless their process has ended.
     pub fn check_reads(&mut self) -> Result<(), String> {
-        self.clients.is_quiet = false;
+        // The time for a write begins. The regular clients may all wait for a member that is cut off.
+        if std::mem::take(&mut self.clients.is_quiet) {
+            self.running().into_iter().for_each(|id| self.put_as_guest(id));
+        }
         let Liveness { asked, answered } = std::mem::take(&mut self.liveness);
         let answered = answered.lock();
         let runs = |(id, begun): &(Id, Time)| self.members.get(id).and_then(Member::begun) == Some(*begun);
