@@ -159,7 +159,7 @@ where
         let place = sent.clone().reserve_owned().await.ok()?;
         let request = tokio::select! {
             biased;
-            // The results have ended. The next entries may be purged by now, and openraft ends if it can't read them.
+            // The results have ended, so no more entries are needed. They may be purged by now.
             () = sent.closed() => None,
             request = input.next() => request,
         }?;
