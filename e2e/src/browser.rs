@@ -127,9 +127,9 @@ impl Browser {
         self.ask("POST", "/goog/cdp/execute", &json!({ "cmd": name, "params": parameters })).await.map(drop)
     }
 
-    /// Returns what a reader sees of the page.
+    /// Returns what a reader sees of the page. Returns an empty text until its script has run, because keys and some buttons need that.
     pub async fn text(&self) -> Result<String, Error> {
-        let text = self.run("return document.body.innerText").await?;
+        let text = self.run("return document.readyState === 'complete' ? document.body.innerText : ''").await?;
         Ok(text.as_str().unwrap_or_default().to_owned())
     }
 
@@ -155,7 +155,7 @@ impl Browser {
         wait::until(&format!("the element {value}"), LIMIT, async || {
             Ok(match self.ask("POST", "/element", &json!({ "using": using, "value": value })).await {
                 Ok(found) => Look::Yes(found[ELEMENT].as_str().unwrap_or_default().to_owned()),
-                Err(error) => Look::NotYet(error.to_string()),
+                Err(_) => Look::NotYet(self.text().await.unwrap_or_else(|error| error.to_string())),
             })
         })
         .await

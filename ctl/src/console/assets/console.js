@@ -281,6 +281,7 @@ setInterval(() => {
 
 /* ---- Keyboard ---- */
 
+/** Whether the next key names a page. There is no time limit, because people and busy machines may be slow. */
 let isGoing = false;
 
 function moveRow(step) {
@@ -295,7 +296,7 @@ const KEYS = {
   k: () => moveRow(-1),
   u: () => [...main.querySelectorAll('.crumbs a')].pop()?.click(),
   e: () => find('[data-edit]')?.click(),
-  g: () => { isGoing = true; setTimeout(() => { isGoing = false; }, 1500); },
+  g: () => { isGoing = true; },
   '?': () => document.getElementById('help').showModal(),
 };
 
