@@ -23,6 +23,9 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 const CERTIFICATES: &str = "/apis/cert-manager.io/v1/namespaces/default/certificates";
 /// Time between two new connections.
 const PACE: Duration = Duration::from_millis(50);
+/// Errors of a put that meets an election, or a member that stops.
+const LOST_IN_ELECTION: [&str; 3] =
+    ["etcdserver: request timed out", "etcdserver: no leader", "etcdserver: server stopped"];
 const MANIFEST: &str = "
 apiVersion: quorate.io/v1alpha1
 kind: EtcdCluster
@@ -56,7 +59,7 @@ impl Visitor {
                     // The first connections may fail, because the Service has no member yet.
                     Err(_) if visits == 0 => {}
                     // A member has accepted the connection, but an election has lost the put.
-                    Err(error) if error.contains("etcdserver: ") => {}
+                    Err(error) if LOST_IN_ELECTION.iter().any(|text| error.contains(text)) => {}
                     Err(error) => refusals.push(format!("after {visits} visits, in {:?}: {error}", begin.elapsed())),
                 }
                 tokio::time::sleep(PACE).await;
