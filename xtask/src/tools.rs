@@ -73,7 +73,7 @@ const GROUPS: [Group; 9] = [
     Group {
         name: "kubernetes",
         // An unstamped build reports a placeholder as its version, which kubectl refuses.
-        ldflags: "-s -w -X k8s.io/component-base/version.gitVersion=v1.36.3",
+        ldflags: "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3",
         cost: 200.0,
         tools: &[
             ("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
