@@ -130,7 +130,9 @@ impl Handle {
     ///
     /// A request that was passed to a leader is never proposed again. So after any error other than `Refused`, `TooLarge` and
     /// `Overloaded`, the request may or may not have taken effect.
-    pub async fn propose(&self, request: pb::InternalRaftRequest) -> Result<apply::Response, Error> {
+    ///
+    /// Frequent callers pass a box. A request has a field for every kind of request, and each future on its way would hold a copy.
+    pub async fn propose(&self, request: impl Into<Box<pb::InternalRaftRequest>>) -> Result<apply::Response, Error> {
         let _span = traces::within("propose", Vec::new);
         let mut is_stuck = self.0.health.is_stuck.subscribe();
         if *is_stuck.borrow() {
@@ -138,7 +140,7 @@ impl Handle {
         }
         tokio::select! {
             biased;
-            outcome = self.0.proposals.propose(request) => outcome,
+            outcome = self.0.proposals.propose(request.into()) => outcome,
             // The request may still take effect.
             _ = is_stuck.wait_for(|is_stuck| *is_stuck) => Err(Error::DiskFull),
         }
@@ -158,7 +160,7 @@ impl Handle {
             header.username = ROOT.to_owned();
             header.auth_revision = registry.revision();
         }
-        self.0.proposals.propose(request).await
+        self.0.proposals.propose(Box::new(request)).await
     }
 
     /// Waits until the local store has every write that any member acknowledged before this call.

@@ -1,6 +1,7 @@
 //! Proposes writes. If this member leads, it appends them to its log, otherwise it forwards them to the leader. In both cases,
 //! the result comes from applying the entry on this member.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -71,8 +72,8 @@ impl Handle {
             header.username = ROOT.to_owned();
             header.auth_revision = registry.revision();
         }
-        let Prepared { operation, data, .. } = self.0.proposals.prepare(request)?;
-        self.0.proposals.timed(operation, self.0.proposals.append_in_term(term, data)).await
+        let Prepared { operation, data, .. } = self.0.proposals.prepare(Box::new(request))?;
+        self.0.proposals.timed(operation, pin!(self.0.proposals.append_in_term(term, data))).await
     }
 
     /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged before
@@ -178,9 +179,9 @@ impl Proposals {
         }
     }
 
-    pub(super) async fn propose(&self, request: pb::InternalRaftRequest) -> Result<apply::Response, Error> {
+    pub(super) async fn propose(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
         let Prepared { id, operation, data } = self.prepare(request)?;
-        self.timed(operation, self.decide(id, data)).await
+        self.timed(operation, pin!(self.decide(id, data))).await
     }
 
     fn check_load(&self) -> Result<(), Error> {
@@ -193,7 +194,7 @@ impl Proposals {
         Ok(())
     }
 
-    fn prepare(&self, mut request: pb::InternalRaftRequest) -> Result<Prepared, Error> {
+    fn prepare(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<Prepared, Error> {
         self.check_load()?;
         let id = self.request_ids.next();
         request.header.get_or_insert_default().id = id;
@@ -204,11 +205,12 @@ impl Proposals {
         Ok(Prepared { id, operation: Operation::of(&request), data: Bytes::from(request.encode_to_vec()) })
     }
 
-    /// Limits the time for a decision, and reports how long it took.
+    /// Limits the time for a decision, and reports how long it took. Borrows the decision, because an async function needs twice
+    /// the space of a future that it owns.
     async fn timed(
         &self,
         operation: Operation,
-        decision: impl Future<Output = Result<apply::Response, Error>>,
+        decision: Pin<&mut impl Future<Output = Result<apply::Response, Error>>>,
     ) -> Result<apply::Response, Error> {
         let begun = Instant::now();
         let pending = self.counts.pending_proposal();

@@ -1,5 +1,7 @@
 //! The KV service.
 
+use std::pin::pin;
+
 use opentelemetry::KeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::kv_server::Kv;
@@ -40,7 +42,7 @@ impl Service {
         }
         let may = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
         let permit = self.member.permit(credentials, may).await?;
-        let response = self.reads.in_store(self.read(request)).await?;
+        let response = self.reads.in_store(pin!(self.read(request))).await?;
         permit.confirm(&self.member)?;
         Ok(response)
     }
@@ -70,11 +72,11 @@ impl Service {
         let _span = traces::within("txn", || of_txn(&request));
         let mut response = if kv_check::is_read_only(&request) {
             let describe = reads::describe_txn(&request);
-            let read = self.permitted_read_txn(&credentials, request);
+            let read = pin!(self.permitted_read_txn(&credentials, request));
             self.reads.timed(Operation::ReadonlyTxn, read, describe, reads::describe_read).await?
         } else {
             self.member.check_quota(quota::txn(&request)).await?;
-            let request = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
+            let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
             let response = self.member.propose(&credentials, request).await?;
             let apply::Response::Txn(response) = response else { return Err(mismatch()) };
             response
@@ -168,7 +170,7 @@ impl Kv for Service {
         if !request.serializable && self.member.raft().is_learner() {
             return Err(status::not_for_learner());
         }
-        let ranged = self.permitted_range(&credentials, &request);
+        let ranged = pin!(self.permitted_range(&credentials, &request));
         let describe = || reads::describe_range(&request);
         let mut response = self.reads.timed(Operation::Range, ranged, describe, reads::describe_ranged).await?;
         self.member.complete(&mut response.header);
@@ -195,7 +197,7 @@ impl Kv for Service {
         kv_check::put(&request)?;
         let _span = traces::within("put", Vec::new);
         self.member.check_quota(quota::put(&request)).await?;
-        let request = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
+        let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::Put(mut response) = response else { return Err(mismatch()) };
         self.member.complete(&mut response.header);
@@ -209,7 +211,7 @@ impl Kv for Service {
         let (credentials, request) = Credentials::split(request);
         kv_check::delete_range(&request)?;
         let _span = traces::within("delete_range", Vec::new);
-        let request = pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
+        let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::DeleteRange(mut response) = response else { return Err(mismatch()) };
         self.member.complete(&mut response.header);

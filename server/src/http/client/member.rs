@@ -146,9 +146,10 @@ impl Member {
     pub async fn propose(
         &self,
         credentials: &Credentials,
-        request: pb::InternalRaftRequest,
+        request: impl Into<Box<pb::InternalRaftRequest>>,
     ) -> Result<apply::Response, Status> {
         const ATTEMPTS: usize = 3;
+        let request: Box<pb::InternalRaftRequest> = request.into();
         let mut attempt = 1;
         loop {
             let caller = self.identify(credentials).await?;
@@ -156,8 +157,8 @@ impl Member {
                 return self.0.raft.propose(request).await.map_err(status::raft);
             }
             let (username, auth_revision) = (caller.name, caller.revision);
-            let header = pb::RequestHeader { id: 0, username, auth_revision };
-            let request = pb::InternalRaftRequest { header: Some(header), ..request.clone() };
+            let mut request = request.clone();
+            request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
             match self.0.raft.propose(request).await {
                 // The request had no effect, because users or roles have changed. Identify the caller again.
                 Err(raft::Error::Refused(store::Refusal::Auth(Refusal::OldRevision))) if attempt < ATTEMPTS => {
@@ -184,7 +185,7 @@ impl Member {
         };
         let refusal = status::no_space();
         quota::log_excess(size, quota_bytes, &refusal);
-        let request = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
+        let request = Box::new(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
         self.0.raft.propose(request).await.map_err(status::raft)?;
         Err(refusal)
     }

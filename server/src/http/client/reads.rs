@@ -28,6 +28,8 @@ impl Reads {
     }
 
     /// Measures a read from its arrival to its answer. The two functions describe the request and the answer if the read was slow.
+    ///
+    /// Callers pin the read, because an async function needs twice the space of a future that it owns.
     pub async fn timed<T>(
         &self,
         operation: Operation,
