@@ -56,29 +56,24 @@ async fn a_member_that_is_killed_while_it_takes_in_a_snapshot_catches_up() {
 /// Keeps a member down until the others' logs no longer have the entries that it missed. Returns when the member receives a snapshot.
 async fn receive_snapshot(cluster: &mut Cluster, behind: usize) {
     const MISSED: usize = 1500;
-    let client = cluster.members()[(behind + 1) % 3].client().await.unwrap();
-    let mut batches = 0;
-    wait::until("a snapshot for the member", LIMIT, async || {
-        cluster.member(behind).kill()?;
-        put_all(&client, batches, MISSED, 2000).await;
-        batches += 1;
-        cluster.launch(behind)?;
-        let member = cluster.member(behind);
-        wait::until("a snapshot or a member that is ready", LIMIT, async || {
-            if member.running()?.log().contains("receiving database snapshot") {
-                return Ok(Look::Yes(Look::Yes(())));
-            }
-            let is_ready = member.running()?.log().matches("ready to serve client requests").count() > batches as usize;
-            Ok(if is_ready {
-                Look::Yes(Look::NotYet("it caught up by the log".to_owned()))
-            } else {
-                Look::NotYet("neither".to_owned())
-            })
+    /// What a leader of Quorate or of etcd logs when its log lacks these entries.
+    const SIGNS: [&str; 2] = ["sending merged snapshot", "saved snapshot"];
+    let others = [(behind + 1) % 3, (behind + 2) % 3];
+    let client = cluster.members()[others[0]].client().await.unwrap();
+    cluster.member(behind).kill().unwrap();
+    put_all(&client, 0, MISSED, 2000).await;
+    wait::until("a leader without the missed entries", LIMIT, async || {
+        let logs = cluster.member(others[0]).running()?.log() + &cluster.member(others[1]).running()?.log();
+        Ok(if SIGNS.iter().any(|sign| logs.contains(sign)) {
+            Look::Yes(())
+        } else {
+            Look::NotYet("it has them".to_owned())
         })
-        .await
     })
     .await
     .unwrap();
+    cluster.launch(behind).unwrap();
+    cluster.member(behind).running().unwrap().logs("receiving database snapshot").await.unwrap();
 }
 
 /// Starts a cluster that makes a snapshot and removes old log segments whenever it checks for this, which is once a second.
