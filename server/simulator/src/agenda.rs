@@ -12,6 +12,8 @@ pub enum Event {
     GiveUp(usize, u64),
     /// A guest puts a key.
     Guest,
+    /// Guests put a key at every running member.
+    GuestsEverywhere,
     /// A watcher looks for a member, unless it has one.
     Watch(usize),
     /// A holder of leases grants or renews one.
@@ -44,6 +46,8 @@ pub enum Event {
     CheckWrites(Time),
     /// All voters are asked for a read.
     AskForReads,
+    /// The leader must have answered, although no disk has finished a sync since it was asked.
+    CheckLeadersRead,
     /// The voters must have answered.
     CheckReads,
     /// Everything is repaired for the last time.
@@ -62,8 +66,8 @@ impl Event {
     /// Returns whether the event breaks or repairs something.
     pub fn is_fate(self) -> bool {
         match self {
-            Self::Storm | Self::Strike | Self::Step | Self::Guest | Self::Calm => true,
-            Self::CheckWrites(_) | Self::AskForReads | Self::CheckReads => true,
+            Self::Storm | Self::Strike | Self::Step | Self::Guest | Self::GuestsEverywhere | Self::Calm => true,
+            Self::CheckWrites(_) | Self::AskForReads | Self::CheckLeadersRead | Self::CheckReads => true,
             Self::Restart(_) | Self::Resume(_) | Self::MendDisk(_) | Self::MendLink(..) => true,
             Self::Request(_) | Self::GiveUp(..) | Self::Watch(_) | Self::Lease => false,
             Self::Administer | Self::Populate | Self::Replace(..) | Self::Maintain => false,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::agenda::Event;
+use crate::disk_faults::SLOW_SYNC;
 use crate::fate::SECOND;
 use crate::liveness::{READ, RECOVERY};
 use crate::member::{Death, Member, machine_of};
@@ -47,6 +48,7 @@ impl World {
         }
         if is_slow {
             self.slow_down_cluster(leader, end)?;
+            self.agenda.add(self.now + recovery + SLOW_SYNC / 2, Event::CheckLeadersRead);
         }
         if let Some(leader) = minority_leader {
             let others = voters.machines().into_iter().filter(|id| *id != leader).collect();
@@ -70,6 +72,9 @@ impl World {
     /// of them.
     fn choose_absent(&mut self, spare: u64) -> Vec<Id> {
         let most = if self.administrator.is_active { 1 } else { spare };
+        if !self.fate.absent.is_empty() {
+            return self.fate.absent.iter().copied().take(most as usize).collect();
+        }
         let mut ids = self.used_machines();
         let mut absent = Vec::new();
         for _ in 0..self.fate.random.below(most + 1) {

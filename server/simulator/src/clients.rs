@@ -19,10 +19,14 @@ use crate::{Id, Time};
 const CLIENTS: usize = 4;
 /// Percentage of reads.
 const READS: u64 = 37;
+/// Longest pauses between two requests of a client, of which each simulation has one. Requests take most of a simulation's time, so only some
+/// clusters are busy.
+const PAUSES_MS: [u64; 4] = [60, 120, 120, 180];
 
 pub struct Clients {
     random: Random,
     clients: Vec<Client>,
+    longest_pause: Duration,
     /// Answers that have arrived.
     answers: Arc<Mutex<Vec<Arrived>>>,
     /// Number of requests with an answer.
@@ -58,9 +62,10 @@ struct Arrived {
 }
 
 impl Clients {
-    pub fn new(random: Random) -> Self {
+    pub fn new(mut random: Random) -> Self {
         let clients = (0..CLIENTS).map(|_| Client::default()).collect();
         Self {
+            longest_pause: Duration::from_millis(random.pick(&PAUSES_MS).unwrap_or(PAUSES_MS[0])),
             random,
             clients,
             answers: Arc::default(),
@@ -140,7 +145,7 @@ impl World {
         if self.clients.is_silent || client >= CLIENTS {
             return;
         }
-        let pause = self.clients.random.time(Duration::from_millis(2), Duration::from_millis(60));
+        let pause = self.clients.random.time(Duration::from_millis(2), self.clients.longest_pause);
         self.agenda.add(self.now + pause, Event::Request(client));
     }
 

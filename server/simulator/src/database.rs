@@ -33,11 +33,18 @@ pub struct Databases {
     disk: MemoryDisk,
     /// Rows of the database that was opened last. `None` before that.
     newest: Arc<Mutex<Option<Memory>>>,
+    /// Whether the next copy of a database fails.
+    fails_to_copy: Arc<AtomicBool>,
 }
 
 impl Databases {
     pub fn new(disk: MemoryDisk) -> Self {
-        Self { disk, newest: Arc::default() }
+        Self { disk, newest: Arc::default(), fails_to_copy: Arc::default() }
+    }
+
+    /// Decides whether the next copy of a database fails. Unlike a fault of the disk, this leaves the log and the database intact.
+    pub fn fail_next_copy(&self, fails: bool) {
+        self.fails_to_copy.store(fails, Ordering::Relaxed);
     }
 
     /// Makes a key's row unreadable in the database that is in use. `number` chooses the row.
@@ -60,7 +67,7 @@ impl Engine for Databases {
     }
 
     fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
-        let database = Database::read(self.disk.clone(), folder, options.damage.clone(), true)?;
+        let database = Database::read(self, folder, options.damage.clone(), true)?;
         database.remove_leftovers().map_err(failed(folder))?;
         *self.newest.lock() = Some(database.rows.clone());
         Ok(Arc::new(database))
@@ -68,7 +75,7 @@ impl Engine for Databases {
 
     fn open_for_reading(&self, folder: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
         // These rows may come from another member, so their damage isn't recorded as that of this store.
-        Ok(Arc::new(Database::read(self.disk.clone(), folder, Damage::default(), false)?))
+        Ok(Arc::new(Database::read(self, folder, Damage::default(), false)?))
     }
 }
 
@@ -82,6 +89,7 @@ struct Database {
     /// Whether a flush has failed. Then the database takes no more writes, as RocksDB does.
     has_failed: AtomicBool,
     is_unwanted: AtomicBool,
+    fails_to_copy: Arc<AtomicBool>,
 }
 
 struct Files {
@@ -121,7 +129,8 @@ struct Row {
 impl Database {
     /// Reads the tables that count. Records in `damage` when a row is read later that was damaged meanwhile. If `creates` is set, an empty
     /// folder is a new database.
-    fn read(disk: MemoryDisk, folder: &Path, damage: Damage, creates: bool) -> Result<Self, Error> {
+    fn read(databases: &Databases, folder: &Path, damage: Damage, creates: bool) -> Result<Self, Error> {
+        let Databases { disk, fails_to_copy, .. } = databases.clone();
         let names = disk.list(folder).map_err(failed(folder))?;
         let has_tables = names.iter().any(|name| name.ends_with(TABLE));
         let tables: Vec<String> = match disk.read(&folder.join(CURRENT)) {
@@ -149,6 +158,7 @@ impl Database {
             files: Mutex::new(files),
             has_failed: AtomicBool::new(false),
             is_unwanted: AtomicBool::new(false),
+            fails_to_copy,
         })
     }
 
@@ -300,6 +310,9 @@ impl Backend for Database {
 
     fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
         self.flush()?;
+        if self.fails_to_copy.swap(false, Ordering::Relaxed) {
+            return Err(failed(folder)(io::Error::other("too many open files")));
+        }
         let files = self.files.lock();
         let link = |table: &String| self.disk.link(&self.folder.join(table), &folder.join(table));
         let made = self.disk.create_dir(folder).and_then(|()| files.tables.iter().try_for_each(link));

@@ -169,6 +169,11 @@ impl Disk {
         self.files.set_fault(Some(Fault { operation: Operation::Sync, after: 0, error: io::ErrorKind::Other }));
     }
 
+    /// Makes the next copy of the store fail.
+    pub fn fail_next_copy(&self) {
+        self.databases.fail_next_copy(true);
+    }
+
     pub fn set_space(&mut self, space: Space) {
         self.space = space;
         self.healed = self.healed.filter(|_| space == Space::Enough);
@@ -182,6 +187,7 @@ impl Disk {
     /// Ends all faults that pass.
     pub fn heal(&mut self) {
         self.files.set_fault(None);
+        self.databases.fail_next_copy(false);
         self.files.end_after(None);
         self.set_space(Space::Enough);
         self.set_pace(Self::HEALTHY);
@@ -207,6 +213,15 @@ impl Disk {
             self.databases.break_row(self.random.number() as usize);
         }
         Ok(is_damaged)
+    }
+
+    /// Flips a bit of a snapshot that is being sent. The store may have the same table. Returns false if there is no such snapshot.
+    pub fn damage_outgoing_snapshot(&mut self) -> io::Result<bool> {
+        let folder = Path::new(MEMBER);
+        let Some(snapshot) = self.files.list(folder)?.into_iter().find(|name| name.starts_with(OUTGOING)) else {
+            return Ok(false);
+        };
+        self.flip_bit(&folder.join(snapshot), TABLE)
     }
 
     fn flip_bit(&mut self, folder: &Path, suffix: &str) -> io::Result<bool> {

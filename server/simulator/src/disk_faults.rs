@@ -9,7 +9,7 @@ use crate::world::World;
 use crate::{Id, Time};
 
 /// Time for a sync of a slow disk. An election takes two of them, which just fit into the election timeout.
-const SLOW_SYNC: Duration = Duration::from_millis(430);
+pub const SLOW_SYNC: Duration = Duration::from_millis(430);
 
 impl World {
     pub fn slow_down_disk(&mut self, id: Id) -> &'static str {

@@ -27,14 +27,24 @@ pub struct Fate {
     pub ambushed: BTreeMap<Id, u64>,
     /// What this storm does instead of random faults.
     pub scenario: Option<Scenario>,
+    /// Members that stay away in the next calm, as far as the others have a quorum. If this is empty, chance decides.
+    pub absent: Vec<Id>,
     /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
 }
 
 impl Fate {
     pub fn new(random: Random) -> Self {
-        let (ambushed, faults) = (BTreeMap::new(), BTreeMap::new());
-        Self { random, is_calm: true, is_over: false, minority_leader: None, ambushed, scenario: None, faults }
+        Self {
+            random,
+            is_calm: true,
+            is_over: false,
+            minority_leader: None,
+            ambushed: BTreeMap::new(),
+            scenario: None,
+            absent: Vec::new(),
+            faults: BTreeMap::new(),
+        }
     }
 
     pub fn is_calm(&self) -> bool {
@@ -58,6 +68,7 @@ impl World {
     /// Begins a storm.
     pub fn storm(&mut self) {
         self.fate.is_calm = false;
+        self.fate.absent.clear();
         self.clients.is_quiet = self.fate.random.chance(30);
         self.trace.log(self.now, Actor::Fate, "a storm begins");
         let end = self.now + self.fate.random.time(5 * SECOND, 15 * SECOND);

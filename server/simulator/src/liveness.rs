@@ -21,6 +21,8 @@ pub const RECOVERY: Duration = hardware::longest(Duration::from_secs(3 * ELECTIO
 pub const READ: Duration = Duration::from_secs(1);
 /// Time for a write after a calm in which the clients have only read.
 const WRITE: Duration = Duration::from_secs(2);
+/// Time for the writes of the guests that come before each check.
+const GUESTS_WRITE: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct Liveness {
@@ -41,6 +43,8 @@ impl World {
             true => (recovered + read, recovered + read + WRITE),
             false => (self.now, recovered),
         };
+        // The regular clients may all wait for a member that is cut off.
+        self.agenda.add(limit - GUESTS_WRITE, Event::GuestsEverywhere);
         self.agenda.add(limit, Event::CheckWrites(begin));
         limit.max(recovered + read)
     }
@@ -76,18 +80,28 @@ impl World {
         self.liveness = liveness;
     }
 
-    /// Checks that these members have answered, unless their process has ended.
-    pub fn check_reads(&mut self) -> Result<(), String> {
-        // The time for a write begins. The regular clients may all wait for a member that is cut off.
-        if std::mem::take(&mut self.clients.is_quiet) {
-            self.running().into_iter().for_each(|id| self.put_as_guest(id));
-        }
-        let Liveness { asked, answered } = std::mem::take(&mut self.liveness);
-        let answered = answered.lock();
-        let runs = |(id, begun): &(Id, Time)| self.members.get(id).and_then(Member::begun) == Some(*begun);
-        match asked.iter().find(|asked| runs(asked) && !answered.contains(&asked.0)) {
-            Some((id, _)) => Err(format!("member {id} has not answered a read in time, although there is a leader")),
+    /// Checks that the leader has answered. It only needs to hear from its followers, and they must not wait for their disks for that.
+    pub fn check_leaders_read(&self) -> Result<(), String> {
+        let leader = self.known_leader();
+        match self.unanswered().find(|id| Some(*id) == leader) {
+            Some(id) => Err(format!("a read at leader {id} has waited for a disk")),
             None => Ok(()),
         }
+    }
+
+    /// Checks that all members have answered. Then the clients write again.
+    pub fn check_reads(&mut self) -> Result<(), String> {
+        self.clients.is_quiet = false;
+        match self.unanswered().next() {
+            Some(id) => Err(format!("member {id} has not answered a read in time, although there is a leader")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the members that were asked for a read and haven't answered, unless their process has ended.
+    fn unanswered(&self) -> impl Iterator<Item = Id> {
+        let Liveness { asked, answered } = &self.liveness;
+        let runs = |(id, begun): &&(Id, Time)| self.members.get(id).and_then(Member::begun) == Some(*begun);
+        asked.iter().filter(runs).map(|(id, _)| *id).filter(|id| !answered.lock().contains(id))
     }
 }

@@ -13,6 +13,10 @@ use quorate_simulator::runs::{self, Run};
 use quorate_simulator::simulation::{Options, simulate};
 use quorate_simulator::tally::Tally;
 
+/// The server's allocator, which is faster than that of the C library.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Time between two lines about the progress.
 const PROGRESS: Duration = Duration::from_secs(60);
 /// The arguments for many seeds.

@@ -38,8 +38,8 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 pub const ELECTION: Duration = Duration::from_secs(1);
 /// Number of entries after which a member flushes its store, and number of flushed ones that its log keeps. Both are low, so that a member
 /// that was away for a few seconds needs a snapshot.
-const SNAPSHOT_COUNT: u64 = 50;
-const CATCHUP_ENTRIES: u64 = 20;
+const SNAPSHOT_COUNT: u64 = 30;
+const CATCHUP_ENTRIES: u64 = 12;
 const PING: Duration = Duration::from_secs(5);
 /// Time between two looks at the free space.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! Storms whose faults follow a plan. Each one leads to a state around an election that random faults hardly ever reach.
+//! Storms whose faults follow a plan. Each one leads to a state around an election or a snapshot that random faults hardly ever reach.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::fate::{MS, SECOND};
 use crate::member::Death;
 use crate::world::World;
 
-static PLANS: [Plan; 3] = [
+static PLANS: [Plan; 4] = [
     Plan {
         name: "former leaders that wake up",
         voters: 3,
@@ -40,8 +40,19 @@ static PLANS: [Plan; 3] = [
             (Cue::Election, write_at_leader),
         ],
     },
+    Plan {
+        name: "failed copies for snapshots",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), leave_witness_behind),
+            (Cue::Within(FALLING_BEHIND), restart_witness_and_fail_copy),
+            (Cue::Within(SECOND), depend_on_witness),
+        ],
+    },
 ];
 
+/// Time in which the clients write so much that a member needs a snapshot afterwards.
+const FALLING_BEHIND: Duration = Duration::from_secs(4);
 /// Number of writes that an isolated leader appends. The log of its successor stays shorter until the calm's reads are checked.
 const UNCOMMITTED: usize = 40;
 
@@ -219,5 +230,24 @@ fn connect_leaders_only(world: &mut World, roles: &Roles) -> Result<(), String> 
 fn connect_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
     world.separate(&[roles.witness], &[roles.former]);
     world.connect(roles.witness, &roles.except(&[roles.witness, roles.former, roles.leader]));
+    Ok(())
+}
+
+fn leave_witness_behind(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.clients.is_quiet = false;
+    world.end_process(roles.witness, Death::Killed);
+    Ok(())
+}
+
+fn restart_witness_and_fail_copy(world: &mut World, roles: &Roles) -> Result<(), String> {
+    if let Some(member) = world.members.get(&roles.leader) {
+        member.disk.fail_next_copy();
+    }
+    world.restart(roles.witness)
+}
+
+/// Other followers stay away in the calm, so writes succeed only when the witness has its snapshot.
+fn depend_on_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.fate.absent = roles.except(&[roles.leader, roles.witness]);
     Ok(())
 }

@@ -39,6 +39,8 @@ enum Fault {
     FullDisk,
     FailedSync,
     CutLinks,
+    /// A bit flips in a table that is about to be sent.
+    FlippedBit,
 }
 
 /// What a machine's store had when it was looked at last.
@@ -78,12 +80,17 @@ impl World {
         if !self.snapshots.interrupted_next.contains(&host) || is_calm && !self.relapse.is_of(host) {
             return;
         }
-        let Some(member) = self.members.get_mut(&host).filter(|member| member.disk.has_snapshot()) else { return };
+        if !self.members.get(&host).is_some_and(|member| member.disk.has_snapshot()) {
+            return;
+        }
+        let may_lose_data = !is_calm && self.is_whole();
+        let Some(member) = self.members.get_mut(&host) else { return };
         self.snapshots.interrupted_next.remove(&host);
         let random = &mut self.snapshots.random;
         let back = self.now + random.time(Duration::from_millis(100), Duration::from_secs(3));
         let fault = match random.below(10) {
             _ if is_calm => Fault::End,
+            0..2 if may_lose_data && member.disk.damage_outgoing_snapshot().unwrap_or(false) => Fault::FlippedBit,
             0..6 => Fault::End,
             6 => Fault::FullDisk,
             7 => Fault::FailedSync,
@@ -96,6 +103,7 @@ impl World {
                 member.disk.set_space(Space::Nothing);
                 self.agenda.add(back, Event::MendDisk(host));
             }
+            Fault::FlippedBit => member.note_damage(),
             Fault::CutLinks => self.cut_links(host, back),
         }
         self.trace.log(self.now, Actor::Fate, format_args!("the snapshot of member {host} meets a fault: {fault:?}"));
