@@ -36,6 +36,7 @@ const MEANING: &str = "One member of each server; the keys have 64 bytes, and th
 - a watch: receives the last 10,000 changes
 - a count: counts all keys
 - memory per key: resident memory after filling, divided by the number of keys
+- memory at rest: resident memory at the end, with the leases
 ";
 
 /// Fills one member of each server with 10,000 keys and more, and shows in a table and a plot which costs grow.
@@ -99,7 +100,8 @@ async fn measure_size(keys: u64, rounds: usize) -> Result<Vec<Row>, Error> {
     let start = pair.rounds("a start", "ms", async |cluster| Ok(1000.0 * figures::restart(cluster).await?)).await?;
     pair.once("granting leases", "s", async |cluster| grant(cluster, keys / KEYS_PER_LEASE).await).await?;
     let checks = pair.once("lease checks", "ms/s", async |cluster| figures::at_rest(cluster).await).await?;
-    Ok(vec![start, snapshot, compaction, checks, watch, count, memory])
+    let resting = pair.once("memory at rest", "MiB", async |cluster| figures::resident_mib(cluster)).await?;
+    Ok(vec![start, snapshot, compaction, checks, watch, count, memory, resting])
 }
 
 /// Returns a key of 64 bytes that looks like one of Kubernetes.

@@ -24,6 +24,7 @@ use quorate_e2e::cluster::Cluster;
 use crate::figures::compact;
 use crate::fill::{fill, put_small};
 use crate::median::median;
+use crate::percentile::percentile;
 use crate::publish::publish;
 
 /// Quota above the default of 2 GiB, so that all data fits.
@@ -31,7 +32,7 @@ const QUOTA: &str = "--quota-backend-bytes=8589934592";
 const KEY: &str = "fill/";
 const KEY_END: &str = "fill0";
 
-/// Puts while another client receives a large answer, on upstream's server and on ours, and prints the longest put.
+/// Puts while another client receives a large answer, on upstream's server and on ours, and prints the slowest puts.
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the large answer.
@@ -85,29 +86,31 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         fill(&cluster.client().await?, arguments.mib).await?;
         clusters.push((flavour, cluster));
     }
-    let mut table = String::from("| meanwhile | server | longest put ms |\n|---|---|---:|\n");
+    let mut table = String::from("| meanwhile | server | p99 ms | longest put ms |\n|---|---|---:|---:|\n");
     for beside in Beside::value_variants().iter().copied() {
         if arguments.only.is_some_and(|only| only != beside) {
             continue;
         }
-        let mut longest = [Vec::new(), Vec::new()];
+        let mut rounds = [Vec::new(), Vec::new()];
         for round in 0..arguments.rounds {
             let mut order = [0, 1];
             order.rotate_left(round % 2);
             for at in order {
-                longest[at].push(longest_put(&clusters[at].1, beside, arguments).await?);
+                rounds[at].push(time_puts(&clusters[at].1, beside, arguments).await?);
             }
         }
-        for ((flavour, _), longest) in clusters.iter().zip(longest) {
+        for ((flavour, _), rounds) in clusters.iter().zip(rounds) {
+            let [p99, longest] =
+                [99, 100].map(|percent| rounds.iter().map(|puts| percentile(puts, percent)).collect::<Vec<_>>());
             eprintln!("{}, {flavour}: {longest:.1?} ms", beside.words());
-            let _ = writeln!(table, "| {} | {flavour} | {:.1} |", beside.words(), median(longest));
+            let _ = writeln!(table, "| {} | {flavour} | {:.2} | {:.1} |", beside.words(), median(p99), median(longest));
         }
     }
     publish(&table, arguments.output.as_deref())
 }
 
-/// Returns the duration of the longest put in milliseconds.
-async fn longest_put(cluster: &Cluster, beside: Beside, arguments: &Arguments) -> Result<f64, Error> {
+/// Returns the durations of all puts in milliseconds.
+async fn time_puts(cluster: &Cluster, beside: Beside, arguments: &Arguments) -> Result<Vec<f64>, Error> {
     let mut client = cluster.client().await?;
     let endpoint = cluster.endpoints().remove(0);
     let bytes = arguments.mib << 20;
@@ -128,14 +131,14 @@ async fn longest_put(cluster: &Cluster, beside: Beside, arguments: &Arguments) -
         }
         Ok(())
     });
-    let mut longest: f64 = 0.0;
+    let mut millis = Vec::new();
     while !other.is_finished() {
         let begun = Instant::now();
         client.put("beside", "value", None).await.map_err(Error::client("a put"))?;
-        longest = longest.max(begun.elapsed().as_secs_f64() * 1000.0);
+        millis.push(begun.elapsed().as_secs_f64() * 1000.0);
     }
     match other.join() {
-        Ok(done) => done.map(|()| longest),
+        Ok(done) => done.map(|()| millis),
         Err(_) => Err(Error::Answer { what: "the other client".into(), answer: "it panicked".into() }),
     }
 }
