@@ -72,7 +72,7 @@ impl Handle {
             header.username = ROOT.to_owned();
             header.auth_revision = registry.revision();
         }
-        let Prepared { operation, data, .. } = self.0.proposals.prepare(Box::new(request))?;
+        let Prepared { operation, data, .. } = self.0.proposals.prepare(&mut request)?;
         self.0.proposals.timed(operation, pin!(self.0.proposals.append_in_term(term, data))).await
     }
 
@@ -179,8 +179,10 @@ impl Proposals {
         }
     }
 
-    pub(super) async fn propose(&self, request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
-        let Prepared { id, operation, data } = self.prepare(request)?;
+    pub(super) async fn propose(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
+        let Prepared { id, operation, data } = self.prepare(&mut request)?;
+        // Its values would otherwise stay in memory twice until the decision.
+        drop(request);
         self.timed(operation, pin!(self.decide(id, data))).await
     }
 
@@ -194,7 +196,7 @@ impl Proposals {
         Ok(())
     }
 
-    fn prepare(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<Prepared, Error> {
+    fn prepare(&self, request: &mut pb::InternalRaftRequest) -> Result<Prepared, Error> {
         self.check_load()?;
         let id = self.request_ids.next();
         request.header.get_or_insert_default().id = id;
@@ -202,7 +204,7 @@ impl Proposals {
         if size > self.max_request_bytes {
             return Err(Error::TooLarge { size, limit: self.max_request_bytes });
         }
-        Ok(Prepared { id, operation: Operation::of(&request), data: Bytes::from(request.encode_to_vec()) })
+        Ok(Prepared { id, operation: Operation::of(request), data: Bytes::from(request.encode_to_vec()) })
     }
 
     /// Limits the time for a decision, and reports how long it took. Borrows the decision, because an async function needs twice

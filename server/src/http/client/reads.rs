@@ -1,6 +1,7 @@
 //! Durations of reads: metrics for all of them, and log lines for the slow ones.
 
 use std::fmt::Write as _;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,11 +30,11 @@ impl Reads {
 
     /// Measures a read from its arrival to its answer. The two functions describe the request and the answer if the read was slow.
     ///
-    /// Callers pin the read, because an async function needs twice the space of a future that it owns.
+    /// Borrows the read, because an async function needs twice the space of a future that it owns.
     pub async fn timed<T>(
         &self,
         operation: Operation,
-        read: impl Future<Output = Result<T, Status>>,
+        read: Pin<&mut impl Future<Output = Result<T, Status>>>,
         describe: impl FnOnce() -> String,
         describe_answer: impl FnOnce(&T) -> String,
     ) -> Result<T, Status> {
@@ -58,7 +59,7 @@ impl Reads {
     }
 
     /// Measures the part of a range that reads the store, after the caller's permission was checked.
-    pub async fn in_store<T>(&self, read: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    pub async fn in_store<T>(&self, read: Pin<&mut impl Future<Output = Result<T, Status>>>) -> Result<T, Status> {
         let begun = Instant::now();
         let outcome = read.await;
         self.metrics.server.range_duration.observe(Operation::Range, outcome.is_ok(), begun.elapsed());
@@ -113,6 +114,8 @@ fn shown(key: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use quorate_proto::EncodedKeyValue;
 
     use super::*;
@@ -143,9 +146,9 @@ mod tests {
     async fn a_slow_read_is_logged_as_in_etcd() {
         let capture = Capture::begin();
         let reads = Reads::new(Arc::new(Metrics::new(false)), Duration::ZERO);
-        let read = async { Ok(7) };
+        let read = pin!(async { Ok(7) });
         reads.timed(Operation::Range, read, || "key".to_owned(), |answer| format!("size:{answer}")).await.unwrap();
-        let refused = async { Err::<(), _>(Status::internal("no")) };
+        let refused = pin!(async { Err::<(), _>(Status::internal("no")) });
         reads.timed(Operation::ReadonlyTxn, refused, String::new, |_| String::new()).await.unwrap_err();
         let lines = capture.lines();
         assert!(lines[0].ends_with(r#""prefix":"read-only range ","request":"key","response":"size:7"}"#), "{lines:?}");
