@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use crate::agenda::Event;
-use crate::disk_faults::SLOW_SYNC;
 use crate::fate::SECOND;
-use crate::liveness::{READ, RECOVERY};
+use crate::liveness::RECOVERY;
 use crate::member::{Death, Member, machine_of};
 use crate::trace::Actor;
 use crate::world::World;
@@ -32,8 +31,7 @@ impl World {
         // A leader that reaches a few members tries to win the others back, which may delay their election. So do slow disks.
         let recovery = if minority_leader.is_some() || is_slow { 2 * RECOVERY } else { RECOVERY };
         self.clients.is_quiet &= !is_slow;
-        let end = self.plan_verdicts(recovery, if is_slow { 2 * READ } else { READ })
-            + self.fate.random.time(SECOND, 3 * SECOND);
+        let end = self.plan_verdicts(recovery, is_slow) + self.fate.random.time(SECOND, 3 * SECOND);
         for id in &absent {
             self.log_fault(format_args!("member {id} stays away"));
             self.end_process(*id, Death::PowerLoss);
@@ -48,7 +46,6 @@ impl World {
         }
         if is_slow {
             self.slow_down_cluster(leader, end)?;
-            self.agenda.add(self.now + recovery + SLOW_SYNC / 2, Event::CheckLeadersRead);
         }
         if let Some(leader) = minority_leader {
             let others = voters.machines().into_iter().filter(|id| *id != leader).collect();

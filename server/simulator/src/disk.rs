@@ -4,7 +4,7 @@
 //! space, as that of a member does. The store and snapshots may still have some ([`Space`]).
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -215,13 +215,16 @@ impl Disk {
         Ok(is_damaged)
     }
 
-    /// Flips a bit of a snapshot that is being sent. The store may have the same table. Returns false if there is no such snapshot.
-    pub fn damage_outgoing_snapshot(&mut self) -> io::Result<bool> {
+    /// Returns the folder of a snapshot that is being sent.
+    pub fn outgoing_snapshot(&self) -> Option<PathBuf> {
         let folder = Path::new(MEMBER);
-        let Some(snapshot) = self.files.list(folder)?.into_iter().find(|name| name.starts_with(OUTGOING)) else {
-            return Ok(false);
-        };
-        self.flip_bit(&folder.join(snapshot), TABLE)
+        let names = self.files.list(folder).unwrap_or_default();
+        names.into_iter().find(|name| name.starts_with(OUTGOING)).map(|name| folder.join(name))
+    }
+
+    /// Flips a bit of a snapshot that is being sent. The store may have the same table. Returns false if there is no such table.
+    pub fn damage_outgoing_snapshot(&mut self) -> io::Result<bool> {
+        self.outgoing_snapshot().map_or(Ok(false), |snapshot| self.flip_bit(&snapshot, TABLE))
     }
 
     fn flip_bit(&mut self, folder: &Path, suffix: &str) -> io::Result<bool> {

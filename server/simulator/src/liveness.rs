@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::agenda::Event;
+use crate::disk_faults::SLOW_SYNC;
 use crate::hardware;
 use crate::member::Member;
 use crate::process::ELECTION;
@@ -18,7 +19,7 @@ use crate::{Id, Time};
 /// split, and a new leader reaches the others. The members measure this with clocks that may be slow.
 pub const RECOVERY: Duration = hardware::longest(Duration::from_secs(3 * ELECTION.as_secs() + 1));
 /// Time in which a member must answer a read when there is a leader again.
-pub const READ: Duration = Duration::from_secs(1);
+const READ: Duration = Duration::from_secs(1);
 /// Time for a write after a calm in which the clients have only read.
 const WRITE: Duration = Duration::from_secs(2);
 /// Time for the writes of the guests that come before each check.
@@ -32,11 +33,14 @@ pub struct Liveness {
 }
 
 impl World {
-    /// Plans the checks of a calm in which the cluster must work after `recovery`, and then answer within `read`. Returns the time when they
-    /// are over.
-    pub fn plan_verdicts(&mut self, recovery: Duration, read: Duration) -> Time {
+    /// Plans the checks of a calm in which the cluster must work after `recovery`. Returns the time when they are over.
+    pub fn plan_verdicts(&mut self, recovery: Duration, has_slow_disks: bool) -> Time {
         let recovered = self.now + recovery;
+        let read = if has_slow_disks { 2 * READ } else { READ };
         self.agenda.add(recovered, Event::AskForReads);
+        if has_slow_disks {
+            self.agenda.add(recovered + SLOW_SYNC / 2, Event::CheckLeadersRead);
+        }
         self.agenda.add(recovered + read, Event::CheckReads);
         // In a quiet time, the clients write only after the reads. So these can't depend on later writes.
         let (begin, limit) = match self.clients.is_quiet {

@@ -75,22 +75,22 @@ impl World {
 
     /// Breaks something if a chosen machine is sending or receiving a snapshot. In a calm, only a member whose disk has relapsed is
     /// interrupted.
-    pub fn interrupt_snapshot(&mut self, host: Id) {
+    pub fn interrupt_snapshot(&mut self, host: Id) -> Result<(), String> {
         let is_calm = self.fate.is_calm();
         if !self.snapshots.interrupted_next.contains(&host) || is_calm && !self.relapse.is_of(host) {
-            return;
+            return Ok(());
         }
         if !self.members.get(&host).is_some_and(|member| member.disk.has_snapshot()) {
-            return;
+            return Ok(());
         }
         let may_lose_data = !is_calm && self.is_whole();
-        let Some(member) = self.members.get_mut(&host) else { return };
+        let Some(member) = self.members.get_mut(&host) else { return Ok(()) };
         self.snapshots.interrupted_next.remove(&host);
         let random = &mut self.snapshots.random;
         let back = self.now + random.time(Duration::from_millis(100), Duration::from_secs(3));
         let fault = match random.below(10) {
             _ if is_calm => Fault::End,
-            0..2 if may_lose_data && member.disk.damage_outgoing_snapshot().unwrap_or(false) => Fault::FlippedBit,
+            0..2 if may_lose_data && member.disk.outgoing_snapshot().is_some() => Fault::FlippedBit,
             0..6 => Fault::End,
             6 => Fault::FullDisk,
             7 => Fault::FailedSync,
@@ -103,11 +103,16 @@ impl World {
                 member.disk.set_space(Space::Nothing);
                 self.agenda.add(back, Event::MendDisk(host));
             }
-            Fault::FlippedBit => member.note_damage(),
+            Fault::FlippedBit => {
+                if member.disk.damage_outgoing_snapshot().map_err(|error| format!("flipping a bit: {error}"))? {
+                    member.note_damage();
+                }
+            }
             Fault::CutLinks => self.cut_links(host, back),
         }
         self.trace.log(self.now, Actor::Fate, format_args!("the snapshot of member {host} meets a fault: {fault:?}"));
         self.fate.count("interrupted snapshots");
+        Ok(())
     }
 
     fn cut_links(&mut self, host: Id, back: Time) {

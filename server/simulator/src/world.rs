@@ -206,7 +206,7 @@ impl World {
             Some(ended) => self.bury(id, ended)?,
             None => {
                 self.spring_ambush(id);
-                self.interrupt_snapshot(id);
+                self.interrupt_snapshot(id)?;
             }
         }
         Ok(())
