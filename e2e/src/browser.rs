@@ -152,13 +152,18 @@ impl Browser {
     }
 
     async fn find(&self, using: &str, value: &str) -> Result<String, Error> {
-        wait::until(&format!("the element {value}"), LIMIT, async || {
+        let mut found = wait::until(&format!("the element {value}"), LIMIT, async || {
             Ok(match self.ask("POST", "/element", &json!({ "using": using, "value": value })).await {
                 Ok(found) => Look::Yes(found[ELEMENT].as_str().unwrap_or_default().to_owned()),
-                Err(_) => Look::NotYet(self.text().await.unwrap_or_else(|error| error.to_string())),
+                Err(error) => Look::NotYet(error.to_string()),
             })
         })
-        .await
+        .await;
+        if let Err(Error::TooLate { last, .. }) = &mut found {
+            let page = self.text().await.unwrap_or_else(|error| error.to_string());
+            *last = format!("{last}; the page shows: {page}");
+        }
+        found
     }
 
     async fn ask(&self, method: &str, path: &str, command: &Value) -> Result<Value, Error> {
