@@ -56,6 +56,7 @@ pub mod open_files;
 pub mod telemetry;
 pub mod traffic;
 pub mod version;
+mod wakeups;
 
 #[doc(hidden)]
 pub mod fuzzing;

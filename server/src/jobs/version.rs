@@ -11,7 +11,9 @@ use crate::raft;
 use crate::store::Store;
 use crate::version::Version;
 
+/// Pause between two checks while the version may have to change, and while only a downgrade could change it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before asking the members again if the version can't be changed yet, as in etcd.
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 
@@ -21,8 +23,9 @@ pub async fn settle_cluster_version(raft: raft::Handle, store: Store, dial: Dial
     loop {
         changes.mark_unchanged();
         let known = Known::of(&store);
-        let mut wait = CHECK_INTERVAL;
-        if raft.is_leader() && known.is_open(Version::OWN) {
+        let is_open = known.is_open(Version::OWN);
+        let mut wait = if is_open { CHECK_INTERVAL } else { SETTLED_INTERVAL };
+        if raft.is_leader() && is_open {
             let releases = releases::of_members(&raft, &dial).await;
             match known.next(&releases) {
                 Some(version) => match propose(&raft, version).await {

@@ -60,6 +60,7 @@ mod status;
 #[cfg(test)]
 mod storage_test;
 mod strict;
+mod ticks;
 #[cfg(test)]
 mod transcript;
 mod transfer;

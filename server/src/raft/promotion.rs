@@ -13,6 +13,7 @@ use super::handle::{Core, Error};
 use super::reconfigure::Members;
 use super::removal::{self, ASK_AGAIN, Removal};
 use super::types::{Membership, StoredMembership};
+use crate::wakeups;
 
 /// Pause between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,7 +31,7 @@ pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>) {
         let mut silent_logged = None;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = tokio::time::sleep(wakeups::next(CHECK_INTERVAL)) => {}
                 _ = removed.wait_for(|removed| *removed) => return,
             }
             let Some(members) = members.upgrade() else { return };

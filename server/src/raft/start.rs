@@ -24,6 +24,7 @@ use super::reconfigure::{Members, Rules};
 use super::snapshot_cadence;
 use super::state_machine::{Forwarded, StateMachine};
 use super::status;
+use super::ticks;
 use super::transport::{Timing, Transport};
 use super::types::{Peer, TypeConfig};
 use crate::dial::Dial;
@@ -115,6 +116,7 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
     let Options { heartbeat, election, pre_vote, .. } = options;
     candidacy::start(Arc::downgrade(&inner.core), candidacy::Timing { heartbeat, election, pre_vote });
     snapshot_cadence::start(&inner.core, options.snapshot_count);
+    ticks::start(&inner.core);
     candidacy::ask_others(&inner.core, others, led_before, pre_vote);
     Ok(Handle(inner))
 }

@@ -13,6 +13,7 @@ use super::announce;
 use super::contact::Contact;
 use super::types::{self, TypeConfig};
 use crate::identity::Identity;
+use crate::wakeups;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
@@ -82,7 +83,7 @@ pub fn follow(
     let receiver = status.subscribe();
     tokio::spawn(async move {
         loop {
-            match tokio::time::timeout(contact.pace(), metrics.changed()).await {
+            match tokio::time::timeout(wakeups::next(contact.pace()), metrics.changed()).await {
                 // Raft reports no change, but the leader may have become silent.
                 Ok(Ok(())) | Err(_) => {}
                 Ok(Err(_)) => return,

@@ -17,6 +17,7 @@ use crate::position::Position;
 use crate::raft;
 use crate::store::lease::Change;
 use crate::store::{Refusal, Store, apply};
+use crate::wakeups;
 
 /// Most requests that may wait for a round or for the removal of a record. Others stay in the queue.
 const WAITING: usize = 4096;
@@ -177,7 +178,8 @@ impl Term<'_> {
         let revocation = self.deadlines.next_revocation().filter(|_| self.may_revoke());
         let record = self.deadlines.next_record().filter(|_| !self.is_recording);
         let next = revocation.into_iter().chain(record).min();
-        next.map_or(PULSE, |next| next.saturating_sub(now).min(PULSE))
+        let pulse = wakeups::next(PULSE);
+        next.map_or(pulse, |next| next.saturating_sub(now).min(pulse))
     }
 
     fn may_revoke(&self) -> bool {

@@ -1,0 +1,67 @@
+//! Lets openraft's timer run only while this member sends heartbeats.
+//!
+//! The timer wakes the process five times per heartbeat, more often than all other timers together. Its only other purpose is to start
+//! elections, and `candidacy` does that.
+
+use std::sync::Arc;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+
+use super::handle::Core;
+use super::types::TypeConfig;
+
+/// Starts a task that switches the timer on and off until Raft ends.
+pub fn start(core: &Arc<Core>) {
+    let (mut metrics, core) = (core.raft.server_metrics(), Arc::downgrade(core));
+    tokio::spawn(async move {
+        loop {
+            let is_needed = sends_heartbeats(&metrics.borrow_and_update());
+            let Some(core) = core.upgrade() else { return };
+            core.raft.runtime_config().tick(is_needed);
+            drop(core);
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+}
+
+fn sends_heartbeats(metrics: &RaftServerMetrics<TypeConfig>) -> bool {
+    // The vote in the metrics changes only after it is synced, and heartbeats must not wait for that. The state changes at once.
+    metrics.state.is_leader() && metrics.membership_config.nodes().any(|(id, _)| *id != metrics.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use openraft::ServerState;
+
+    use super::super::types::{self, Membership, Peer, StoredMembership};
+    use super::*;
+
+    /// Returns the metrics of member 1, whose newest vote isn't synced yet.
+    fn metrics(state: ServerState, voters: &[u64], learners: &[u64]) -> RaftServerMetrics<TypeConfig> {
+        let nodes: BTreeMap<_, _> = voters.iter().chain(learners).map(|id| (*id, Peer::default())).collect();
+        let members = Membership::new(vec![BTreeSet::from_iter(voters.iter().copied())], nodes).unwrap();
+        let members = Arc::new(StoredMembership::new(None, members));
+        RaftServerMetrics {
+            id: 1,
+            vote: types::vote(1, 2, true).unwrap(),
+            state,
+            current_leader: None,
+            membership_config: members.clone(),
+            committed_membership_config: members,
+        }
+    }
+
+    #[test]
+    fn only_a_leader_of_other_members_needs_the_timer() {
+        assert!(sends_heartbeats(&metrics(ServerState::Leader, &[1, 2, 3], &[])));
+        assert!(sends_heartbeats(&metrics(ServerState::Leader, &[1], &[2])), "learners get heartbeats too");
+        assert!(sends_heartbeats(&metrics(ServerState::Leader, &[2], &[])), "it leads until its removal is committed");
+        assert!(!sends_heartbeats(&metrics(ServerState::Leader, &[1], &[])));
+        assert!(!sends_heartbeats(&metrics(ServerState::Follower, &[1, 2, 3], &[])));
+    }
+}
