@@ -46,8 +46,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Disables transparent huge pages. The allocator asks for them, and a store of small values would then occupy twice
-/// the memory that it uses.
+/// Disables transparent huge pages. Some systems give them to every process, and a store of small values would then occupy
+/// twice the memory that it uses.
 fn refuse_huge_pages() {
     // SAFETY: the call sets a flag of this process and passes no pointers. If it fails, the process only needs more memory.
     unsafe {

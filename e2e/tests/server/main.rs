@@ -24,6 +24,7 @@ mod lease;
 mod lock;
 mod losses;
 mod members;
+mod memory;
 mod passwords;
 mod proxy_rights;
 mod recovery;

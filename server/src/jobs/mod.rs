@@ -19,7 +19,7 @@ pub use corruption::{
 pub use damage::{Watched, give_way};
 pub use full_disk::{wait_for_space, watch_disks};
 pub use lease::Lessor;
-pub use memory::forget_old_events;
+pub use memory::{flush_when_quiet, forget_old_events};
 pub use peers::record_peers;
 pub use publish::publish_attributes;
 pub use scrub::LogDamage;

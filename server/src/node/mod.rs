@@ -530,6 +530,7 @@ impl Running {
         let look = move || disks.look(|| tables.temporary_bytes());
         let space = jobs::watch_disks(raft.clone(), store.clone(), look, patience);
         let events = jobs::forget_old_events(store.clone());
+        let rows = jobs::flush_when_quiet(raft.clone(), store.clone());
         let peers = jobs::record_peers(raft.identity().member_id, raft.changes(), config.member_path());
         let members = jobs::Members { raft, store };
         let corruption = jobs::compare_periodically(members.clone(), config.corrupt_check_time);
@@ -542,7 +543,7 @@ impl Running {
         self.tasks.spawn(async move {
             let tokens = member.authority().sweep(member.store());
             tokio::select! {
-                () = async { futures::join!(version, downgrade, compaction, corruption, compactions, sums, space, events, peers, tokens); } => {}
+                () = async { futures::join!(version, downgrade, compaction, corruption, compactions, sums, space, events, rows, peers, tokens); } => {}
                 () = stopped.cancelled() => {}
             }
         });

@@ -151,6 +151,12 @@ impl Store {
         Ok(*flushed)
     }
 
+    /// Returns the memory that [`Store::flush`] would free.
+    pub fn unflushed_bytes(&self) -> u64 {
+        let backend = self.shared.read().backend.clone();
+        backend.unflushed_bytes()
+    }
+
     /// Returns a position up to which the applied entries are known to be durable.
     pub fn flushed(&self) -> Position {
         *self.shared.flushed.lock()

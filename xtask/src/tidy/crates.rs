@@ -4,7 +4,7 @@
 use super::File;
 
 /// Folders of all crates, each with the crates of ours that it may depend on.
-const CRATES: [(&str, &[&str]); 19] = [
+const CRATES: [(&str, &[&str]); 20] = [
     ("proto", &[]),
     ("format", &["quorate-proto"]),
     ("dns", &[]),
@@ -24,6 +24,7 @@ const CRATES: [(&str, &[&str]); 19] = [
         ],
     ),
     ("server/config", &["quorate-format"]),
+    ("server/histogram", &[]),
     ("server/machine", &[]),
     ("server/simulator", &["quorate-proto", "quorate-server"]),
     // The log and the store don't know each other.

@@ -120,6 +120,11 @@ pub trait Backend: View + Send + Sync {
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), Error>;
 
+    /// Returns the memory that a flush would free.
+    fn unflushed_bytes(&self) -> u64 {
+        0
+    }
+
     /// Rewrites the files without rows that were deleted or overwritten.
     fn compact(&self) -> Result<(), Error>;
 

@@ -21,7 +21,7 @@ use quorate_machine::full_disk::{Patience, REWRITE_BYTES};
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
     DBCompressionType, FlushOptions, IngestExternalFileOptions, LogLevel, ReadOptions, SstFileWriter, WriteBatch,
-    WriteOptions, checkpoint::Checkpoint,
+    WriteOptions, checkpoint::Checkpoint, properties::PropName,
 };
 
 use super::{Backend, Batch, Engine, Error, Family, RowKey, View, Visit};
@@ -37,6 +37,8 @@ pub const MEMTABLE_BLOCK_BYTES: usize = 2 << 20;
 /// Uncompressed size of a block in a table. The rows of a key range are scattered over the history, so a read usually
 /// needs only one row of a block. Larger blocks would take more time to decompress and more space in the cache.
 const BLOCK_BYTES: usize = 4 << 10;
+/// In place of the size of its entries, this makes the cache's table grow with them. It would otherwise take 2 MiB from the start.
+const GROWING_TABLE: usize = 0;
 /// Maximum number of rows over which an iterator steps to reach the next wanted row. For more rows, a seek is cheaper.
 const STEPS: u32 = 16;
 /// Number of rows in one multi-get.
@@ -177,6 +179,12 @@ impl Rocks {
 
     fn families(&self) -> Result<Vec<&ColumnFamily>, Error> {
         Family::ALL.into_iter().map(|family| self.family(family)).collect()
+    }
+
+    /// Adds up a number that RocksDB keeps for each family.
+    fn sum_of_families(&self, property: &PropName) -> u64 {
+        let number = |family| self.db.property_int_value_cf(self.family(family).ok()?, property).ok()?;
+        Family::ALL.into_iter().filter_map(number).sum()
     }
 
     fn get_with(&self, family: Family, key: &[u8], options: &ReadOptions) -> Result<Option<Bytes>, Error> {
@@ -429,6 +437,10 @@ impl Backend for Rocks {
         self.patiently(self.db.flush_cfs_opt(&self.families()?, &options))
     }
 
+    fn unflushed_bytes(&self) -> u64 {
+        self.sum_of_families(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+    }
+
     fn compact(&self) -> Result<(), Error> {
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
@@ -454,11 +466,7 @@ impl Backend for Rocks {
     }
 
     fn temporary_bytes(&self) -> u64 {
-        let size = |family: Family| {
-            let family = self.family(family).ok()?;
-            self.db.property_int_value_cf(family, rocksdb::properties::LIVE_SST_FILES_SIZE).ok()?
-        };
-        let needed: u64 = Family::ALL.into_iter().filter_map(size).sum();
+        let needed = self.sum_of_families(rocksdb::properties::LIVE_SST_FILES_SIZE);
         let files = fs::read_dir(&self.discard.folder).into_iter().flatten().flatten();
         let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
         // RocksDB reserves space before it writes, so the length of a table says less.
@@ -493,7 +501,7 @@ fn settings(options: &Options) -> (rocksdb::Options, [ColumnFamilyDescriptor; Fa
     database.set_max_log_file_size(1 << 20);
     database.set_log_level(LogLevel::Warn);
     database.set_stats_dump_period_sec(0);
-    let cache = Cache::new_hyper_clock_cache(options.cache_bytes, BLOCK_BYTES);
+    let cache = Cache::new_hyper_clock_cache(options.cache_bytes, GROWING_TABLE);
     let families =
         Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_settings(family, options, &cache)));
     (database, families)
@@ -551,6 +559,17 @@ mod tests {
             let line = format!("{limit}={}\n", REWRITE_BYTES / 2);
             assert_eq!(settings.matches(&line).count(), Family::ALL.len(), "{limit}: {settings}");
         }
+    }
+
+    #[test]
+    fn a_flush_frees_the_memory_of_new_rows() {
+        let (_folder, rocks) = open();
+        let row = (Family::Lease, Bytes::from_static(b"name"), Some(Bytes::from(vec![1; 1 << 20])));
+        rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();
+        let before = rocks.unflushed_bytes();
+        rocks.flush().unwrap();
+        let after = rocks.unflushed_bytes();
+        assert!(before >= 1 << 20 && after < 1 << 16, "{before} {after}");
     }
 
     #[test]
