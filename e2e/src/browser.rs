@@ -15,13 +15,14 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::Error;
+use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
 /// Time limit for a command. A browser starts slowly if the processors are busy.
 const LIMIT: Duration = Duration::from_secs(60);
-/// What chromedriver logs when it accepts commands, before its port.
-const STARTED: &str = "successfully on port ";
+/// What chromedriver logs when it accepts commands.
+const STARTED: &str = "successfully on port";
 /// The name of the field with the id of an element, from the protocol's definition.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// Without these, Chromium looks for updates and for its makers' hosts. It ends when the pipe to its driver is closed.
@@ -52,12 +53,11 @@ impl Browser {
     pub async fn start(width: u32, height: u32) -> Result<Browser, Error> {
         let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
         let mut command = Command::new("chromedriver");
-        command.arg("--port=0");
+        // With port 0, chromedriver takes a free port of IPv6, and ends if the same port of IPv4 is in use.
+        let port = Port::reserve()?;
+        command.arg(format!("--port={}", port.number()));
         let mut driver = Process::start("chromedriver", command, &folder.path().join("chromedriver.log"))?;
         driver.logs(STARTED).await?;
-        let log = driver.log();
-        let port: String =
-            log.rsplit(STARTED).next().unwrap_or_default().chars().take_while(char::is_ascii_digit).collect();
 
         let mut arguments: Vec<String> = ARGUMENTS.map(str::to_owned).to_vec();
         arguments.push(format!("--window-size={width},{height}"));
@@ -68,7 +68,7 @@ impl Browser {
         let options = json!({ "goog:chromeOptions": { "args": arguments } });
         let client = Client::builder(TokioExecutor::new()).build_http();
         let mut browser =
-            Browser { client, session: format!("http://127.0.0.1:{port}/session"), _driver: driver, _folder: folder };
+            Browser { client, session: format!("{}/session", port.url()), _driver: driver, _folder: folder };
         let session = browser.ask("POST", "", &json!({ "capabilities": { "alwaysMatch": options } })).await?;
         browser.session = format!("{}/{}", browser.session, session["sessionId"].as_str().unwrap_or_default());
         Ok(browser)
