@@ -77,7 +77,10 @@ impl World {
         } else if self.watchers.watchers[watcher].place.is_some() {
             return;
         }
-        let Some((id, stream)) = self.choose_stream() else { return };
+        let Some((id, stream)) = self.choose_stream() else {
+            // No member runs, or the chosen one doesn't serve yet.
+            return self.agenda.add(self.now + PAUSE, Event::Watch(watcher));
+        };
         let newest = self.checks.ledger.newest();
         let Watchers { random, watchers, .. } = &mut self.watchers;
         let own = &mut watchers[watcher];
