@@ -96,6 +96,13 @@ impl Member {
         self.folder.join(format!("{}.etcd", self.name))
     }
 
+    /// Returns the largest table of a store that was never replaced by a snapshot. `None` until the store is flushed.
+    pub fn largest_table(&self) -> Option<PathBuf> {
+        let files = std::fs::read_dir(self.data_dir().join("member/store/rows-1")).ok()?.flatten();
+        let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+        tables.max_by_key(|table| table.metadata().map_or(0, |about| about.len())).map(|table| table.path())
+    }
+
     /// Returns the address for clients, without a scheme.
     pub fn endpoint(&self) -> String {
         self.client.address().to_string()

@@ -303,9 +303,7 @@ async fn a_damaged_store_is_made_anew_from_a_log_that_is_complete() {
 
 /// Flips a bit in the largest table of a store.
 fn flip_largest_table(cluster: &Cluster, at: usize) {
-    let rows = std::fs::read_dir(cluster.members()[at].data_dir().join("member/store/rows-1")).unwrap();
-    let tables = rows.map(|entry| entry.unwrap().path()).filter(|path| path.extension().is_some_and(|e| e == "sst"));
-    let largest = tables.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let largest = cluster.members()[at].largest_table().unwrap();
     let mut content = std::fs::read(&largest).unwrap();
     let middle = content.len() / 3;
     content[middle] ^= 64;

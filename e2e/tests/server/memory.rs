@@ -1,6 +1,5 @@
 //! Checks that a member's memory follows its load.
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_e2e::binaries::Flavour;
@@ -12,11 +11,6 @@ use quorate_e2e::wait::{self, Look};
 const LIMIT: Duration = Duration::from_secs(60);
 const AT_REST_BYTES: u64 = 60_000_000;
 
-fn has_table(folder: &Path) -> bool {
-    let mut paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.any(|path| path.extension().is_some_and(|extension| extension == "sst") || has_table(&path))
-}
-
 #[tokio::test]
 async fn after_a_light_load_a_member_flushes_its_store_and_needs_less_than_60_mb() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
@@ -25,10 +19,9 @@ async fn after_a_light_load_a_member_flushes_its_store_and_needs_less_than_60_mb
     for key in 0..64 {
         client.put(format!("key/{key}"), vec![b'x'; 64 << 10], None).await.unwrap();
     }
-    let store = cluster.member(0).data_dir().join("member/store");
     let pid = cluster.member(0).running().unwrap().pid();
     wait::until("a flushed store and little memory", LIMIT, async || {
-        Ok(match (has_table(&store), Cost::of(pid)?.rss_bytes) {
+        Ok(match (cluster.members()[0].largest_table().is_some(), Cost::of(pid)?.rss_bytes) {
             (true, ..AT_REST_BYTES) => Look::Yes(()),
             (is_flushed, bytes) => Look::NotYet(format!("flushed: {is_flushed}, resident: {bytes} bytes")),
         })

@@ -85,9 +85,7 @@ async fn a_single_member_reports_that_it_can_not_rebuild_its_store() {
     check(&refusal(&mut cluster, 0).await, "the store is missing or too old for this log");
 
     copy(&whole, &store);
-    let tables = fs::read_dir(store.join("rows-1")).unwrap().map(|entry| entry.unwrap().path());
-    let tables = tables.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
-    let largest = tables.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let largest = cluster.members()[0].largest_table().unwrap();
     let middle = largest.metadata().unwrap().len() / 2;
     fs::File::options().write(true).open(largest).unwrap().write_all_at(&[0; 512], middle).unwrap();
     check_start(cluster, "the store of this member can't be used").await;
