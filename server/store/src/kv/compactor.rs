@@ -8,9 +8,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use parking_lot::RwLockWriteGuard;
 use quorate_format::go_size::format_size;
-use quorate_machine::threads::{Next, Worker};
+use quorate_machine::{
+    background,
+    threads::{Next, Worker},
+};
 
 use super::{
     hash,
@@ -25,16 +27,16 @@ use crate::{
     state::meta,
 };
 
-/// Maximum number of rows for which the state stays locked. Clients' reads and writes wait for that.
-const LOCKED_ROWS: usize = 64;
+/// Maximum number of rows in one step. Clients' reads and writes wait while a step changes the index or the backend.
+const STEP_ROWS: usize = 64;
 
-/// The thread that removes rows. Dropping this waits for the current step. The remaining rows are removed after the next start.
+/// The thread that removes rows. Dropping this waits for the current batch. The remaining rows are removed after the next start.
 pub struct Compactor(Worker);
 
 impl Compactor {
     pub(crate) fn start(shared: Arc<Shared>) -> io::Result<Self> {
         let mut removal = Removal { shared, under_way: None };
-        Worker::start("compaction", move || removal.step()).map(Self)
+        Worker::start("compaction", move || removal.batch()).map(Self)
     }
 
     /// Notifies the thread that there may be rows to remove.
@@ -57,8 +59,8 @@ struct Removal {
 }
 
 impl Removal {
-    fn step(&mut self) -> Next {
-        self.try_step().unwrap_or_else(|error| {
+    fn batch(&mut self) -> Next {
+        self.try_batch().unwrap_or_else(|error| {
             // The rows stay until the next compaction or start, which removes them too.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
             self.shared.options.damage.note(&error);
@@ -66,7 +68,7 @@ impl Removal {
         })
     }
 
-    fn try_step(&mut self) -> Result<Next, Error> {
+    fn try_batch(&mut self) -> Result<Next, Error> {
         let (mut job, begun) = match self.under_way.take() {
             Some(under_way) => under_way,
             None => match self.begin()? {
@@ -74,7 +76,7 @@ impl Removal {
                 None => return Ok(Next::Wait),
             },
         };
-        if !job.step(&self.shared)? {
+        if !job.batch(&self.shared)? {
             self.under_way = Some((job, begun));
             return Ok(Next::Pause(self.shared.options.compaction_pause));
         }
@@ -95,6 +97,7 @@ impl Removal {
     }
 
     fn begin(&self) -> Result<Option<Job>, Error> {
+        background::be_interruptible();
         let job = Job::next(&self.shared)?;
         if let Some(job) = job.as_ref().filter(|job| job.is_hashed) {
             hash::keep_compaction(&self.shared, job.finished, job.target, job.generation)?;
@@ -118,7 +121,7 @@ struct Job {
     /// The checksum of the scanned rows. It is needed only for the latest compaction, because no hash can be requested
     /// at the revision of an earlier one.
     span: Option<Span>,
-    /// The key at which the next step begins its scan.
+    /// The key at which the next batch begins its scan.
     from: Vec<u8>,
     removed_rows: u64,
 }
@@ -171,17 +174,28 @@ impl Job {
         }))
     }
 
-    /// Removes the rows of one step. Returns true if the job is finished, or if a snapshot has replaced the store.
-    fn step(&mut self, shared: &Shared) -> Result<bool, Error> {
-        let begun = Instant::now();
-        let scanned = self.scan(shared.options.compaction_batch_rows.max(1))?;
-        let last = scanned.len() < shared.options.compaction_batch_rows.max(1);
+    /// Scans the rows of one batch, and removes them in steps. Returns true if the job is finished, or if a snapshot has replaced the store.
+    fn batch(&mut self, shared: &Shared) -> Result<bool, Error> {
+        let limit = shared.options.compaction_batch_rows.max(1);
+        let scanned = self.scan(limit)?;
         if let Some(end) = scanned.last() {
             self.from = [end.row.as_bytes(), &[0]].concat();
         }
+        // The rows of the final step are the rest, which may be empty.
+        let (steps, rest) = scanned.as_chunks::<STEP_ROWS>();
+        for step in steps {
+            if self.step(shared, step, false)? {
+                return Ok(true);
+            }
+        }
+        self.step(shared, rest, scanned.len() < limit)
+    }
 
+    /// Removes those of the scanned rows that are unreachable. Returns true if the job is over.
+    fn step(&mut self, shared: &Shared, scanned: &[Scanned], last: bool) -> Result<bool, Error> {
+        let begun = Instant::now();
         // Remove the rows from the index first, so that no new read tries to find them.
-        let Some(unindexed) = self.remove_from_index(shared, &scanned) else { return Ok(true) };
+        let Some(unindexed) = self.remove_from_index(shared, scanned) else { return Ok(true) };
         let Unindexed { rows: mut removed, mut bytes, superseded, index_held } = unindexed;
         match self.backend.rows(&superseded) {
             Ok(values) => {
@@ -216,32 +230,26 @@ impl Job {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let mut superseded = Vec::new();
-        let mut index_held = Duration::ZERO;
-        for scanned in scanned.chunks(LOCKED_ROWS) {
-            let mut state = shared.write();
-            let taken = Instant::now();
-            if state.generation != self.generation {
-                return None;
-            }
-            for Scanned { row, key, value_bytes } in scanned {
-                let revision = row.revision();
-                state.index.compact_key(key, self.target, |dropped| {
-                    if dropped.main < self.finished {
-                        superseded.push(RowKey::put(dropped));
-                    }
-                });
-                // As in etcd, a tombstone at the compact revision stays, so that a watcher that starts there gets the deletion.
-                let tombstone_at_target = row.is_tombstone() && revision.main == self.target;
-                if !tombstone_at_target && !state.index.keeps(key, revision, self.target) {
-                    rows.push(*row);
-                    bytes += row_bytes(Family::Key, row.as_bytes().len(), *value_bytes);
-                }
-            }
-            index_held += taken.elapsed();
-            // Otherwise, this thread could lock the state again before those that wait for it.
-            RwLockWriteGuard::unlock_fair(state);
+        let mut state = shared.write();
+        let taken = Instant::now();
+        if state.generation != self.generation {
+            return None;
         }
-        Some(Unindexed { rows, bytes, superseded, index_held })
+        for Scanned { row, key, value_bytes } in scanned {
+            let revision = row.revision();
+            state.index.compact_key(key, self.target, |dropped| {
+                if dropped.main < self.finished {
+                    superseded.push(RowKey::put(dropped));
+                }
+            });
+            // As in etcd, a tombstone at the compact revision stays, so that a watcher that starts there gets the deletion.
+            let tombstone_at_target = row.is_tombstone() && revision.main == self.target;
+            if !tombstone_at_target && !state.index.keeps(key, revision, self.target) {
+                rows.push(*row);
+                bytes += row_bytes(Family::Key, row.as_bytes().len(), *value_bytes);
+            }
+        }
+        Some(Unindexed { rows, bytes, superseded, index_held: taken.elapsed() })
     }
 
     fn remove_from_backend(&self, shared: &Shared, removed: Vec<RowKey>, last: bool) -> Result<(), Error> {

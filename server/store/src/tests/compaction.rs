@@ -82,15 +82,17 @@ fn compaction_takes_a_lease_s_tombstones_and_many_keys_in_steps() {
 }
 
 #[test]
-fn a_step_that_unlocks_the_state_in_between_removes_all_of_its_rows() {
+fn a_batch_of_several_steps_removes_all_of_its_rows() {
     let memory = Memory::default();
     let options = Options { compaction_batch_rows: 1000, ..options() };
     let mut subject = Subject::of(Store::open_on(Arc::new(memory.clone()), options).unwrap());
     for value in 0..200 {
         subject.put("a", &value.to_string());
     }
+    let hash = subject.store.hash_kv(201).unwrap().hash;
     subject.compact(201);
     assert_eq!(rows(&memory), ["201_0"]);
+    assert_eq!(subject.store.hash_kv(201).unwrap().hash, hash);
 }
 
 #[test]
@@ -357,7 +359,7 @@ fn members() -> [Member; 4] {
     [
         Member::new(options()),
         Member::new(Options { compaction_hashes: true, ..options() }),
-        // With such a long pause, the compactor carries out only one step after each start.
+        // With such a long pause, the compactor carries out only one batch after each start.
         Member::new(Options { compaction_pause: pause, ..options() }),
         Member::new(Options { compaction_pause: pause, compaction_batch_rows: 1, ..options() }),
     ]
