@@ -89,17 +89,15 @@ pub struct Loss {
 
 /// The new member that replaces a running one. Its id is recorded before the others hear of it: they may replace this member although
 /// its process ends before their answer. The next start would otherwise only learn that the member was removed.
-#[derive(Debug)]
 pub struct Successor {
-    member: PathBuf,
-    former_id: u64,
     id: OnceLock<u64>,
+    record_new: Box<dyn Fn() -> Result<u64, Error> + Send + Sync>,
 }
 
 impl Successor {
-    /// Returns a successor whose id needs no record, for simulations without a data folder.
-    pub fn known(former_id: u64, id: u64) -> Self {
-        Self { member: PathBuf::new(), former_id, id: OnceLock::from(id) }
+    /// `recorded` is the id that an earlier process has chosen. `record_new` chooses one and records it.
+    pub fn new(recorded: Option<u64>, record_new: impl Fn() -> Result<u64, Error> + Send + Sync + 'static) -> Self {
+        Self { id: recorded.map_or_else(OnceLock::new, OnceLock::from), record_new: Box::new(record_new) }
     }
 
     /// Returns the id, if the others may have been asked for the replacement.
@@ -112,8 +110,7 @@ impl Successor {
         if let Some(id) = self.id() {
             return Ok(id);
         }
-        let id: u64 = rand::random();
-        mark(&self.member, SUCCESSOR, &format!("{:x} {id:x}\n", self.former_id))?;
+        let id = (self.record_new)()?;
         Ok(*self.id.get_or_init(|| id))
     }
 }
@@ -190,8 +187,11 @@ impl DataFolder {
     /// Returns the new member that replaces the member with this id.
     pub fn successor(&self, former_id: u64) -> Successor {
         let recorded = self.ids(SUCCESSOR).filter(|(former, _)| *former == former_id);
-        let id = recorded.map_or_else(OnceLock::new, |(_, id)| OnceLock::from(id));
-        Successor { member: self.member.clone(), former_id, id }
+        let member = self.member.clone();
+        Successor::new(recorded.map(|(_, id)| id), move || {
+            let id: u64 = rand::random();
+            mark(&member, SUCCESSOR, &format!("{former_id:x} {id:x}\n")).map(|()| id)
+        })
     }
 
     /// Reads a file that contains two ids.

@@ -108,6 +108,23 @@ async fn a_cluster_serves_soon_after_a_paused_member_was_chosen_as_its_leader() 
     cluster.member(chosen).kill().unwrap();
 }
 
+/// The chosen member has missed a write, so it can't win. The third one is gone, so it needs the vote of the former leader.
+#[tokio::test]
+async fn a_leader_continues_if_no_other_member_can_take_over() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let status = cluster.members()[chosen].client().await.unwrap().status().await.unwrap();
+    let mut client = cluster.members()[leader].client().await.unwrap();
+    cluster.member(chosen).kill().unwrap();
+    client.put("missed", "value", None).await.unwrap();
+    cluster.member(third).kill().unwrap();
+    client.move_leader(status.header().unwrap().member_id()).await.unwrap_err();
+    cluster.launch(chosen).unwrap();
+    cluster.member(chosen).ready().await.unwrap();
+    client.put("after", "value", None).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_member_that_lost_its_quorum_says_that_it_has_no_leader() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();

@@ -290,6 +290,31 @@ async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its
     cluster.must_agree().await.unwrap();
 }
 
+/// The new member listens at another address than the cluster knows, so it gets no entry that names the others.
+#[tokio::test]
+async fn a_member_that_is_removed_before_it_has_got_an_entry_ends() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
+    let first = cluster.members()[0].initial_entry();
+    cluster.member(0).start(&first).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let options = MemberAddOptions::new().with_is_learner();
+    let added = client.member_add([cluster.members()[1].peer_url()], Some(options)).await.unwrap();
+    let elsewhere = Port::reserve().unwrap();
+    cluster.member(1).flag("--initial-cluster-state=existing");
+    cluster.member(1).flag(format!("--listen-peer-urls={}", elsewhere.url()));
+    cluster.launch(1).unwrap();
+    let log = cluster.members()[1].data_dir().join("member/wal");
+    wait::until("a member that has joined", CHANGE_LIMIT, async || {
+        Ok(if log.exists() { Look::Yes(()) } else { Look::NotYet("it has no log".to_owned()) })
+    })
+    .await
+    .unwrap();
+    client.member_remove(added.member().unwrap().id()).await.unwrap();
+    let status = cluster.member(1).running().unwrap().end().await.unwrap();
+    assert!(status.success(), "a removed member ends as one that was stopped: {status}");
+}
+
 /// Adds a learner that never starts. When this succeeds, all members have been connected for as long as etcd requires.
 async fn add_learner(client: &mut Client) -> u64 {
     wait::until("a cluster that lets a learner in", CHANGE_LIMIT, async || {

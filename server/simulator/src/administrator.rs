@@ -1,6 +1,6 @@
 //! The simulated administrator adds members, gives learners their vote, and removes and replaces members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,9 @@ const DELIVERY: Duration = Duration::from_secs(30);
 pub struct Administrator {
     random: Random,
     /// Whether the members of this cluster change at all.
-    pub is_active: bool,
+    is_active: bool,
+    /// Members whose removal was asked for. It may take effect at any later time, even after an error.
+    pub unwanted: BTreeSet<Id>,
     /// The highest number that a machine had.
     last_id: Id,
     /// Times when the machines of new members are there.
@@ -41,6 +43,7 @@ impl Administrator {
     pub fn new(mut random: Random) -> Self {
         Self {
             is_active: random.chance(50),
+            unwanted: BTreeSet::new(),
             random,
             last_id: MOST_MEMBERS as Id,
             deliveries: BTreeMap::new(),
@@ -120,7 +123,7 @@ impl World {
 
     /// Returns the members of the cluster. Empty if no member runs.
     pub fn known_members(&self) -> Vec<Listed> {
-        self.most_advanced().map(|parts| parts.raft.status().members).unwrap_or_default()
+        self.most_advanced().map(|parts| parts.raft.agreed_members()).unwrap_or_default()
     }
 
     /// Asks a running member for a change.
@@ -130,6 +133,9 @@ impl World {
         let Some(member) = self.members.get_mut(&id) else { return };
         let Some(parts) = member.parts() else { return };
         self.trace.log(self.now, Actor::Administrator, format_args!("asks member {id}: {change:?}"));
+        if let Change::Remove(unwanted) = change {
+            self.administrator.unwanted.insert(unwanted);
+        }
         let results = self.administrator.results.clone();
         member.spawn(async move {
             let result = match parts.raft.change_members(change.clone()).await {

@@ -25,8 +25,7 @@ impl World {
         let leader = self.known_leader().filter(|leader| may_lack_some && voters.machines().contains(leader));
         let is_cut_off = self.fate.random.chance(20);
         let minority_leader = leader.filter(|_| is_cut_off);
-        let absent =
-            if may_lack_some && minority_leader.is_none() { self.choose_absent(voters.spare()) } else { Vec::new() };
+        let absent = if may_lack_some && minority_leader.is_none() { self.choose_absent() } else { Vec::new() };
         let is_slow = may_lack_some && minority_leader.is_none() && self.fate.random.chance(15);
         // A leader that reaches a few members tries to win the others back, which may delay their election. So do slow disks.
         let recovery = if minority_leader.is_some() || is_slow { 2 * RECOVERY } else { RECOVERY };
@@ -65,10 +64,9 @@ impl World {
         leader.filter(|leader| *leader != 0).map(machine_of)
     }
 
-    /// Chooses members that stay away, at most `spare`. The others have a quorum, even if a change of the members that is under way removes one
-    /// of them.
-    fn choose_absent(&mut self, spare: u64) -> Vec<Id> {
-        let most = if self.administrator.is_active { 1 } else { spare };
+    /// Chooses members that stay away. The others have a quorum.
+    fn choose_absent(&mut self) -> Vec<Id> {
+        let most = self.spare_voters();
         if !self.fate.absent.is_empty() {
             return self.fate.absent.iter().copied().take(most as usize).collect();
         }

@@ -37,11 +37,16 @@ impl World {
         self.most_advanced().map(|parts| Voters::of(&parts.store)).unwrap_or_default()
     }
 
+    /// Returns how many voters may be missing, even if all removals and replacements that were asked for take effect.
+    pub fn spare_voters(&self) -> u64 {
+        let is_replaced = |id| self.members.values().any(|member| member.id == id && member.has_successor());
+        self.voters().without(|id| self.administrator.unwanted.contains(&id) || is_replaced(id)).spare()
+    }
+
     /// Returns whether all voters have their data, and any one of them may lose it.
     pub fn is_whole(&self) -> bool {
-        let voters = self.voters();
         let is_sound = |id: &Id| self.members.get(id).is_some_and(|member| !member.is_removed && member.is_sound());
-        voters.spare() > 0 && voters.machines().iter().all(is_sound)
+        self.spare_voters() > 0 && self.voters().machines().iter().all(is_sound)
     }
 
     /// Damages a member's data.

@@ -65,7 +65,12 @@ impl World {
 
     /// Asks every member with a vote for a read, except those that have only just begun and a leader that reaches too few others.
     pub fn ask_for_reads(&mut self) {
-        let mut liveness = Liveness::default();
+        self.liveness = Liveness::default();
+        // A removal that was under way can give that leader a quorum. It then continues without the members that it doesn't reach. If it has no
+        // quorum, the check of the writes fails.
+        if self.fate.minority_leader.is_some_and(|leader| self.known_leader() == Some(leader)) {
+            return;
+        }
         for id in self.voters().machines() {
             let Some(member) = self.members.get_mut(&id) else { continue };
             let begun = member.begun().filter(|begun| *begun + 3 * ELECTION <= self.now);
@@ -73,15 +78,14 @@ impl World {
             if !member.is_sound() || self.fate.minority_leader == Some(id) {
                 continue;
             }
-            let answered = liveness.answered.clone();
+            let answered = self.liveness.answered.clone();
             member.spawn(async move {
                 if parts.raft.read_barrier().await.is_ok() {
                     answered.lock().insert(id);
                 }
             });
-            liveness.asked.push((id, begun));
+            self.liveness.asked.push((id, begun));
         }
-        self.liveness = liveness;
     }
 
     /// Checks that the leader has answered. It only needs to hear from its followers, and they must not wait for their disks for that.

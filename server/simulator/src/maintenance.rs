@@ -62,7 +62,7 @@ impl World {
     }
 
     /// Moves the leadership to the member on a machine. In a calm, clients would notice that.
-    fn move_leader(&mut self, to: Id) {
+    pub fn move_leader(&mut self, to: Id) {
         let Some(to) = self.members.get(&to).map(|member| member.id) else { return };
         let leads = |member: &Member| member.parts().is_some_and(|parts| parts.raft.is_leader());
         let leader = self.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id);

@@ -5,7 +5,9 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use quorate_server::data_folder::Successor;
 use quorate_server::last_words;
 use quorate_server::position::Position;
 use quorate_server::raft::{self, Identity, Replacement};
@@ -15,7 +17,7 @@ use crate::disk::Disk;
 use crate::hardware::Hardware;
 use crate::machine::{Idle, Machine};
 use crate::network::{Interface, Network, url};
-use crate::process::{self, Ended, Given, Parts};
+use crate::process::{self, Ended, Given, Parts, Records};
 use crate::random::Random;
 use crate::{Id, Time, kernel, rejoin};
 
@@ -24,8 +26,13 @@ pub const CLUSTER: u64 = 1;
 const GENERATION: Id = 10_000;
 
 /// Returns the id of the member that replaces another one.
-pub fn successor(former: Id) -> Id {
+fn successor(former: Id) -> Id {
     former + GENERATION
+}
+
+/// Returns the successor of a member that hasn't asked for one yet.
+fn unchosen_successor(former: Id) -> Arc<Successor> {
+    Arc::new(Successor::new(None, move || Ok(successor(former))))
 }
 
 /// Returns the number of the machine on which a member runs.
@@ -40,6 +47,7 @@ pub struct Member {
     pub id: Id,
     pub disk: Disk,
     pub hardware: Hardware,
+    records: Records,
     /// Set while the member has lost data, and waits until the others have replaced it by a new one.
     replacement: Option<Replacement>,
     /// Time when fate damaged the member's data.
@@ -82,6 +90,7 @@ impl Member {
             id,
             disk,
             hardware,
+            records: Records { peers: Vec::new(), successor: unchosen_successor(id) },
             replacement: None,
             damaged: None,
             process: None,
@@ -94,6 +103,11 @@ impl Member {
     /// cluster.
     pub fn start(&mut self, network: &Network, members: Vec<raft::Member>) -> Result<bool, String> {
         let interface = Interface { network: network.clone(), own: self.host };
+        // A real member records them when it joins.
+        if self.records.peers.is_empty() || self.replacement.is_some() && !members.is_empty() {
+            let others = members.iter().filter(|member| machine_of(member.id) != self.host);
+            self.records.peers = others.flat_map(|member| member.peer_urls.clone()).collect();
+        }
         if let Some(replacement) = self.replacement {
             self.run_program(rejoin::run(replacement, members, interface), Rc::default(), network)?;
             return Ok(true);
@@ -104,7 +118,8 @@ impl Member {
             Err(_) => return Ok(false),
         };
         let identity = Identity { cluster_id: CLUSTER, member_id: self.id };
-        let given = Given { identity, log, databases: self.disk.open_databases(), interface };
+        let (databases, records) = (self.disk.open_databases(), self.records.clone());
+        let given = Given { identity, log, databases, interface, records };
         let parts = Rc::default();
         self.run_program(process::run(given, Rc::clone(&parts)), parts, network)?;
         Ok(true)
@@ -142,6 +157,11 @@ impl Member {
         self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
     }
 
+    /// Returns whether a process of this member has found damage, and may have asked the others for a replacement.
+    pub fn has_successor(&self) -> bool {
+        self.records.successor.id().is_some()
+    }
+
     /// Lets the next process ask the others for a new member. This one knows that the entries up to `committed` are committed.
     pub fn give_up(&mut self, committed: Position) {
         let (former_id, id) = (self.id, successor(self.id));
@@ -155,6 +175,7 @@ impl Member {
             return false;
         }
         (self.id, self.replacement, self.damaged) = (id, None, None);
+        self.records.successor = unchosen_successor(id);
         true
     }
 

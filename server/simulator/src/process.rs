@@ -29,9 +29,9 @@ use tower::Service as _;
 
 use crate::database::Databases;
 use crate::disk::MEMBER;
+use crate::hardware;
 use crate::network::{Interface, Socket, url};
 use crate::opening::{self, data_lost};
-use crate::{hardware, member};
 
 /// etcd's defaults.
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -51,6 +51,15 @@ pub struct Given {
     pub log: Result<Wal, String>,
     pub databases: Databases,
     pub interface: Interface,
+    pub records: Records,
+}
+
+/// What a real member keeps in small files of its data folder.
+#[derive(Clone)]
+pub struct Records {
+    /// Peer URLs of the other members.
+    pub peers: Vec<String>,
+    pub successor: Arc<Successor>,
 }
 
 /// The parts of a running member that clients, administrators and checks use.
@@ -91,17 +100,18 @@ impl fmt::Display for Ended {
 /// Runs a member. Fills `parts` when it has started.
 pub async fn run(given: Given, parts: Rc<RefCell<Option<Parts>>>) -> Ended {
     let (own, disk) = (given.interface.own, given.databases.disk());
+    let successor = given.records.successor.clone();
     let started = match start(given).await {
         Ok(started) => started,
         Err(ended) => return ended,
     };
     *parts.borrow_mut() = Some(started.clone());
     start_jobs(&started, own, disk);
-    wait_for_end(&started).await
+    wait_for_end(&started, successor).await
 }
 
 async fn start(given: Given) -> Result<Parts, Ended> {
-    let Given { identity, log, databases, interface } = given;
+    let Given { identity, log, databases, interface, records } = given;
     let incoming = interface.network.listen(interface.own);
     let (log, store, writer) = opening::open(log, &databases).await?;
     let options = raft::Options {
@@ -114,6 +124,7 @@ async fn start(given: Given) -> Result<Parts, Ended> {
         purge_batch: 1,
         max_request_bytes: 1 << 20,
         snapshot_dir: MEMBER.into(),
+        first_urls: records.peers,
         dial: Dial::default().over(Arc::new(interface)),
         observer: Arc::new(raft::Unobserved),
         rules: raft::Rules { strict: true, max_learners: 1 },
@@ -162,8 +173,8 @@ fn serve(mut incoming: mpsc::Receiver<Socket>, service: peer::Service) {
     });
 }
 
-async fn wait_for_end(Parts { raft, log, store, .. }: &Parts) -> Ended {
-    let (mut failed, own) = (log.failed(), raft.identity().member_id);
+async fn wait_for_end(Parts { raft, log, store, .. }: &Parts, successor: Arc<Successor>) -> Ended {
+    let mut failed = log.failed();
     let (own_log, read) = (log.clone(), log.clone());
     let watched = jobs::Watched {
         raft: raft.clone(),
@@ -174,16 +185,16 @@ async fn wait_for_end(Parts { raft, log, store, .. }: &Parts) -> Ended {
                 .map_err(|error| jobs::LogDamage { reason: error.to_string(), may_pass: !error.is_loss() })
         }),
         copy: Path::new(MEMBER).join(opening::COPY),
-        successor: Arc::new(Successor::known(own, member::successor(own))),
+        successor: successor.clone(),
     };
     let fatal = tokio::select! {
         reason = raft.failed() => return Ended::Failed(reason),
         Ok(failure) = failed.wait_for(Option::is_some) => {
             return Ended::Failed(failure.as_ref().map(|failure| last_words::chain(failure)).unwrap_or_default());
         }
-        () = raft.removed() => match store.damage().found() {
-            // The others may have replaced the member when it asked for that.
-            Some(reason) => return data_lost(reason, log, store),
+        () = raft.removed() => match successor.id() {
+            // The others may have replaced the member when it asked for that, even in an earlier process.
+            Some(_) => return data_lost(store.damage().found().unwrap_or_default(), log, store),
             None => return Ended::Removed,
         },
         fatal = raft.fatal_reason() => fatal,

@@ -47,7 +47,7 @@ impl World {
     pub fn replace_member(&mut self, id: Id, committed: Position, reason: String) -> Result<(), String> {
         let has_relapsed = self.relapse.is_of(id);
         match self.members.get_mut(&id) {
-            Some(member) if has_relapsed || !member.is_sound() => {
+            Some(member) if has_relapsed || !member.is_sound() || member.has_successor() => {
                 member.give_up(committed);
                 self.restart(id)
             }

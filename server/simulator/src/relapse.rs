@@ -74,9 +74,8 @@ impl World {
 
     /// Stops as many voters as the cluster can spare, except two machines.
     fn let_some_lag(&mut self, without: [Id; 2]) {
-        let voters = self.voters();
-        let others = voters.machines().into_iter().filter(|id| !without.contains(id));
-        for id in others.take(voters.spare() as usize).collect::<Vec<Id>>() {
+        let others = self.voters().machines().into_iter().filter(|id| !without.contains(id));
+        for id in others.take(self.spare_voters() as usize).collect::<Vec<Id>>() {
             self.log_fault(format_args!("member {id} stops until a disk returns to its copy"));
             self.end_process(id, Death::Killed);
         }

@@ -8,7 +8,7 @@ use crate::fate::{MS, SECOND};
 use crate::member::Death;
 use crate::world::World;
 
-static PLANS: [Plan; 4] = [
+static PLANS: [Plan; 5] = [
     Plan {
         name: "former leaders that wake up",
         voters: 3,
@@ -46,6 +46,15 @@ static PLANS: [Plan; 4] = [
         steps: &[
             (Cue::Within(MS), leave_witness_behind),
             (Cue::Within(FALLING_BEHIND), restart_witness_and_fail_copy),
+            (Cue::Within(SECOND), depend_on_witness),
+        ],
+    },
+    Plan {
+        name: "transfers to members that lag",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), leave_witness_behind),
+            (Cue::Within(SECOND), hand_over_to_witness),
             (Cue::Within(SECOND), depend_on_witness),
         ],
     },
@@ -246,7 +255,14 @@ fn restart_witness_and_fail_copy(world: &mut World, roles: &Roles) -> Result<(),
     world.restart(roles.witness)
 }
 
-/// Other followers stay away in the calm, so writes succeed only when the witness has its snapshot.
+/// The witness doesn't run, and the other followers can't replace the leader because they end too.
+fn hand_over_to_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    roles.except(&[roles.leader]).into_iter().for_each(|id| world.end_process(id, Death::Killed));
+    world.move_leader(roles.witness);
+    Ok(())
+}
+
+/// Other followers stay away in the calm, so writes succeed only when the witness has caught up.
 fn depend_on_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
     world.fate.absent = roles.except(&[roles.leader, roles.witness]);
     Ok(())

@@ -33,6 +33,12 @@ impl Voters {
         self.0.iter().map(|voters| (voters.len() as u64).saturating_sub(1) / 2).min().unwrap_or_default()
     }
 
+    /// Returns the voters that stay when some have left.
+    pub fn without(mut self, leaves: impl Fn(Id) -> bool) -> Self {
+        self.0.iter_mut().for_each(|voters| voters.retain(|id| !leaves(*id)));
+        self
+    }
+
     /// Returns the machines of all voters.
     pub fn machines(&self) -> BTreeSet<Id> {
         self.0.iter().flatten().map(|id| machine_of(*id)).collect()

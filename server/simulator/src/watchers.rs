@@ -77,10 +77,14 @@ impl World {
         } else if self.watchers.watchers[watcher].place.is_some() {
             return;
         }
-        let Some((id, stream)) = self.choose_stream() else {
-            // No member runs, or the chosen one doesn't serve yet.
-            return self.agenda.add(self.now + PAUSE, Event::Watch(watcher));
-        };
+        if self.begin_watch(watcher).is_none() {
+            self.agenda.add(self.now + PAUSE, Event::Watch(watcher));
+        }
+    }
+
+    /// Returns `None` if no member runs, the chosen one doesn't serve yet, or its stream has ended.
+    fn begin_watch(&mut self, watcher: usize) -> Option<()> {
+        let (id, stream) = self.choose_stream()?;
         let newest = self.checks.ledger.newest();
         let Watchers { random, watchers, .. } = &mut self.watchers;
         let own = &mut watchers[watcher];
@@ -89,15 +93,13 @@ impl World {
             *own.next.get_or_insert_with(|| (newest + DISTANCE as i64 - random.below(2 * DISTANCE) as i64).max(2));
         let watch = random.number();
         let begin = Request::Begin { watch, range: own.range.clone(), start_revision: from };
-        if stream.try_send(begin).is_err() {
-            // The stream has ended, and the others that share it don't know it yet.
-            return self.agenda.add(self.now + PAUSE, Event::Watch(watcher));
-        }
+        stream.try_send(begin).ok()?;
         own.place = Some(Place { member: id, watch, stream });
         if let Some(member) = self.members.get_mut(&id) {
             member.stir();
         }
         self.trace.log(self.now, Actor::Watcher(watcher), format_args!("watches member {id} from revision {from} on"));
+        Some(())
     }
 
     /// Returns a stream of a running member. Opens one, or takes that of another watcher.

@@ -13,11 +13,13 @@ pub struct Identified {
     pub cluster_id: u64,
     /// Id and peer URLs of each member of a new cluster. `None` if the log has them.
     pub first_members: Option<Vec<(u64, Vec<String>)>>,
+    /// Peer URLs of the other members, if this one has just joined them.
+    pub joined: Option<Vec<String>>,
 }
 
 impl Identified {
     pub fn restarted(member_id: u64, cluster_id: u64) -> Self {
-        Self { member_id, cluster_id, first_members: None }
+        Self { member_id, cluster_id, first_members: None, joined: None }
     }
 
     pub fn identity(&self) -> raft::Identity {
@@ -61,6 +63,7 @@ pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
                 .map(|member| (member.id, member.peer_urls.iter().map(ToString::to_string).collect()))
                 .collect(),
         ),
+        joined: None,
     })
 }
 

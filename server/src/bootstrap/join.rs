@@ -55,7 +55,10 @@ async fn ask_once(
     let mut refusal = Error::NoPeerAnswers(list.to_owned());
     for Answer { cluster_id, members } in answers {
         match own_id(own_urls, named, &members).await {
-            Ok(member_id) => return Ok(Identified { member_id, cluster_id, first_members: None }),
+            Ok(member_id) => {
+                let joined = Some(others.iter().map(ToString::to_string).collect());
+                return Ok(Identified { member_id, cluster_id, first_members: None, joined });
+            }
             Err(error) => refusal = error,
         }
     }

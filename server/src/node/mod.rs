@@ -147,7 +147,7 @@ async fn run_opened(
     let Prepared { security, sockets, folder, disks, patience, gateway_routes } = prepared;
     let Opened { wal, store, writer, identified, was_here } = opened;
     let observer = Arc::new(RaftTimes::new(metrics.clone(), identified.member_id, config.warning_apply_duration));
-    let options = raft_options(config, &identified, security.to_peers.clone(), observer.clone());
+    let options = raft_options(config, &identified, &folder, security.to_peers.clone(), observer.clone());
     let is_rebuilt = was_here && store.applied().index == 0;
     let starting = raft::start(options, wal.clone(), store.clone(), writer);
     let started =
@@ -355,6 +355,7 @@ fn loss(reason: &str, id: u64, raft: &raft::Handle, committed: Position, last: P
 fn raft_options(
     config: &Config,
     identified: &Identified,
+    folder: &DataFolder,
     dial: Dial,
     observer: Arc<dyn raft::Observer>,
 ) -> raft::Options {
@@ -369,6 +370,7 @@ fn raft_options(
         purge_batch: 1024,
         max_request_bytes: config.max_request_bytes,
         snapshot_dir: config.member_path(),
+        first_urls: folder.peers().unwrap_or_default(),
         dial,
         observer,
         rules: raft::Rules { strict: config.strict_reconfig_check, max_learners: config.max_learners },

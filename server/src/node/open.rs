@@ -13,7 +13,7 @@ use super::remains::Remains;
 use super::{Error, Sockets, agreement, texts};
 use crate::bootstrap::{self, Identified};
 use crate::config::{Config, Gate};
-use crate::data_folder::{DataFolder, Loss};
+use crate::data_folder::{DataFolder, Loss, note_peers};
 use crate::dial::Dial;
 use crate::disk::RealDisk;
 use crate::former;
@@ -371,6 +371,9 @@ impl Opening<'_> {
         let begun = self.stop.run_until_cancelled(bootstrap::begin(self.config, self.dial)).await;
         let Some(identified) = begun.transpose()? else { return Ok(Start::Stopped) };
         let metadata = wal::Metadata { node_id: identified.member_id, cluster_id: identified.cluster_id };
+        if let Some(others) = &identified.joined {
+            note_peers(self.folder.member(), others);
+        }
         // From then on, the folder counts as a member's.
         let first = bootstrap::first_entry(&identified)?;
         let wal = Wal::create_with(&self.wal_dir, metadata, first.as_slice(), self.wal_options())?;

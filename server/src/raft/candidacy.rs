@@ -21,13 +21,11 @@ use quorate_tls::address::Address;
 
 use super::election::{Action, Candidacy, Place, View};
 use super::handle::{Core, Error};
-use super::transport::DEFAULT_PEER_PORT;
+use super::transport::{DEFAULT_PEER_PORT, NO_MEMBER};
 use super::types::{self, LogId, Peer, TypeConfig, Vote};
 use crate::dial::Dial;
 use crate::position::Position;
 
-/// An id that no member has. A leadership transfer to it only makes this member stop following its leader.
-const NO_MEMBER: u64 = 0;
 /// Pause before a voter is asked again that hasn't said where its log ends.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -69,12 +67,19 @@ impl Core {
     /// Starts an election if it is due. Returns the pause before the next check.
     async fn check(&self, candidacy: &mut Candidacy, pre_vote: bool) -> Result<Duration, Error> {
         let (vote, silence) = self.own_vote().await?;
-        let view = View { own_id: self.identity.member_id, vote, silence, place: self.place() };
+        let begun = self.handover.lock().filter(|begun| begun.vote == vote);
+        let handover = begun.map(|begun| begun.at.elapsed());
+        let view = View { own_id: self.identity.member_id, vote, silence, place: self.place(), handover };
         let has_ended = match candidacy.suspect(&view) {
             Some(leader) => self.has_ended(leader, candidacy.turn()).await,
             None => false,
         };
-        let Action { gives_up, stands, pause } = candidacy.decide(&view, has_ended, rand::random());
+        let Action { resigns, gives_up, stands, pause } = candidacy.decide(&view, has_ended, rand::random());
+        if let Some(begun) = begun.filter(|_| resigns)
+            && !self.resign(begun).await?
+        {
+            return Ok(pause);
+        }
         if gives_up {
             self.give_up(vote).await;
         }
@@ -85,7 +90,7 @@ impl Core {
     }
 
     /// Returns this member's vote, and the time since it voted or last heard from its leader.
-    async fn own_vote(&self) -> Result<(Vote, Duration), Error> {
+    pub async fn own_vote(&self) -> Result<(Vote, Duration), Error> {
         let look = |state: &openraft::RaftState<types::TypeConfig>| {
             (*state.vote_ref(), state.vote_last_modified().map(|modified| modified.elapsed()).unwrap_or_default())
         };
@@ -104,6 +109,7 @@ impl Core {
     /// Stops following a leader, so that this member can vote for another one at once.
     async fn give_up(&self, leader: Vote) {
         tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has ended");
+        // A transfer to no member has no other effect.
         let request = TransferLeaderRequest::new(leader, NO_MEMBER, None);
         if let Err(error) = self.raft.handle_transfer_leader(request).await {
             tracing::debug!(%error, "raft has ended");

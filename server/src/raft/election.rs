@@ -6,6 +6,8 @@
 //! candidates compete.
 //!
 //! If the leader's process has ended, its followers don't wait. They take turns in the order of their ids.
+//!
+//! A leader stands only after a transfer of its leadership has failed. openraft can't cancel a transfer, and the others may be unable to win.
 
 use std::time::Duration;
 
@@ -32,6 +34,8 @@ pub struct View {
     pub silence: Duration,
     /// `None` if this member isn't a voter.
     pub place: Option<Place>,
+    /// Time since this member, as the leader that `vote` names, began to transfer its leadership.
+    pub handover: Option<Duration>,
 }
 
 impl View {
@@ -69,8 +73,10 @@ impl Place {
 }
 
 /// What a member does after a check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Action {
+    /// End this member's term as the leader, because no other member has taken over. It can stand only after that.
+    pub resigns: bool,
     /// Stop following the leader, because its process has ended. This member can then vote for another one at once.
     pub gives_up: bool,
     /// Start an election.
@@ -113,8 +119,14 @@ impl Candidacy {
 
     /// Decides what to do now. `has_ended` says that the process of the [`suspect`](Self::suspect) has ended.
     pub fn decide(&mut self, view: &View, has_ended: bool, random: Random) -> Action {
+        // By this time, each follower that could replace a silent leader has stood for election.
+        if view.handover.is_some_and(|handover| handover >= self.election * 3 / 2) {
+            let stands =
+                self.timer.insert(Timer::new(self.election, true, random)).is_due(Duration::ZERO, false, random);
+            return Action { resigns: true, stands, pause: self.heartbeat, ..Action::default() };
+        }
         let Some(place) = view.candidates_place() else {
-            return Action { gives_up: false, stands: false, pause: self.heartbeat };
+            return Action { pause: self.heartbeat, ..Action::default() };
         };
         let (silence, turn, is_missed) = (view.silence, self.turn(), self.misses_heartbeats(view));
         let timer = self.timer.get_or_insert_with(|| Timer::new(self.election, place.voters == 1, self.first));
@@ -125,7 +137,8 @@ impl Candidacy {
         }
         let stands = timer.is_due(silence, view.vote.committed, random);
         let next_look = if is_missed { self.heartbeat / 2 } else { (self.heartbeat * MISSED).saturating_sub(silence) };
-        Action { gives_up: has_ended, stands, pause: timer.left().min(next_look).max(CHECK_INTERVAL_MIN) }
+        let pause = timer.left().min(next_look).max(CHECK_INTERVAL_MIN);
+        Action { resigns: false, gives_up: has_ended, stands, pause }
     }
 }
 
@@ -150,9 +163,9 @@ pub type Random = f64;
 
 impl Timer {
     /// Creates a timer for a member that starts. It is shorter than an election timeout, because this member knows no leader that an
-    /// election could disturb. The only voter doesn't wait at all.
-    fn new(election: Duration, votes_alone: bool, random: Random) -> Self {
-        let patience = if votes_alone { Duration::ZERO } else { election.mul_f64(0.4 + 0.2 * random) };
+    /// election could disturb. The only voter and a leader that resigns stand `at_once`.
+    fn new(election: Duration, at_once: bool, random: Random) -> Self {
+        let patience = if at_once { Duration::ZERO } else { election.mul_f64(0.4 + 0.2 * random) };
         Self { election, patience, seen: Duration::ZERO, quick: None }
     }
 

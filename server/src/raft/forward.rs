@@ -88,8 +88,8 @@ async fn call_leader(transport: &Transport, mut status: watch::Receiver<Status>,
     let client = match transport.client(leader, Traffic::Forward) {
         Ok(client) => (!is_replaced).then_some(client),
         Err(error) => {
-            // The leader was removed, or this member doesn't know it yet.
-            tracing::warn!(leader = format!("{leader:x}"), %error, "failed to reach the leader");
+            // The leader was removed, or this member doesn't know it yet. That is usual while a new member gets its snapshot.
+            tracing::debug!(leader = format!("{leader:x}"), %error, "failed to reach the leader");
             None
         }
     };

@@ -12,14 +12,15 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::beats::Beats;
+use super::membership;
 use super::observer::Observer;
 use super::other_logs::OtherLogs;
 use super::propose::Proposals;
 use super::read::Reads;
 use super::reconfigure::{self, Members};
 use super::state_machine::StateMachine;
-use super::status::Status;
-use super::transfer::{Heir, choose_successor};
+use super::status::{Member, Status};
+use super::transfer::{Begun, Heir, choose_successor};
 use super::transport::{Traffic, Transport};
 use super::types::{self, TypeConfig};
 use crate::identity::Identity;
@@ -103,6 +104,7 @@ pub(super) struct Core {
     /// Time of the last call from a leader.
     pub heard: Arc<parking_lot::Mutex<Instant>>,
     pub other_logs: watch::Sender<OtherLogs>,
+    pub handover: parking_lot::Mutex<Option<Begun>>,
     pub applied: watch::Receiver<Position>,
     pub store: Store,
     pub wal: Wal,
@@ -178,6 +180,13 @@ impl Handle {
 
     pub fn status(&self) -> Status {
         self.0.core.status.borrow().clone()
+    }
+
+    /// Returns the members as of the last applied entry. [`status`](Self::status) also has changes that aren't committed, and a new leader may
+    /// discard those. Before a new cluster has applied anything, returns its first members.
+    pub fn agreed_members(&self) -> Vec<Member> {
+        let applied = self.0.core.store.membership().and_then(|(_, data)| membership::members(&data).ok());
+        applied.unwrap_or_else(|| self.status().members)
     }
 
     pub fn changes(&self) -> watch::Receiver<Status> {

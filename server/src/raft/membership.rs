@@ -40,7 +40,7 @@ pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
     Ok(encode(&membership))
 }
 
-/// Returns the members of an encoded membership, for the file that `snapshot save` creates.
+/// Returns the members of an encoded membership.
 pub fn members(data: &[u8]) -> Result<Vec<super::Member>, Error> {
     let membership = decode(data)?;
     let voters: BTreeSet<u64> = membership.voter_ids().collect();

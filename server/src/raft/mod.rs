@@ -84,7 +84,9 @@ pub use snapshot_receive::{
 pub use start::{Error as StartError, Options, start};
 pub use status::{Member, Status};
 pub use strict::Refusal as StrictRefusal;
-pub use transport::{ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, REMOVED_HEADER, TO_HEADER, Timing};
+pub use transport::{
+    ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, REMOVED_HEADER, TO_HEADER, Timing,
+};
 pub use twin::runs_already;
 pub use wire::MAX_MESSAGE_BYTES;
 

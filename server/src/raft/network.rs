@@ -72,13 +72,13 @@ pub struct Network {
 impl Network {
     fn new(transport: Transport, target: u64, node: &Peer, traffic: Traffic) -> Self {
         Self {
+            acknowledged: transport.acknowledged(target),
             transport,
             target,
             peer_urls: node.peer_urls.clone(),
             traffic,
             last_heartbeat: None,
             failed: false,
-            acknowledged: Arc::default(),
         }
     }
 
@@ -334,7 +334,12 @@ impl RaftNetworkV2<C> for Network {
                 return Err(StreamingError::Unreachable(Unreachable::from_string("the store could not be copied")));
             }
             let transfer = self.transport.transfer(self.target, Direction::Send);
+            let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
             let sent = snapshot_send::send(&self.transport, client, self.target, vote, snapshot).await;
+            // openraft never sends these entries again, so the member must notice if it loses them.
+            if sent.as_ref().is_ok_and(|response| response.vote == vote) {
+                self.acknowledged.lock().note(types::term(vote.leader_id.term), last.index);
+            }
             if sent.is_ok() {
                 transfer.succeeded();
             } else {

@@ -99,8 +99,10 @@ impl Handle {
     /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote for a leader without
     /// those entries.
     pub fn check_acknowledged(&self, said: Acknowledged) -> Result<(), Refusal> {
-        let term = self.0.core.wal.state().map_or(0, |state| state.term);
-        let Some(loss) = said.loss(term, self.0.core.wal.last().index) else { return Ok(()) };
+        let Core { wal, store, .. } = &*self.0.core;
+        let term = wal.state().map_or(0, |state| state.term);
+        // The store has a snapshot before the log continues after it.
+        let Some(loss) = said.loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
         let reason = format!("{loss}: the folder was replaced by an older one, or the disk has lost writes");
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement { id: rand::random() } });
         Err(Refusal::DataLost(loss))
@@ -149,12 +151,14 @@ impl Handle {
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Decision });
     }
 
+    pub fn check_not_removed(&self, id: u64) -> Result<(), Refusal> {
+        if self.0.core.store.is_removed_member(id) { Err(Refusal::Removed) } else { Ok(()) }
+    }
+
     /// Refuses a vote to members that were removed or have lost a part of their state. Accepts unknown members: this member may be the last
     /// to learn of a new one, and its vote may be needed. `term` is the one for which the candidate requests votes.
     pub fn check_candidate(&self, id: u64, term: u64) -> Result<(), Refusal> {
-        if self.0.core.store.is_removed_member(id) {
-            return Err(Refusal::Removed);
-        }
+        self.check_not_removed(id)?;
         self.0
             .core
             .transport

@@ -85,6 +85,7 @@ impl Place {
             purge_batch: 1024,
             max_request_bytes: 1 << 20,
             snapshot_dir: self.folder.path().to_owned(),
+            first_urls: Vec::new(),
             dial: Dial::default(),
             observer: Arc::new(Unobserved),
             rules: Rules { strict: true, max_learners: 1 },
@@ -125,6 +126,30 @@ async fn a_member_whose_disk_hangs_answers_heartbeats() {
         };
         assert!(matches!(answer.result, Some(Answer::Accepted(_))), "{answer:?}");
     }
+}
+
+#[tokio::test]
+async fn a_change_of_the_members_is_listed_only_when_it_is_committed() {
+    let place = Place::new();
+    let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
+    let vote = Some(peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true });
+    let (first, second) = (Some(peer::LogId { term: 1, index: 1 }), Some(peer::LogId { term: 5, index: 2 }));
+    let without_third = membership_entry([OWN, ANOTHER].map(|id| (id, vec![place.others_url()], false)).into());
+    let payload = Some(peer::log_entry::Payload::Membership(without_third.unwrap()));
+    let entries = vec![peer::LogEntry { term: 5, index: 2, payload }];
+    let applied = async |index| member.0.core.applied.clone().wait_for(|at| at.index == index).await.map(drop).unwrap();
+
+    let append = peer::AppendRequest { vote, prev: first, entries, committed: first, ..Default::default() };
+    member.append_once(append).await.unwrap();
+    applied(1).await;
+    member.changes().wait_for(|status| status.members.len() == 2).await.unwrap();
+    assert_eq!(member.agreed_members().len(), 3);
+
+    let commit = peer::AppendRequest { vote, prev: second, committed: second, ..Default::default() };
+    member.append_once(commit).await.unwrap();
+    applied(2).await;
+    assert_eq!(member.agreed_members().len(), 2);
+    member.shutdown().await;
 }
 
 /// The first membership is committed only with the leader's first entry, and openraft refuses the next one before that.

@@ -20,8 +20,8 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Shortest time between two log lines about the same reason for having no leader.
 const LOG_AGAIN: Duration = Duration::from_secs(30);
 
-/// Runs until Raft ends.
-pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>) {
+/// Runs until Raft ends. `first_urls` are addresses of other members, for the time until a membership contains this one.
+pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls: Vec<String>) {
     let mut removed = members.core.transport.removed();
     let mut removal = Removal::new(members.core.transport.timing().call, Instant::now());
     let members = Arc::downgrade(members);
@@ -36,7 +36,7 @@ pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>) {
             }
             let Some(members) = members.upgrade() else { return };
             let core = &members.core;
-            let silent = core.notice_own_removal(&mut removal).await;
+            let silent = core.notice_own_removal(&mut removal, &first_urls).await;
             if silent_logged.is_none_or(|at: Instant| at.elapsed() >= LOG_AGAIN) && core.log_silent(&silent) {
                 silent_logged = Some(Instant::now());
             }
@@ -112,13 +112,15 @@ impl Core {
     }
 
     /// Finds out whether the other members have removed this one. Returns the members that were asked and don't answer.
-    async fn notice_own_removal(&self, removal: &mut Removal) -> Vec<u64> {
+    async fn notice_own_removal(&self, removal: &mut Removal, first_urls: &[String]) -> Vec<u64> {
         match removal.decide(self.removal_view(), Instant::now()) {
             removal::Action::Leave => self.transport.note_removal(),
             removal::Action::Ask => {
                 let (own, mut status) = (self.identity.member_id, self.status.clone());
+                let is_known = status.borrow().members.iter().any(|member| member.id == own);
+                let at_first_urls = self.transport.ask_whether_removed_at(if is_known { &[] } else { first_urls });
                 return tokio::select! {
-                    silent = self.transport.ask_whether_removed() => silent,
+                    (silent, ()) = futures::future::join(self.transport.ask_whether_removed(), at_first_urls) => silent,
                     // The others have elected this member. Changes that an earlier leader left incomplete are urgent: until they are
                     // complete, two sets of voters need a quorum.
                     _ = status.wait_for(|status| status.leader == own) => Vec::new(),

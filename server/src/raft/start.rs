@@ -46,6 +46,8 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Folder for snapshots to send. It must be on the store's file system.
     pub snapshot_dir: PathBuf,
+    /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed before that.
+    pub first_urls: Vec<String>,
     /// Connector to the other members.
     pub dial: Dial,
     pub observer: Arc<dyn Observer>,
@@ -93,6 +95,7 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         status,
         heard,
         other_logs: watch::Sender::new(OtherLogs::new(Instant::now(), options.election, others.keys().copied())),
+        handover: parking_lot::Mutex::default(),
         applied,
         store,
         wal,
@@ -111,7 +114,7 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         core,
     });
     read::serve(&inner.core, is_stuck.clone(), waiting_reads);
-    promotion::start(&inner.members, is_stuck);
+    promotion::start(&inner.members, is_stuck, options.first_urls);
     handle_reminders(&inner);
     let Options { heartbeat, election, pre_vote, .. } = options;
     candidacy::start(Arc::downgrade(&inner.core), candidacy::Timing { heartbeat, election, pre_vote });

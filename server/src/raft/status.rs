@@ -48,8 +48,10 @@ impl Status {
                 is_learner: !voters.contains(id) && !node.wants_vote,
             })
             .collect();
+        // The vote changes only when it is synced, and the leader at once. In between, the leader would appear with a term that it didn't lead.
+        let is_of_vote = |leader: &u64| metrics.vote.committed && metrics.vote.leader_id.voted_for == *leader;
         Self {
-            leader: metrics.current_leader.unwrap_or_default(),
+            leader: metrics.current_leader.filter(is_of_vote).unwrap_or_default(),
             leader_since: None,
             term: types::term(metrics.vote.leader_id.term),
             is_learner: members.iter().any(|member| member.id == metrics.id && member.is_learner),
@@ -124,6 +126,22 @@ fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader
 mod tests {
     use super::*;
     use crate::telemetry::capture;
+
+    #[test]
+    fn a_leader_is_reported_only_with_a_term_that_it_has_led() {
+        for (voted_for, committed, expected) in [(5, true, 5), (5, false, 0), (4, true, 0)] {
+            let metrics = RaftServerMetrics {
+                id: 1,
+                vote: types::vote(7, voted_for, committed).unwrap(),
+                state: openraft::ServerState::Follower,
+                current_leader: Some(5),
+                membership_config: Arc::default(),
+                committed_membership_config: Arc::default(),
+            };
+            let status = Status::of(&metrics);
+            assert_eq!((status.leader, status.term), (expected, 7), "{}", metrics.vote);
+        }
+    }
 
     #[test]
     fn the_status_can_be_read_while_its_change_is_logged() {

@@ -2,9 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::handle::{Error, Handle};
+use openraft::raft::VoteRequest;
+
+use super::handle::{Core, Error, Handle};
 use super::status::Status;
-use super::types::LogId;
+use super::types::{self, LogId, TypeConfig, Vote};
+use crate::position::Position;
 
 /// A member that may lead next.
 #[derive(Debug, Clone, Copy)]
@@ -39,11 +42,53 @@ impl Handover {
     }
 }
 
+/// The first transfer that this member has begun as the leader of a term.
+#[derive(Debug, Clone, Copy)]
+pub struct Begun {
+    /// The leader's vote. The transfer is over when the member has another one.
+    pub vote: Vote,
+    pub target: u64,
+    pub at: Instant,
+}
+
+impl Core {
+    /// Records the beginning of a transfer, so that `candidacy` notices if it fails. Returns the term.
+    async fn note_handover(&self, target: u64) -> Result<u64, Error> {
+        let (vote, _) = self.own_vote().await?;
+        if !vote.committed || vote.leader_id.voted_for != self.identity.member_id {
+            return Err(Error::NotLeader);
+        }
+        let mut handover = self.handover.lock();
+        if handover.is_none_or(|begun| begun.vote != vote) {
+            *handover = Some(Begun { vote, target, at: Instant::now() });
+        }
+        Ok(types::term(vote.leader_id.term))
+    }
+
+    /// Ends this member's term after a failed transfer. Returns false if another member has begun an election meanwhile.
+    ///
+    /// Only a newer term makes openraft's leader step down, so this member votes for the target in the next one. The answer isn't sent: the
+    /// target gets the vote only by asking for it, with a log that is long enough.
+    pub async fn resign(&self, Begun { vote, target, .. }: Begun) -> Result<bool, Error> {
+        let term = types::term(vote.leader_id.term);
+        tracing::warn!(
+            transferee_member_id = format!("{target:x}"),
+            "no other member has taken over the leadership, so this one stands for election again"
+        );
+        let request = VoteRequest::<TypeConfig> {
+            vote: types::vote(term + 1, target, false).unwrap_or(vote),
+            last_log_id: types::log_id(Position::new(term, u64::MAX)),
+            leadership_transfer: true,
+        };
+        Ok(self.raft.vote(request).await.map_err(|_| Error::Stopped)?.vote_granted)
+    }
+}
+
 impl Handle {
     /// Transfers the leadership to a voter, and waits until it leads, for at most `limit`.
     ///
     /// From the beginning of a transfer, openraft's leader takes no requests and sends no heartbeats. So if the chosen member has ended or
-    /// can't be reached, the others elect a leader after an election timeout. In etcd, the former leader continues then.
+    /// can't be reached, the others elect a leader after an election timeout. If they can't, this member stands again.
     pub async fn move_leader(&self, target: u64, limit: Duration) -> Result<(), Error> {
         let leader = self.leader();
         if leader != self.0.core.identity.member_id {
@@ -57,7 +102,7 @@ impl Handle {
             return Err(Error::BadTransferee(target));
         }
         let mut changes = self.0.core.status.clone();
-        let handover = Handover { target, term: self.term() };
+        let handover = Handover { target, term: self.0.core.note_handover(target).await? };
         let begun = Instant::now();
         let (old, new) = (format!("{leader:x}"), format!("{target:x}"));
         tracing::info!(

@@ -20,7 +20,7 @@ use tower::Service;
 use super::acknowledged::{Acknowledged, Led};
 use super::addresses::{Addresses, Way};
 use super::beats::Beats;
-use super::observer::{Direction, Observer, Transfer};
+use super::observer::{Direction, Observer, Transfer, Unobserved};
 use super::status::Status;
 use super::types::TypeConfig;
 use super::wire;
@@ -33,6 +33,9 @@ type C = TypeConfig;
 
 /// The port of a peer URL without one, as in etcd.
 pub const DEFAULT_PEER_PORT: u16 = 2380;
+
+/// An id that no member has. A call to it is meant for any member that listens at the address.
+pub const NO_MEMBER: u64 = 0;
 
 /// Time for a member to install a snapshot and to get the log entries after it, as in etcd.
 const AFTER_SNAPSHOT: Duration = Duration::from_secs(30);
@@ -62,6 +65,8 @@ pub struct Transport {
     /// Whether the other members have removed this one.
     removed: Arc<watch::Sender<bool>>,
     led: Arc<Led>,
+    /// The last entry that each member has acknowledged to this one, in an append or in a snapshot.
+    acknowledged: Arc<Mutex<HashMap<u64, Arc<Mutex<Acknowledged>>>>>,
     /// Counts snapshots from this member that others couldn't read.
     doubts: Arc<watch::Sender<u64>>,
     /// The newest term that this member has led according to the others. It may have forgotten that term.
@@ -141,6 +146,7 @@ impl Transport {
             sending: Arc::default(),
             removed: Arc::new(watch::Sender::new(false)),
             led: Arc::default(),
+            acknowledged: Arc::default(),
             doubts: Arc::default(),
             reminded: Arc::default(),
             beats: None,
@@ -201,32 +207,41 @@ impl Transport {
         let channel = match channels.get(&(target, traffic)) {
             Some(channel) => channel.clone(),
             None => {
-                let way = Way {
-                    target,
-                    given: peer_urls.to_vec(),
-                    addresses: self.addresses.clone(),
-                    dial: self.dial.clone(),
-                    patience: self.timing.connect,
-                };
-                let url = way.urls().into_iter().next();
-                let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
-                let address = Address::parse(&url, false)
-                    .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
-                // Members notice a dead one earlier than clients do, and buffer more. If a machine loses power and soon returns, only the
-                // reset after a ping tells this member that appends under way have no answer. Until then, it sends no others.
-                let channel = grpc::endpoint(&address)
-                    .connect_timeout(self.timing.connect)
-                    .http2_keep_alive_interval(self.timing.connect)
-                    .keep_alive_timeout(Duration::from_secs(5))
-                    .keep_alive_while_idle(true)
-                    .initial_stream_window_size(4 << 20)
-                    .initial_connection_window_size(16 << 20)
-                    .connect_with_connector_lazy(connector(way, self.observer.meter(target)));
+                let channel = self.open_channel(target, peer_urls, self.observer.meter(target))?;
                 channels.insert((target, traffic), channel.clone());
                 channel
             }
         };
         Ok(PeerClient::new(channel).max_decoding_message_size(wire::MAX_MESSAGE_BYTES))
+    }
+
+    fn open_channel(
+        &self,
+        target: u64,
+        peer_urls: &[String],
+        meter: Arc<dyn Meter>,
+    ) -> Result<Channel, Unreachable<C>> {
+        let way = Way {
+            target,
+            given: peer_urls.to_vec(),
+            addresses: self.addresses.clone(),
+            dial: self.dial.clone(),
+            patience: self.timing.connect,
+        };
+        let url = way.urls().into_iter().next();
+        let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
+        let address = Address::parse(&url, false)
+            .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
+        // Members notice a dead one earlier than clients do, and buffer more. If a machine loses power and soon returns, only the reset
+        // after a ping tells this member that appends under way have no answer. Until then, it sends no others.
+        Ok(grpc::endpoint(&address)
+            .connect_timeout(self.timing.connect)
+            .http2_keep_alive_interval(self.timing.connect)
+            .keep_alive_timeout(Duration::from_secs(5))
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(4 << 20)
+            .initial_connection_window_size(16 << 20)
+            .connect_with_connector_lazy(connector(way, meter)))
     }
 
     pub fn request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
@@ -374,6 +389,11 @@ impl Transport {
         &self.led
     }
 
+    /// Returns the record of what a member has acknowledged. openraft has several clients for one member, and they share it.
+    pub fn acknowledged(&self, target: u64) -> Arc<Mutex<Acknowledged>> {
+        self.acknowledged.lock().entry(target).or_default().clone()
+    }
+
     pub fn doubts(&self) -> watch::Receiver<u64> {
         self.doubts.subscribe()
     }
@@ -421,6 +441,18 @@ impl Transport {
             }
         }
         silent
+    }
+
+    /// Asks at these addresses whether this member was removed. Needs no ids of other members.
+    pub async fn ask_whether_removed_at(&self, peer_urls: &[String]) {
+        let ask = async |url| {
+            let channel = self.open_channel(NO_MEMBER, std::slice::from_ref(url), Unobserved.meter(NO_MEMBER)).ok()?;
+            self.ask_nothing(NO_MEMBER, PeerClient::new(channel)).await
+        };
+        let refusals = futures::future::join_all(peer_urls.iter().map(ask)).await;
+        if refusals.iter().flatten().any(|status| status.metadata().contains_key(REMOVED_HEADER)) {
+            self.note_removal();
+        }
     }
 
     /// Sends an empty request, and returns the error with which the other process refuses it. If that process is another member, or doesn't

@@ -16,8 +16,7 @@ pub fn list(member: &Member) -> Vec<pb::Member> {
     let attributes = member.store().member_attributes();
     let mut members: Vec<pb::Member> = member
         .raft()
-        .status()
-        .members
+        .agreed_members()
         .into_iter()
         .map(|known| {
             let own = attributes.iter().find(|(id, _)| *id == known.id).map(|(_, own)| own.clone());

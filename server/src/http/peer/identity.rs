@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use crate::raft::{CLUSTER_ID_HEADER, FROM_HEADER, Identity, TO_HEADER};
+use crate::raft::{CLUSTER_ID_HEADER, FROM_HEADER, Identity, NO_MEMBER, TO_HEADER};
 
 static STRANGERS: Mutex<Option<Instant>> = Mutex::new(None);
 static OTHER_CLUSTERS: Mutex<Option<Instant>> = Mutex::new(None);
@@ -45,7 +45,7 @@ pub fn check(metadata: &MetadataMap, own: Identity) -> Result<u64, Status> {
     let member_id = id(metadata, TO_HEADER)?;
     if member_id != own.member_id {
         // A peer that looks for another member repeats its call about ten times per second.
-        if log_now(&STRANGERS) {
+        if member_id != NO_MEMBER && log_now(&STRANGERS) {
             tracing::warn!(
                 local_member_id = format!("{:x}", own.member_id),
                 wanted_member_id = format!("{member_id:x}"),

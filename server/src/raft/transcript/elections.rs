@@ -25,6 +25,8 @@ struct Member {
     /// Time when this member voted or last heard its leader.
     heard: Duration,
     next_look: Duration,
+    /// Time when this member began to transfer its leadership. It sends no heartbeats from then on.
+    handover: Option<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,6 +58,7 @@ impl Scene for Elections {
                 let ids: Vec<u64> = self.members.keys().copied().collect();
                 ids.into_iter().for_each(|id| self.give(id, vote));
             }
+            ["member", id, "hands", "over"] => self.member(id).handover = Some(self.now),
             ["member", id, "pauses"] => self.member(id).process = Process::Paused,
             ["member", id, "runs", "again"] => {
                 let now = self.now;
@@ -80,6 +83,7 @@ impl Elections {
                 vote: types::vote(1, 0, false).unwrap(),
                 heard: self.now,
                 next_look: self.now,
+                handover: None,
             };
             (number(id), member)
         };
@@ -93,17 +97,20 @@ impl Elections {
 
     fn give(&mut self, id: u64, vote: Vote) {
         let member = self.members.get_mut(&id).unwrap();
+        member.handover.take_if(|_| member.vote != vote);
         (member.vote, member.heard) = (vote, self.now);
     }
 
-    /// Returns what the leader that this member follows is doing.
-    fn leaders_process(&self, id: u64) -> Option<Process> {
+    /// Returns the leader that this member follows.
+    fn leader_of(&self, id: u64) -> Option<&Member> {
         let vote = self.members[&id].vote;
-        self.members.get(&vote.leader_id.voted_for).filter(|_| vote.committed).map(|leader| leader.process)
+        self.members.get(&vote.leader_id.voted_for).filter(|_| vote.committed)
     }
 
     fn deliver_heartbeats(&mut self) {
-        let hears = |id: &u64| !self.members[id].is_cut_off && self.leaders_process(*id) == Some(Process::Running);
+        let sends =
+            |leader: &Member| leader.process == Process::Running && leader.vote.committed && leader.handover.is_none();
+        let hears = |id: &u64| !self.members[id].is_cut_off && self.leader_of(*id).is_some_and(sends);
         let hearing: Vec<u64> = self.members.keys().copied().filter(hears).collect();
         for id in hearing {
             self.give(id, self.members[&id].vote);
@@ -130,17 +137,23 @@ impl Elections {
     fn check(&mut self, id: u64) -> Vec<String> {
         let voters: BTreeSet<u64> = self.members.keys().copied().collect();
         let members = StoredMembership::new(None, Membership::new_with_defaults(vec![voters], []));
-        let leader_has_ended = self.leaders_process(id) == Some(Process::Ended);
+        let leader_has_ended = self.leader_of(id).is_some_and(|leader| leader.process == Process::Ended);
         let member = self.members.get_mut(&id).unwrap();
         let silence = self.now - member.heard;
-        let view = View { own_id: id, vote: member.vote, silence, place: Place::of(id, &members) };
+        let handover = member.handover.map(|begun| self.now - begun);
+        let view = View { own_id: id, vote: member.vote, silence, place: Place::of(id, &members), handover };
         let has_ended = member.candidacy.suspect(&view).is_some() && leader_has_ended;
-        let Action { gives_up, stands, pause } = member.candidacy.decide(&view, has_ended, draw(id));
+        let Action { resigns, gives_up, stands, pause } = member.candidacy.decide(&view, has_ended, draw(id));
         member.next_look = self.now + pause;
         let leader = member.vote.leader_id.voted_for;
         let gives_up =
             gives_up.then(|| format!("member {id} stops following member {leader}, whose process has ended"));
         let stands = stands.then(|| format!("member {id} stands for election"));
-        gives_up.into_iter().chain(stands).collect()
+        let resigns = resigns.then(|| {
+            self.term += 1;
+            self.give(id, types::vote(self.term, 0, false).unwrap());
+            format!("member {id} ends its term")
+        });
+        [resigns, gives_up, stands].into_iter().flatten().collect()
     }
 }

@@ -28,10 +28,11 @@ trait Scene {
 
 #[test]
 fn transcripts_show_what_members_decide() {
-    let scenes: [(&str, Box<dyn Scene>); 9] = [
+    let scenes: [(&str, Box<dyn Scene>); 10] = [
         ("first_election", Box::new(elections::Elections::default())),
         ("dead_leader", Box::new(elections::Elections::default())),
         ("paused_leader", Box::new(elections::Elections::default())),
+        ("resignation", Box::new(elections::Elections::default())),
         ("learner", Box::new(changes::Changes::new())),
         ("removed_member", Box::new(changes::Changes::new())),
         ("failed_handover", Box::new(handovers::Handovers::default())),
