@@ -19,9 +19,9 @@ pub struct Options {
     pub write_buffer_bytes: usize,
     /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,
-    /// Number of rows that a compaction examines between two pauses.
+    /// Number of rows that a compaction reads at once. It removes them in smaller steps.
     pub compaction_batch_rows: usize,
-    /// Pause between two batches of a compaction.
+    /// Sum of the pauses between the steps of one batch.
     pub compaction_pause: Duration,
     /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Waiting compactions are then
     /// carried out one by one instead of together.

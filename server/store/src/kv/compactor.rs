@@ -1,6 +1,7 @@
 //! Removes the rows that compaction has made unreachable. Works in small steps in the background.
 
 use std::{
+    collections::VecDeque,
     io,
     ops::ControlFlow,
     sync::Arc,
@@ -9,10 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_format::go_size::format_size;
-use quorate_machine::{
-    background,
-    threads::{Next, Worker},
-};
+use quorate_machine::threads::{Next, Worker};
 
 use super::{
     hash,
@@ -30,13 +28,13 @@ use crate::{
 /// Maximum number of rows in one step. Clients' reads and writes wait while a step changes the index or the backend.
 const STEP_ROWS: usize = 64;
 
-/// The thread that removes rows. Dropping this waits for the current batch. The remaining rows are removed after the next start.
+/// The thread that removes rows. Dropping this waits for the current step. The remaining rows are removed after the next start.
 pub struct Compactor(Worker);
 
 impl Compactor {
     pub(crate) fn start(shared: Arc<Shared>) -> io::Result<Self> {
         let mut removal = Removal { shared, under_way: None };
-        Worker::start("compaction", move || removal.batch()).map(Self)
+        Worker::start("compaction", move || removal.step()).map(Self)
     }
 
     /// Notifies the thread that there may be rows to remove.
@@ -59,8 +57,8 @@ struct Removal {
 }
 
 impl Removal {
-    fn batch(&mut self) -> Next {
-        self.try_batch().unwrap_or_else(|error| {
+    fn step(&mut self) -> Next {
+        self.try_step().unwrap_or_else(|error| {
             // The rows stay until the next compaction or start, which removes them too.
             tracing::error!(%error, source = ?std::error::Error::source(&error), "cannot remove compacted rows");
             self.shared.options.damage.note(&error);
@@ -68,7 +66,7 @@ impl Removal {
         })
     }
 
-    fn try_batch(&mut self) -> Result<Next, Error> {
+    fn try_step(&mut self) -> Result<Next, Error> {
         let (mut job, begun) = match self.under_way.take() {
             Some(under_way) => under_way,
             None => match self.begin()? {
@@ -76,9 +74,11 @@ impl Removal {
                 None => return Ok(Next::Wait),
             },
         };
-        if !job.batch(&self.shared)? {
+        if !job.step(&self.shared)? {
             self.under_way = Some((job, begun));
-            return Ok(Next::Pause(self.shared.options.compaction_pause));
+            // The steps of a batch share its pause. Without a pause in between, this thread would take the locks again before clients get them.
+            let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
+            return Ok(Next::Pause(self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX)));
         }
         self.shared.notify(|observer| observer.compacted(begun.elapsed()));
         let size = self.shared.size();
@@ -97,7 +97,6 @@ impl Removal {
     }
 
     fn begin(&self) -> Result<Option<Job>, Error> {
-        background::be_interruptible();
         let job = Job::next(&self.shared)?;
         if let Some(job) = job.as_ref().filter(|job| job.is_hashed) {
             hash::keep_compaction(&self.shared, job.finished, job.target, job.generation)?;
@@ -123,6 +122,10 @@ struct Job {
     span: Option<Span>,
     /// The key at which the next batch begins its scan.
     from: Vec<u8>,
+    /// The rows of the current batch that no step has taken yet.
+    waiting: VecDeque<Scanned>,
+    /// Whether the current batch is the last one.
+    is_scanned: bool,
     removed_rows: u64,
 }
 
@@ -170,32 +173,32 @@ impl Job {
             is_hashed: next.is_some() && !was_begun,
             span,
             from: RowKey::bound(state.finished.max(0)).to_vec(),
+            waiting: VecDeque::new(),
+            is_scanned: false,
             removed_rows: 0,
         }))
     }
 
-    /// Scans the rows of one batch, and removes them in steps. Returns true if the job is finished, or if a snapshot has replaced the store.
-    fn batch(&mut self, shared: &Shared) -> Result<bool, Error> {
-        let limit = shared.options.compaction_batch_rows.max(1);
-        let scanned = self.scan(limit)?;
-        if let Some(end) = scanned.last() {
-            self.from = [end.row.as_bytes(), &[0]].concat();
-        }
-        // The rows of the final step are the rest, which may be empty.
-        let (steps, rest) = scanned.as_chunks::<STEP_ROWS>();
-        for step in steps {
-            if self.step(shared, step, false)? {
-                return Ok(true);
+    /// Returns the rows for the next step, and whether they are the last ones. Scans a batch of `limit` rows if no rows wait.
+    fn next_rows(&mut self, limit: usize) -> Result<(Vec<Scanned>, bool), Error> {
+        if self.waiting.is_empty() {
+            self.waiting = self.scan(limit)?.into();
+            self.is_scanned = self.waiting.len() < limit;
+            if let Some(end) = self.waiting.back() {
+                self.from = [end.row.as_bytes(), &[0]].concat();
             }
         }
-        self.step(shared, rest, scanned.len() < limit)
+        let rows = self.waiting.drain(..STEP_ROWS.min(self.waiting.len())).collect();
+        Ok((rows, self.is_scanned && self.waiting.is_empty()))
     }
 
-    /// Removes those of the scanned rows that are unreachable. Returns true if the job is over.
-    fn step(&mut self, shared: &Shared, scanned: &[Scanned], last: bool) -> Result<bool, Error> {
+    /// Removes the rows of one step. Returns true if the job is finished, or if a snapshot has replaced the store.
+    fn step(&mut self, shared: &Shared) -> Result<bool, Error> {
         let begun = Instant::now();
+        let (scanned, last) = self.next_rows(shared.options.compaction_batch_rows.max(1))?;
+
         // Remove the rows from the index first, so that no new read tries to find them.
-        let Some(unindexed) = self.remove_from_index(shared, scanned) else { return Ok(true) };
+        let Some(unindexed) = self.remove_from_index(shared, &scanned) else { return Ok(true) };
         let Unindexed { rows: mut removed, mut bytes, superseded, index_held } = unindexed;
         match self.backend.rows(&superseded) {
             Ok(values) => {

@@ -359,7 +359,7 @@ fn members() -> [Member; 4] {
     [
         Member::new(options()),
         Member::new(Options { compaction_hashes: true, ..options() }),
-        // With such a long pause, the compactor carries out only one batch after each start.
+        // With such a long pause, the compactor carries out only one step after each start.
         Member::new(Options { compaction_pause: pause, ..options() }),
         Member::new(Options { compaction_pause: pause, compaction_batch_rows: 1, ..options() }),
     ]
