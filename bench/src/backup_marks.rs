@@ -37,7 +37,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1024)]
     mib: usize,
     /// Number of backups. Latency is measured before and during each one.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

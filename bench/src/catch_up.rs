@@ -35,7 +35,8 @@ pub struct Arguments {
     /// Puts of 256 bytes per second during the measurement.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
-    #[arg(long, default_value_t = 3)]
+    /// Number of rounds. The table shows medians.
+    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -42,7 +42,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Measures only this kind of answer.
     #[arg(long)]

@@ -29,7 +29,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
     /// Number of times that each call is measured. The table shows medians.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

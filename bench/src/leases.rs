@@ -28,7 +28,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 200_000)]
     leases: u32,
     /// Number of times that calls and restarts are measured. The table shows medians.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

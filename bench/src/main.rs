@@ -55,6 +55,7 @@ enum Bench {
     CatchUp(catch_up::Arguments),
     Console(console::Arguments),
     Failover(failover::Arguments),
+    /// Puts a key that 10,000 watchers on 200 streams watch, and prints when the events arrive and what they cost.
     FanOut(side_by_side::Arguments),
     Growth(growth::Arguments),
     Hardship(hardship::Arguments),
@@ -78,7 +79,9 @@ fn main() -> ExitCode {
     match measured {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("quorate-bench: {error:?}");
+            let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
+            let causes: String = causes.map(|cause| format!(": {cause}")).collect();
+            eprintln!("quorate-bench: {error}{causes}");
             ExitCode::FAILURE
         }
     }

@@ -22,7 +22,8 @@ pub struct Arguments {
     /// MiB of values in the snapshot.
     #[arg(long, default_value_t = 1024)]
     mib: usize,
-    #[arg(long, default_value_t = 5)]
+    /// Number of rounds. The table shows medians.
+    #[arg(long, default_value_t = 5, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

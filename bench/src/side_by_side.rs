@@ -28,7 +28,7 @@ const REQUESTS_AT_LEAST: u64 = 1000;
 #[derive(Args)]
 pub struct Arguments {
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Factor for the number of requests of every run.
     #[arg(long, default_value_t = 1.0)]
@@ -59,13 +59,20 @@ struct Series {
 
 /// Measures all `workloads`. `meaning` says in the table what a request is.
 pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &str) -> Result<(), Error> {
+    let chosen = || workloads.iter().copied().filter(|workload| workload.name.contains(&arguments.only));
+    if chosen().next().is_none() {
+        let names: Vec<&str> = workloads.iter().map(|workload| workload.name).collect();
+        return Err(Error::Answer {
+            what: "--only must be a part of one of these names".into(),
+            answer: names.join("; "),
+        });
+    }
     let mut clusters = Vec::new();
     for flavour in [Flavour::Upstream, Flavour::Quorate] {
         let cluster = Cluster::builder(flavour, 3).start().await?;
         Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints())?.run(&["put", KEY, "value"]).await?.success()?;
         clusters.push((flavour, cluster));
     }
-    let chosen = || workloads.iter().copied().filter(|workload| workload.name.contains(&arguments.only));
     let mut series: Vec<Series> = chosen()
         .flat_map(|workload| [Flavour::Upstream, Flavour::Quorate].map(|flavour| (workload, flavour)))
         .map(|(workload, flavour)| Series { workload, flavour, samples: Vec::new() })

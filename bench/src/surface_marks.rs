@@ -26,7 +26,8 @@ const PACE: Duration = Duration::from_millis(5);
 /// Measures puts with and without a token, through gRPC and through the gateway, and during a flood of wrong passwords.
 #[derive(Args)]
 pub struct Arguments {
-    #[arg(long, default_value_t = 10)]
+    /// Number of rounds. The table shows medians.
+    #[arg(long, default_value_t = 10, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Duration of each measurement in seconds.
     #[arg(long, default_value_t = 3)]

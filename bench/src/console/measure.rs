@@ -38,7 +38,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// Number of times that each figure is measured. The table shows medians.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
     rounds: usize,
     /// Number of puts per second that the watches report.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
