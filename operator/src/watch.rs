@@ -9,6 +9,7 @@ use k8s_openapi::api::batch::v1::Job;
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, Resource, ResourceExt};
+use tokio::sync::SetOnce;
 
 use crate::act;
 use crate::api_client::Clients;
@@ -76,10 +77,10 @@ pub async fn run(
     let job_events = cache::events::<Job>(&client, namespace, cache::ours());
     let caches =
         Caches { members, pods, volumes, services, budgets, backups: backups.clone(), restores: restores.clone() };
-    let ready = report_ready(caches.clone(), health);
     let (clusters, cluster_events) = cache::watch_clusters(&client, namespace);
     let context = Arc::new(make_context(requests, settings, caches, clusters.clone(), schedules.clone(), metrics));
     let stop = stop.shared();
+    let ready = report_ready(&context, health, stop.clone());
     let config = || Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE);
     let of_clusters = Controller::for_stream(cluster_events, clusters)
         .with_config(config())
@@ -115,7 +116,7 @@ pub async fn run(
     let controllers = futures::future::join5(ready, of_clusters, of_backups, of_schedules, of_restores);
     tokio::select! {
         _ = controllers => {}
-        () = tidy(context) => {}
+        () = tidy(&context) => {}
     }
 }
 
@@ -128,8 +129,8 @@ fn next_in_turn(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdClust
 }
 
 /// Waits until the caches are complete, and then reports that this replica is ready.
-async fn report_ready(caches: Caches, health: Health) {
-    if caches.synced().await.is_ok() {
+async fn report_ready(context: &Context, health: Health, stop: impl Future<Output = ()>) {
+    if context.await_caches(stop).await {
         health.is_ready();
     }
 }
@@ -154,6 +155,7 @@ fn make_context(
         caches,
         clusters,
         schedules,
+        is_complete: SetOnce::new(),
         secrets: Secrets::default(),
         backoff: Backoff::default(),
         metrics,
@@ -170,8 +172,8 @@ async fn log_failure<T, E: std::error::Error + 'static>(result: Result<T, E>) {
 }
 
 /// Cleans up after deleted clusters at regular intervals, because the event of a deletion may have been missed.
-async fn tidy(context: Arc<Context>) {
-    if context.caches.synced().await.is_err() {
+async fn tidy(context: &Context) {
+    if !context.knows_all().await {
         return std::future::pending().await;
     }
     loop {

@@ -30,14 +30,6 @@ pub struct Caches {
 }
 
 impl Caches {
-    pub async fn synced(&self) -> Result<(), reflector::store::WriterDropped> {
-        self.members.wait_until_ready().await?;
-        self.pods.wait_until_ready().await?;
-        self.volumes.wait_until_ready().await?;
-        self.services.wait_until_ready().await?;
-        self.budgets.wait_until_ready().await
-    }
-
     /// Returns the members of a cluster, with their pods and claims.
     pub fn objects(&self, cluster: &EtcdCluster) -> Objects {
         gather(cluster, of(&self.members, cluster), &of(&self.pods, cluster), &of(&self.volumes, cluster))

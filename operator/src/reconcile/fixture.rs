@@ -13,6 +13,7 @@ use kube::runtime::watcher::Event;
 use kube::{Client, Resource};
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::SetOnce;
 
 use super::{Context, Looks, Turns};
 use crate::backoff::Backoff;
@@ -57,7 +58,15 @@ pub(super) fn cache<K: Resource<DynamicType = ()> + Clone + 'static>(objects: Ve
     store
 }
 
+/// Returns the context of an operator that has read all objects.
 pub(super) fn context(client: Client, clusters: Store<EtcdCluster>) -> Arc<Context> {
+    let context = starting_context(client, clusters);
+    context.is_complete.set(true).unwrap();
+    context
+}
+
+/// Returns the context of an operator that still waits for its caches.
+pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> Arc<Context> {
     let caches = Caches {
         members: cache(Vec::new()),
         pods: cache(Vec::new()),
@@ -79,6 +88,7 @@ pub(super) fn context(client: Client, clusters: Store<EtcdCluster>) -> Arc<Conte
         caches,
         clusters,
         schedules: cache(Vec::new()),
+        is_complete: SetOnce::new(),
         secrets: Secrets::default(),
         backoff: Backoff::default(),
         metrics: Arc::default(),

@@ -30,6 +30,7 @@ use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::sync::SetOnce;
 
 use crate::act;
 use crate::backoff::Backoff;
@@ -78,6 +79,8 @@ pub struct Context {
     pub caches: Caches,
     pub clusters: Store<EtcdCluster>,
     pub schedules: Store<EtcdBackupSchedule>,
+    /// True when all caches are complete, or false if the operator stops before that.
+    pub is_complete: SetOnce<bool>,
     pub secrets: Secrets,
     pub backoff: Backoff,
     pub events: Events,
@@ -105,13 +108,36 @@ impl Context {
 
     /// Waits until the caches are complete. After a start of the operator, everything that they don't have yet would count as deleted.
     /// Returns false if the operator stops.
-    async fn knows_all(&self) -> bool {
+    pub async fn knows_all(&self) -> bool {
+        *self.is_complete.wait().await
+    }
+
+    /// Waits for the caches on behalf of all callers of [`Context::knows_all`], until `stop` ends. Returns whether they are complete.
+    ///
+    /// kube's `wait_until_ready` wakes only the task that has called it last, and each reconcile is a task. So no reconcile calls it,
+    /// and this function runs in the task of the controllers, which call it too.
+    pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
+        let Caches { members, pods, volumes, services, budgets, backups, restores } = &self.caches;
         let all = async {
-            self.clusters.wait_until_ready().await?;
-            self.caches.backups.wait_until_ready().await?;
-            self.caches.synced().await
+            tokio::try_join!(
+                self.clusters.wait_until_ready(),
+                self.schedules.wait_until_ready(),
+                members.wait_until_ready(),
+                pods.wait_until_ready(),
+                volumes.wait_until_ready(),
+                services.wait_until_ready(),
+                budgets.wait_until_ready(),
+                backups.wait_until_ready(),
+                restores.wait_until_ready(),
+            )
         };
-        all.await.is_ok()
+        let is_complete = tokio::select! {
+            all = all => all.is_ok(),
+            () = stop => false,
+        };
+        // Fails only if there is an answer already.
+        let _ = self.is_complete.set(is_complete);
+        is_complete
     }
 
     pub fn fleet(&self) -> Fleet {
@@ -241,7 +267,32 @@ fn backups_of(context: &Context, namespace: &str, cluster: &str) -> Vec<Arc<Etcd
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use kube::runtime::{reflector, watcher};
+
     use super::*;
+
+    #[tokio::test]
+    async fn all_waiting_reconciles_continue_when_the_caches_are_complete_or_the_operator_stops() {
+        for stops in [false, true] {
+            let (clusters, mut writer) = reflector::store();
+            let context = fixture::starting_context(fixture::api(|_, sent| (200, sent)).0, clusters);
+            let reconcile = |context: Arc<Context>| tokio::spawn(async move { context.knows_all().await });
+            let reconciles = [context.clone(), context.clone(), context.clone()].map(reconcile);
+            let stop = async {
+                tokio::task::yield_now().await;
+                assert!(!reconciles.iter().any(|reconcile| reconcile.is_finished()));
+                if !stops {
+                    writer.apply_watcher_event(&watcher::Event::InitDone);
+                    std::future::pending::<()>().await;
+                }
+            };
+            assert_eq!(context.await_caches(stop).await, !stops);
+            let answers = tokio::time::timeout(Duration::from_secs(30), futures::future::try_join_all(reconciles));
+            assert_eq!(answers.await.unwrap().unwrap(), [!stops; 3]);
+        }
+    }
 
     #[test]
     fn fields_that_a_status_lacks_are_removed_at_any_depth() {

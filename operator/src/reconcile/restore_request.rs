@@ -201,7 +201,7 @@ mod tests {
         let restore: EtcdRestore = serde_json::from_value(object.clone()).unwrap();
         let (client, requests) = fixture::api(move |_, _| (200, object.clone()));
         let (clusters, _writer) = reflector::store();
-        let reconciling = reconcile(Arc::new(restore), fixture::context(client, clusters));
+        let reconciling = reconcile(Arc::new(restore), fixture::starting_context(client, clusters));
         assert!(tokio::time::timeout(Duration::from_millis(100), reconciling).await.is_err());
         assert!(requests.lock().is_empty(), "{requests:?}");
     }
