@@ -43,6 +43,11 @@ pub enum Error {
     EmptyHost(String),
 }
 
+/// Returns the text of each address.
+pub fn texts(urls: &[Url]) -> Vec<String> {
+    urls.iter().map(ToString::to_string).collect()
+}
+
 impl Url {
     /// Parses one address. Ignores spaces around it.
     pub fn parse(text: &str) -> Result<Self, Error> {

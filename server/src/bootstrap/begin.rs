@@ -1,6 +1,7 @@
 //! Starts a member for the first time.
 
 use super::{Error, InitialCluster, discovery, join, peers, srv, static_list};
+use crate::config::url::texts;
 use crate::config::{Config, Discovery, InitialClusterState, Url};
 use crate::dial::Dial;
 use crate::raft;
@@ -56,13 +57,7 @@ pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
     Ok(Identified {
         member_id: cluster.own,
         cluster_id: cluster.cluster_id,
-        first_members: Some(
-            cluster
-                .members
-                .into_iter()
-                .map(|member| (member.id, member.peer_urls.iter().map(ToString::to_string).collect()))
-                .collect(),
-        ),
+        first_members: Some(cluster.members.into_iter().map(|member| (member.id, texts(&member.peer_urls))).collect()),
         joined: None,
     })
 }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::peers::{self, Answer};
 use super::static_list::{self, check_advertised, same_hosts};
 use super::{Error, Identified};
+use crate::config::url::texts;
 use crate::config::{Config, Url};
 use crate::dial::Dial;
 
@@ -56,7 +57,7 @@ async fn ask_once(
     for Answer { cluster_id, members } in answers {
         match own_id(own_urls, named, &members).await {
             Ok(member_id) => {
-                let joined = Some(others.iter().map(ToString::to_string).collect());
+                let joined = Some(texts(others));
                 return Ok(Identified { member_id, cluster_id, first_members: None, joined });
             }
             Err(error) => refusal = error,

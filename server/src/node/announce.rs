@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::settings::settings;
-use super::texts;
+use crate::config::url::texts;
 use crate::config::{self, API_VERSION, Config};
 use crate::wal::{self, Wal};
 

@@ -27,7 +27,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::bootstrap::Identified;
-use crate::config::{Config, Gate, Url};
+use crate::config::url::texts;
+use crate::config::{Config, Gate};
 use crate::data_folder::{self, DataFolder, Loss};
 use crate::dial::Dial;
 use crate::disk::RealDisk;
@@ -398,10 +399,6 @@ async fn hand_over(raft: &raft::Handle, limit: Duration) {
 /// Returns the time to wait for a client's answer to a ping.
 fn keepalive_timeout(config: &Config) -> Duration {
     config.grpc_keepalive_timeout.unwrap_or(Duration::from_secs(20))
-}
-
-fn texts(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
 }
 
 fn access(config: &Config) -> admin::Access {

@@ -10,8 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::observers::{RaftTimes, StoreTimes, WalTimes};
 use super::remains::Remains;
-use super::{Error, Sockets, agreement, texts};
+use super::{Error, Sockets, agreement};
 use crate::bootstrap::{self, Identified};
+use crate::config::url::texts;
 use crate::config::{Config, Gate};
 use crate::data_folder::{DataFolder, Loss, note_peers};
 use crate::dial::Dial;

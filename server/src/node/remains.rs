@@ -1,8 +1,9 @@
 //! Finds out what a member still has and knows if its log or its store can't be used.
 
+use super::Error;
 use super::open::Opening;
-use super::{Error, texts};
 use crate::bootstrap;
+use crate::config::url::texts;
 use crate::identity::Identity;
 use crate::position::Position;
 use crate::raft;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use quorate_tls::protocol::Protocol;
 use quorate_tls::{Allowed, client, self_signed, server};
 
+use crate::config::url::texts;
 use crate::config::{Config, Gate, Tls, TlsVersion, Url};
 use crate::dial::Dial;
 use crate::http::listener::{Endpoint, Secured};
@@ -173,7 +174,7 @@ fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<D
         }
         // Without an address that isn't a loopback, the system chooses one.
         None if config.feature_gates.enabled(Gate::SetMemberLocalAddr) => tracing::warn!(
-            "advertise-peer-urls" = ?super::texts(&config.advertise_peer_urls),
+            "advertise-peer-urls" = ?texts(&config.advertise_peer_urls),
             note = "unable to set a member local address: no host of --initial-advertise-peer-urls is an address that is not a loopback",
             "unable to set a member local address due to lack of suitable local addresses"
         ),

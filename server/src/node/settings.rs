@@ -9,8 +9,9 @@ use quorate_format::go_value::format_duration;
 use quorate_format::secret;
 use serde_json::{Map, Value, json};
 
+use super::keepalive_timeout;
 use super::security::local_address;
-use super::{keepalive_timeout, texts};
+use crate::config::url::texts;
 use crate::config::{
     AuthToken, AutoCompaction, Config, Discovery, Gate, InitialClusterState, Log, LogFormat, LogOutput, Tls,
     TlsVersion, Tracing,

@@ -53,6 +53,20 @@ impl Acknowledged {
     }
 }
 
+/// The last entry that each of the other members has acknowledged to this one, in an append or in a snapshot.
+#[derive(Debug, Default)]
+pub struct Acknowledgements(Mutex<HashMap<u64, Acknowledged>>);
+
+impl Acknowledgements {
+    pub fn note(&self, member: u64, term: u64, index: u64) {
+        self.0.lock().entry(member).or_default().note(term, index);
+    }
+
+    pub fn of(&self, member: u64) -> Acknowledged {
+        self.0.lock().get(&member).copied().unwrap_or_default()
+    }
+}
+
 /// The newest term that each of the other members has led, as far as this member knows.
 #[derive(Debug, Default)]
 pub struct Led(Mutex<HashMap<u64, u64>>);

@@ -67,16 +67,16 @@ impl Core {
     /// Starts an election if it is due. Returns the pause before the next check.
     async fn check(&self, candidacy: &mut Candidacy, pre_vote: bool) -> Result<Duration, Error> {
         let (vote, silence) = self.own_vote().await?;
-        let begun = self.handover.lock().filter(|begun| begun.vote == vote);
-        let handover = begun.map(|begun| begun.at.elapsed());
+        let transfer = self.handover.lock().filter(|transfer| transfer.vote == vote);
+        let handover = transfer.map(|transfer| transfer.begun.elapsed());
         let view = View { own_id: self.identity.member_id, vote, silence, place: self.place(), handover };
         let has_ended = match candidacy.suspect(&view) {
             Some(leader) => self.has_ended(leader, candidacy.turn()).await,
             None => false,
         };
         let Action { resigns, gives_up, stands, pause } = candidacy.decide(&view, has_ended, rand::random());
-        if let Some(begun) = begun.filter(|_| resigns)
-            && !self.resign(begun).await?
+        if let Some(transfer) = transfer.filter(|_| resigns)
+            && !self.resign(transfer).await?
         {
             return Ok(pause);
         }

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::types::{StoredMembership, Vote};
+use super::types::{self, StoredMembership, Vote};
 
 /// Number of elections that a successor starts quickly after each other. If all fail, there is no quorum, and the usual timeouts apply.
 const QUICK_STANDS: u32 = 3;
@@ -41,7 +41,7 @@ pub struct View {
 impl View {
     /// Returns this member's place among the voters, if it can stand for election.
     fn candidates_place(&self) -> Option<&Place> {
-        let leads = self.vote.committed && self.vote.leader_id.voted_for == self.own_id;
+        let leads = types::elected(&self.vote) == Some(self.own_id);
         self.place.as_ref().filter(|_| !leads)
     }
 }

@@ -20,7 +20,7 @@ use super::read::Reads;
 use super::reconfigure::{self, Members};
 use super::state_machine::StateMachine;
 use super::status::{Member, Status};
-use super::transfer::{Begun, Heir, choose_successor};
+use super::transfer::{Handover, Heir, choose_successor};
 use super::transport::{Traffic, Transport};
 use super::types::{self, TypeConfig};
 use crate::identity::Identity;
@@ -104,7 +104,7 @@ pub(super) struct Core {
     /// Time of the last call from a leader.
     pub heard: Arc<parking_lot::Mutex<Instant>>,
     pub other_logs: watch::Sender<OtherLogs>,
-    pub handover: parking_lot::Mutex<Option<Begun>>,
+    pub handover: parking_lot::Mutex<Option<Handover>>,
     pub applied: watch::Receiver<Position>,
     pub store: Store,
     pub wal: Wal,

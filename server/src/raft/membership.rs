@@ -42,14 +42,18 @@ pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
 
 /// Returns the members of an encoded membership.
 pub fn members(data: &[u8]) -> Result<Vec<super::Member>, Error> {
-    let membership = decode(data)?;
+    Ok(list(&decode(data)?))
+}
+
+/// Returns the members as clients see them, ordered by id.
+pub fn list(membership: &Membership) -> Vec<super::Member> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let members = membership.nodes().map(|(id, node)| super::Member {
         id: *id,
         peer_urls: node.peer_urls.clone(),
         is_learner: !voters.contains(id) && !node.wants_vote,
     });
-    Ok(members.collect())
+    members.collect()
 }
 
 fn to_peer(membership: &Membership) -> peer::Membership {

@@ -14,7 +14,7 @@
 //! | which members get no vote yet from one that has just started | `other_logs` | `candidacy`, `peer` |
 //! | whether and how the members change | `reconfigure::Facts` and `Change`, `strict` | `reconfigure` |
 //! | when a new member gets its vote | `promotion::next_voter` | `promotion` |
-//! | when to ask whether this member was removed | `removal` | `promotion` |
+//! | when to ask whether this member was removed | `removal` | `promotion`, `inquiry` |
 //! | which member leads next, and when a transfer has failed | `transfer::Handover` | `transfer` |
 //! | when to take a snapshot, so that log entries can be deleted | `snapshot_cadence::Cadence` | `snapshot_cadence` |
 //! | whether a member has lost data | `acknowledged`, `beats::Reports` | `peer`, `beats` |
@@ -36,6 +36,7 @@ mod fork;
 mod forward;
 mod handle;
 mod hash;
+mod inquiry;
 mod log_store;
 mod membership;
 mod network;

@@ -1,7 +1,6 @@
 //! Sends openraft's messages to other members, as calls of the peer protocol.
 
 use std::future::Future;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, Stream, StreamExt};
@@ -13,14 +12,12 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use parking_lot::Mutex;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{AppendRequest, AppendResponse};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::acknowledged::Acknowledged;
 use super::observer::Direction;
 use super::snapshot::{Folder, Snapshot};
 use super::transport::{ACKNOWLEDGED_HEADER, Traffic, Transport};
@@ -65,21 +62,11 @@ pub struct Network {
     last_heartbeat: Option<Instant>,
     /// Whether the last attempt to open an append stream failed.
     failed: bool,
-    /// The last entry that the member has acknowledged.
-    acknowledged: Arc<Mutex<Acknowledged>>,
 }
 
 impl Network {
     fn new(transport: Transport, target: u64, node: &Peer, traffic: Traffic) -> Self {
-        Self {
-            acknowledged: transport.acknowledged(target),
-            transport,
-            target,
-            peer_urls: node.peer_urls.clone(),
-            traffic,
-            last_heartbeat: None,
-            failed: false,
-        }
+        Self { transport, target, peer_urls: node.peer_urls.clone(), traffic, last_heartbeat: None, failed: false }
     }
 
     fn client(&self) -> Result<PeerClient<Channel>, Unreachable<C>> {
@@ -196,11 +183,11 @@ async fn answer_unless<T>(
 pub(super) fn read_results(
     responses: Streaming<AppendResponse>,
     in_flight: mpsc::Receiver<InFlight>,
-    acknowledged: Arc<Mutex<Acknowledged>>,
+    target: u64,
     transport: Transport,
 ) -> impl Stream<Item = Result<StreamAppendResult<C>, RPCError<C>>> {
-    futures::stream::unfold(Some((responses, in_flight, acknowledged, transport)), |state| async move {
-        let (mut responses, mut in_flight, acknowledged, transport) = state?;
+    futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
+        let (mut responses, mut in_flight, transport) = state?;
         // openraft purges no entries that are on their way. So a member that acknowledges nothing, because its disk is full or hangs, could
         // fill the disk of this one.
         let needs_space = || !in_flight.is_empty() && transport.has_full_disk();
@@ -217,8 +204,8 @@ pub(super) fn read_results(
         let (term, prev, last) = in_flight.recv().await?;
         match wire::append_response(response) {
             Ok(AppendEntriesResponse::Success) => {
-                acknowledged.lock().note(types::term(term), types::position_or_start(last.as_ref()).index);
-                Some((Ok(Ok(last)), Some((responses, in_flight, acknowledged, transport))))
+                transport.acknowledged().note(target, types::term(term), types::position_or_start(last.as_ref()).index);
+                Some((Ok(Ok(last)), Some((responses, in_flight, transport))))
             }
             Ok(AppendEntriesResponse::PartialSuccess(matched)) => Some((Ok(Ok(matched)), None)),
             Ok(AppendEntriesResponse::HigherVote(vote)) => Some((Ok(Err(StreamAppendError::HigherVote(vote))), None)),
@@ -292,15 +279,14 @@ impl RaftNetworkV2<C> for Network {
             let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT);
             let requests = send_requests(input, sent, self.transport.log().cloned());
             let mut request = self.transport.request(self.target, requests);
-            let acknowledged = self.acknowledged.clone();
-            if let Ok(value) = acknowledged.lock().to_header().parse() {
+            if let Ok(value) = self.transport.acknowledged().of(self.target).to_header().parse() {
                 request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);
             }
             let mut client = self.client()?;
             // The member sends the response's headers at once. If it hangs, the connection's keep-alive ends the call.
             let responses = client.append(request).await.map_err(rpc_error)?.into_inner();
             self.failed = false;
-            Ok(read_results(responses, in_flight, acknowledged, self.transport.clone()).boxed())
+            Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
         }
         .boxed()
     }
@@ -338,7 +324,7 @@ impl RaftNetworkV2<C> for Network {
             let sent = snapshot_send::send(&self.transport, client, self.target, vote, snapshot).await;
             // openraft never sends these entries again, so the member must notice if it loses them.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
-                self.acknowledged.lock().note(types::term(vote.leader_id.term), last.index);
+                self.transport.acknowledged().note(self.target, types::term(vote.leader_id.term), last.index);
             }
             if sent.is_ok() {
                 transfer.succeeded();

@@ -151,20 +151,16 @@ impl Handle {
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Decision });
     }
 
+    /// Refuses a member that was removed. Accepts unknown members: this member may be the last to learn of a new one, and its vote may be
+    /// needed.
     pub fn check_not_removed(&self, id: u64) -> Result<(), Refusal> {
         if self.0.core.store.is_removed_member(id) { Err(Refusal::Removed) } else { Ok(()) }
     }
 
-    /// Refuses a vote to members that were removed or have lost a part of their state. Accepts unknown members: this member may be the last
-    /// to learn of a new one, and its vote may be needed. `term` is the one for which the candidate requests votes.
-    pub fn check_candidate(&self, id: u64, term: u64) -> Result<(), Refusal> {
-        self.check_not_removed(id)?;
-        self.0
-            .core
-            .transport
-            .led()
-            .forgotten_by(id, term)
-            .map_or(Ok(()), |forgotten| Err(Refusal::TermForgotten(forgotten)))
+    /// Refuses a vote to a member that has forgotten a term that it led. `term` is the one for which it requests votes.
+    pub fn check_term(&self, id: u64, term: u64) -> Result<(), Refusal> {
+        let forgotten = self.0.core.transport.led().forgotten_by(id, term);
+        forgotten.map_or(Ok(()), |forgotten| Err(Refusal::TermForgotten(forgotten)))
     }
 
     pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Refusal> {

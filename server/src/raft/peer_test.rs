@@ -23,6 +23,7 @@ use tonic_prost::ProstDecoder;
 
 use super::beats::Beats;
 use super::forward::Forwarder;
+use super::inquiry;
 use super::log_store::LogStore;
 use super::network::read_results;
 use super::observer::Unobserved;
@@ -175,10 +176,10 @@ async fn only_removed_members_are_refused_a_vote() {
         .change_members(Change::Add { id: NEW, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true })
         .await
         .unwrap();
-    member.check_candidate(NEW, 9).unwrap();
+    member.check_not_removed(NEW).unwrap();
     member.change_members(Change::Remove(NEW)).await.unwrap();
-    assert!(matches!(member.check_candidate(NEW, 9), Err(Refusal::Removed)));
-    member.check_candidate(UNHEARD_OF, 9).unwrap();
+    assert!(matches!(member.check_not_removed(NEW), Err(Refusal::Removed)));
+    member.check_not_removed(UNHEARD_OF).unwrap();
     member.shutdown().await;
 }
 
@@ -255,7 +256,7 @@ async fn a_member_without_a_leader_learns_which_others_do_not_answer() {
     while transport.urls(ANOTHER).is_empty() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(transport.ask_whether_removed().await, [ANOTHER]);
+    assert_eq!(inquiry::ask_members(&transport).await, [ANOTHER]);
 }
 
 #[tokio::test]
@@ -371,7 +372,7 @@ async fn a_leader_without_space_gives_up_a_member_that_acknowledges_nothing() {
     let silence = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
     let answers = Streaming::new_response(ProstDecoder::default(), silence, StatusCode::OK, None, None);
     let (sent, in_flight) = mpsc::channel(1);
-    let results = read_results(answers, in_flight, Arc::default(), transport);
+    let results = read_results(answers, in_flight, ANOTHER, transport);
     tokio::pin!(results);
     sent.send((4, None, None)).await.unwrap();
     let given_up = tokio::time::timeout(Duration::from_millis(100), results.next()).await;

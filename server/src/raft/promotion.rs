@@ -10,6 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use super::handle::{Core, Error};
+use super::inquiry;
 use super::reconfigure::Members;
 use super::removal::{self, ASK_AGAIN, Removal};
 use super::types::{Membership, StoredMembership};
@@ -118,9 +119,9 @@ impl Core {
             removal::Action::Ask => {
                 let (own, mut status) = (self.identity.member_id, self.status.clone());
                 let is_known = status.borrow().members.iter().any(|member| member.id == own);
-                let at_first_urls = self.transport.ask_whether_removed_at(if is_known { &[] } else { first_urls });
+                let at_first_urls = inquiry::ask_at(&self.transport, if is_known { &[] } else { first_urls });
                 return tokio::select! {
-                    (silent, ()) = futures::future::join(self.transport.ask_whether_removed(), at_first_urls) => silent,
+                    (silent, ()) = futures::future::join(inquiry::ask_members(&self.transport), at_first_urls) => silent,
                     // The others have elected this member. Changes that an earlier leader left incomplete are urgent: until they are
                     // complete, two sets of voters need a quorum.
                     _ = status.wait_for(|status| status.leader == own) => Vec::new(),

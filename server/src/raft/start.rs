@@ -26,7 +26,7 @@ use super::state_machine::{Forwarded, StateMachine};
 use super::status;
 use super::ticks;
 use super::transport::{Timing, Transport};
-use super::types::{Peer, TypeConfig};
+use super::types::{self, Peer, TypeConfig};
 use crate::dial::Dial;
 use crate::identity::Identity;
 use crate::store::{Store, Writer};
@@ -189,7 +189,7 @@ fn handle_reminders(inner: &Arc<Inner>) {
 /// has on disk while its own disk doesn't. After a crash of all members, it would return with a shorter log and overwrite theirs. An
 /// election compares the logs first.
 async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
-    let claimed = log.read_vote().await?.filter(|vote| vote.leader_id.voted_for == member_id && vote.committed);
+    let claimed = log.read_vote().await?.filter(|vote| types::elected(vote) == Some(member_id));
     let Some(mut vote) = claimed else { return Ok(false) };
     vote.committed = false;
     log.save_vote(&vote).await?;

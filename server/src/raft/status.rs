@@ -9,9 +9,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
-use super::announce;
 use super::contact::Contact;
 use super::types::{self, TypeConfig};
+use super::{announce, membership};
 use crate::identity::Identity;
 use crate::wakeups;
 
@@ -38,18 +38,9 @@ pub struct Member {
 
 impl Status {
     fn of(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
-        let voters: std::collections::BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let members: Vec<Member> = metrics
-            .membership_config
-            .nodes()
-            .map(|(id, node)| Member {
-                id: *id,
-                peer_urls: node.peer_urls.clone(),
-                is_learner: !voters.contains(id) && !node.wants_vote,
-            })
-            .collect();
+        let members = membership::list(metrics.membership_config.membership());
         // The vote changes only when it is synced, and the leader at once. In between, the leader would appear with a term that it didn't lead.
-        let is_of_vote = |leader: &u64| metrics.vote.committed && metrics.vote.leader_id.voted_for == *leader;
+        let is_of_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
         Self {
             leader: metrics.current_leader.filter(is_of_vote).unwrap_or_default(),
             leader_since: None,

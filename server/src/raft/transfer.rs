@@ -29,48 +29,45 @@ pub fn choose_successor(heirs: impl IntoIterator<Item = Heir>) -> Option<u64> {
 /// A transfer that this leader has begun.
 #[derive(Debug, Clone, Copy)]
 pub struct Handover {
+    /// The leader's vote. The transfer is over when the member has another one.
+    pub vote: Vote,
     pub target: u64,
-    /// The leader's term at the beginning.
-    pub term: u64,
+    pub begun: Instant,
 }
 
 impl Handover {
+    fn term(self) -> u64 {
+        types::term(self.vote.leader_id.term)
+    }
+
     /// Returns whether the target leads. Returns `None` until an election has decided that.
     pub fn outcome(self, now: &Status) -> Option<bool> {
-        let is_decided = now.leader == self.target || now.leader != 0 && now.term > self.term;
+        let is_decided = now.leader == self.target || now.leader != 0 && now.term > self.term();
         is_decided.then_some(now.leader == self.target)
     }
 }
 
-/// The first transfer that this member has begun as the leader of a term.
-#[derive(Debug, Clone, Copy)]
-pub struct Begun {
-    /// The leader's vote. The transfer is over when the member has another one.
-    pub vote: Vote,
-    pub target: u64,
-    pub at: Instant,
-}
-
 impl Core {
-    /// Records the beginning of a transfer, so that `candidacy` notices if it fails. Returns the term.
-    async fn note_handover(&self, target: u64) -> Result<u64, Error> {
+    /// Returns a transfer that begins now. Records the first one of each term, so that `candidacy` notices if it fails.
+    async fn begin_handover(&self, target: u64) -> Result<Handover, Error> {
         let (vote, _) = self.own_vote().await?;
-        if !vote.committed || vote.leader_id.voted_for != self.identity.member_id {
+        if types::elected(&vote) != Some(self.identity.member_id) {
             return Err(Error::NotLeader);
         }
-        let mut handover = self.handover.lock();
-        if handover.is_none_or(|begun| begun.vote != vote) {
-            *handover = Some(Begun { vote, target, at: Instant::now() });
+        let handover = Handover { vote, target, begun: Instant::now() };
+        let mut first = self.handover.lock();
+        if first.is_none_or(|first| first.vote != vote) {
+            *first = Some(handover);
         }
-        Ok(types::term(vote.leader_id.term))
+        Ok(handover)
     }
 
     /// Ends this member's term after a failed transfer. Returns false if another member has begun an election meanwhile.
     ///
     /// Only a newer term makes openraft's leader step down, so this member votes for the target in the next one. The answer isn't sent: the
     /// target gets the vote only by asking for it, with a log that is long enough.
-    pub async fn resign(&self, Begun { vote, target, .. }: Begun) -> Result<bool, Error> {
-        let term = types::term(vote.leader_id.term);
+    pub async fn resign(&self, handover: Handover) -> Result<bool, Error> {
+        let (Handover { vote, target, .. }, term) = (handover, handover.term());
         tracing::warn!(
             transferee_member_id = format!("{target:x}"),
             "no other member has taken over the leadership, so this one stands for election again"
@@ -102,8 +99,7 @@ impl Handle {
             return Err(Error::BadTransferee(target));
         }
         let mut changes = self.0.core.status.clone();
-        let handover = Handover { target, term: self.0.core.note_handover(target).await? };
-        let begun = Instant::now();
+        let handover = self.0.core.begin_handover(target).await?;
         let (old, new) = (format!("{leader:x}"), format!("{target:x}"));
         tracing::info!(
             local_member_id = old,
@@ -119,7 +115,7 @@ impl Handle {
                     local_member_id = old,
                     old_leader_member_id = old,
                     new_leader_member_id = new,
-                    took = ?begun.elapsed(),
+                    took = ?handover.begun.elapsed(),
                     "leadership transfer finished"
                 );
                 Ok(())

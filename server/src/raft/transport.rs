@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, Unreachable};
 use parking_lot::Mutex;
-use quorate_proto::peer::{self, peer_client::PeerClient};
+use quorate_proto::peer::peer_client::PeerClient;
 use quorate_tls::address::Address;
 use quorate_tls::grpc;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Uri};
 use tower::Service;
 
-use super::acknowledged::{Acknowledged, Led};
+use super::acknowledged::{Acknowledged, Acknowledgements, Led};
 use super::addresses::{Addresses, Way};
 use super::beats::Beats;
 use super::observer::{Direction, Observer, Transfer, Unobserved};
@@ -65,8 +65,7 @@ pub struct Transport {
     /// Whether the other members have removed this one.
     removed: Arc<watch::Sender<bool>>,
     led: Arc<Led>,
-    /// The last entry that each member has acknowledged to this one, in an append or in a snapshot.
-    acknowledged: Arc<Mutex<HashMap<u64, Arc<Mutex<Acknowledged>>>>>,
+    acknowledged: Arc<Acknowledgements>,
     /// Counts snapshots from this member that others couldn't read.
     doubts: Arc<watch::Sender<u64>>,
     /// The newest term that this member has led according to the others. It may have forgotten that term.
@@ -213,6 +212,11 @@ impl Transport {
             }
         };
         Ok(PeerClient::new(channel).max_decoding_message_size(wire::MAX_MESSAGE_BYTES))
+    }
+
+    /// Returns a client for any member that listens at `url`. Its connection isn't kept.
+    pub fn client_of_any(&self, url: &str) -> Result<PeerClient<Channel>, Unreachable<C>> {
+        self.open_channel(NO_MEMBER, &[url.to_owned()], Unobserved.meter(NO_MEMBER)).map(PeerClient::new)
     }
 
     fn open_channel(
@@ -389,9 +393,9 @@ impl Transport {
         &self.led
     }
 
-    /// Returns the record of what a member has acknowledged. openraft has several clients for one member, and they share it.
-    pub fn acknowledged(&self, target: u64) -> Arc<Mutex<Acknowledged>> {
-        self.acknowledged.lock().entry(target).or_default().clone()
+    /// Returns what the other members have acknowledged. openraft has several clients for one member, and they share this.
+    pub fn acknowledged(&self) -> &Acknowledgements {
+        &self.acknowledged
     }
 
     pub fn doubts(&self) -> watch::Receiver<u64> {
@@ -429,45 +433,17 @@ impl Transport {
         foreign.first().copied().filter(|_| foreign.len() * 2 > members.len())
     }
 
-    /// Asks the other members whether they still know this one, and processes their refusals. Returns the members that don't answer.
-    pub async fn ask_whether_removed(&self) -> Vec<u64> {
-        let mut silent = Vec::new();
-        for target in self.addresses.members().into_iter().filter(|id| *id != self.identity.member_id) {
-            let Ok(client) = self.client(target, Traffic::Heartbeat) else { continue };
-            match self.ask_nothing(target, client).await {
-                // A member's answer has no source, but a failure of the connection has one.
-                Some(status) if std::error::Error::source(&status).is_none() => self.handle_refusal(target, &status),
-                _ => silent.push(target),
-            }
-        }
-        silent
-    }
-
-    /// Asks at these addresses whether this member was removed. Needs no ids of other members.
-    pub async fn ask_whether_removed_at(&self, peer_urls: &[String]) {
-        let ask = async |url| {
-            let channel = self.open_channel(NO_MEMBER, std::slice::from_ref(url), Unobserved.meter(NO_MEMBER)).ok()?;
-            self.ask_nothing(NO_MEMBER, PeerClient::new(channel)).await
-        };
-        let refusals = futures::future::join_all(peer_urls.iter().map(ask)).await;
-        if refusals.iter().flatten().any(|status| status.metadata().contains_key(REMOVED_HEADER)) {
-            self.note_removal();
-        }
-    }
-
-    /// Sends an empty request, and returns the error with which the other process refuses it. If that process is another member, or doesn't
-    /// know this member, it refuses the request before reading it.
-    pub async fn ask_nothing(&self, target: u64, mut client: PeerClient<Channel>) -> Option<tonic::Status> {
-        let call = client.pre_vote(self.request(target, peer::VoteRequest::default()));
-        tokio::time::timeout(self.timing.call, call).await.ok()?.err()
-    }
-
     /// Reports how long a heartbeat's answer took, or `None` if there was no answer.
     pub fn beat(&self, target: u64, took: Option<Duration>) {
         match took {
             Some(took) => self.observer.round_trip(target, took),
             None => self.observer.heartbeat_failed(),
         }
+    }
+
+    /// Returns the ids of the other members.
+    pub fn others(&self) -> Vec<u64> {
+        self.addresses.members().into_iter().filter(|id| *id != self.identity.member_id).collect()
     }
 
     /// Returns the URLs where a member may be reached, the most likely first.

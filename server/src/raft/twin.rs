@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::Code;
 
+use super::inquiry;
 use super::observer::Observer;
 use super::transport::{Timing, Traffic, Transport};
 use crate::dial::Dial;
@@ -22,5 +23,7 @@ pub async fn runs_already(
     let transport = Transport::new(identity, timing, dial, observer);
     let Ok(client) = transport.client_at(member_id, peer_urls, Traffic::Forward) else { return false };
     // Only a process with this member's id reads the request. It then refuses it because it is empty.
-    transport.ask_nothing(member_id, client).await.is_some_and(|status| status.code() == Code::InvalidArgument)
+    inquiry::ask_nothing(&transport, member_id, client)
+        .await
+        .is_some_and(|status| status.code() == Code::InvalidArgument)
 }

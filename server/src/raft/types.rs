@@ -104,6 +104,11 @@ pub fn vote(term: u64, node_id: u64, committed: bool) -> Option<Vote> {
     Some(Vote { leader_id: LeaderId::new(term, node_id), committed })
 }
 
+/// Returns the member that a vote has made the leader. Returns `None` while a quorum isn't known to have that vote.
+pub fn elected(vote: &Vote) -> Option<u64> {
+    vote.committed.then_some(vote.leader_id.voted_for)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

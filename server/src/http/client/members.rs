@@ -7,6 +7,7 @@ use tonic::Status;
 
 use super::member::Member;
 use crate::config::Url;
+use crate::config::url::texts;
 use crate::http::status;
 use crate::identity;
 use crate::raft::Change;
@@ -95,8 +96,4 @@ fn parse(texts: &[String]) -> Result<Vec<Url>, Status> {
         urls.sort();
     }
     urls.ok().filter(|urls| !urls.is_empty()).ok_or_else(status::bad_member_urls)
-}
-
-fn texts(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
 }

@@ -44,19 +44,11 @@ impl Peer for Service {
     }
 
     async fn vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
-        let from = identity::check(request.metadata(), self.raft.identity())?;
-        append::check_acknowledged(&self.raft, request.metadata())?;
-        vote::vote(&self.raft, from, request.into_inner()).await.map(Response::new)
+        vote::vote(&self.raft, request).await.map(Response::new)
     }
 
     async fn pre_vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
-        // Comes first, as in etcd: a removed member may not know which member listens here now.
-        if let Some(from) = identity::caller(request.metadata().as_ref(), self.raft.identity()) {
-            self.raft.check_not_removed(from).map_err(forward::status)?;
-        }
-        let from = identity::check(request.metadata(), self.raft.identity())?;
-        append::check_acknowledged(&self.raft, request.metadata())?;
-        vote::pre_vote(&self.raft, from, request.into_inner()).await.map(Response::new)
+        vote::pre_vote(&self.raft, request).await.map(Response::new)
     }
 
     async fn transfer_leader(

@@ -1,6 +1,7 @@
 //! Transfers of the leadership, which begin at member 1.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use super::{Scene, number};
 use crate::position::Position;
@@ -54,7 +55,8 @@ impl Handovers {
         let Some(target) = choose_successor(self.others.values().copied()) else {
             return "no member can take over".to_owned();
         };
-        self.handover = Some(Handover { target, term: self.term });
+        let vote = types::vote(self.term, self.leader, true).unwrap();
+        self.handover = Some(Handover { vote, target, begun: Instant::now() });
         format!("member {target} is asked to take over")
     }
 
