@@ -1,8 +1,8 @@
 //! Records in a separate file how far the log was synced.
 //!
 //! Both a torn write and a write that the disk has lost leave only zeros at the end of a segment. A torn write was never acknowledged, but
-//! a lost one may have been. To distinguish them, the end of the last successful sync is also written to a small file. That file is never
-//! synced itself. So after a power failure it may be outdated, but what it records is still true.
+//! a lost one may have been. To distinguish them, the end of the last successful sync is also written to a small file. That file is
+//! synced only once for each segment. So after a power failure it names the newest segment. Its offset may be outdated, but is still true.
 
 use std::io;
 use std::path::Path;
@@ -76,6 +76,15 @@ impl Synced {
         // If this fails, the file keeps an earlier place, which is still true.
         if let Err(error) = file.write_all_at(&place.encode(), 0) {
             tracing::debug!(%error, "cannot note how far the log is synced");
+        }
+    }
+
+    /// Records the first `place` of a segment so that it survives a power failure. Nothing in the earlier segments shows that another one
+    /// follows them.
+    pub(super) fn note_segment(&self, place: Place) {
+        self.note(place);
+        if let Some(Err(error)) = self.0.as_ref().map(|file| file.sync_data()) {
+            tracing::warn!(%error, "cannot note how far the log is synced");
         }
     }
 }

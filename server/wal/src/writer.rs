@@ -64,6 +64,13 @@ pub(super) struct Active {
     pub(super) highest_index: u64,
 }
 
+impl Active {
+    /// Returns the place of the next write.
+    fn place(&self) -> Place {
+        Place { sequence: self.name.sequence, offset: self.offset }
+    }
+}
+
 /// Durable entries stay in memory for one to two of these intervals, unless newer ones need the space earlier.
 const MEMORY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -111,7 +118,7 @@ impl Writer {
 
     /// Notes after a start that everything in the log is durable. `size` is that of the current segment.
     pub(super) fn note_start(&mut self, size: u64) -> Result<(), Failure> {
-        self.synced.note(Place { sequence: self.active.name.sequence, offset: self.active.offset });
+        self.synced.note_segment(self.active.place());
         // After a record that was larger than its segment, the mark needs more space. A full disk must not prevent a start.
         if self.active.offset + SYNC_MARK_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
@@ -331,6 +338,7 @@ impl Writer {
             highest_index: *highest_index,
         });
         drop(state);
+        self.synced.note_segment(self.active.place());
         self.put_sync_mark();
         Ok(())
     }
@@ -373,7 +381,7 @@ impl Writer {
         let result = self.active.file.sync_data();
         self.options.observer.fsync(began.elapsed());
         result.map_err(|source| Failure::new("sync", &self.active.path, source))?;
-        self.synced.note(Place { sequence: self.active.name.sequence, offset: self.active.offset });
+        self.synced.note(self.active.place());
         Ok(())
     }
 

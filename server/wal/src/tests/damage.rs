@@ -235,14 +235,14 @@ fn the_error_names_file_and_offset() {
 }
 
 #[test]
-fn a_missing_segment_is_refused() {
+fn a_missing_segment_is_refused_also_after_a_power_failure() {
     let mut log = Log::new(1024, 0);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     log.writer.step();
     let names = log.segments();
     assert!(names.len() > 4);
     for (at, name) in names.iter().enumerate() {
-        let disk = log.disk.crash(|| true);
+        let disk = log.disk.crash(|| false);
         disk.remove_file(&dir().join(name)).unwrap();
         match Log::open(&disk, 1024, 0) {
             Err(Error::MissingSegment { missing, .. }) => assert_eq!(missing, at as u64),
