@@ -127,7 +127,7 @@ impl World {
     }
 
     /// Asks a running member for a change.
-    fn ask_for_change(&mut self, change: Change) {
+    pub fn ask_for_change(&mut self, change: Change) {
         let running = self.running();
         let Some(id) = self.administrator.random.pick(&running) else { return };
         let Some(member) = self.members.get_mut(&id) else { return };

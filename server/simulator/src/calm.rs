@@ -99,7 +99,7 @@ impl World {
             let at = self.fate.random.below(others.len() as u64) as usize;
             others.swap_remove(at);
         }
-        self.fate.minority_leader = Some(leader);
         self.separate_until(leader, &others, end);
+        self.fate.minority_leader = Some((leader, others));
     }
 }

@@ -45,8 +45,19 @@ impl World {
 
     /// Returns whether all voters have their data, and any one of them may lose it.
     pub fn is_whole(&self) -> bool {
-        let is_sound = |id: &Id| self.members.get(id).is_some_and(|member| !member.is_removed && member.is_sound());
-        self.spare_voters() > 0 && self.voters().machines().iter().all(is_sound)
+        self.spare_voters() > 0 && self.have_their_data(self.voters().machines())
+    }
+
+    /// Returns whether each of these machines has a member with all its data.
+    pub fn have_their_data(&self, ids: impl IntoIterator<Item = Id>) -> bool {
+        let has_data = |member: &Member| !member.is_removed && member.is_sound() && !member.may_have_lost_all();
+        ids.into_iter().all(|id| self.members.get(&id).is_some_and(has_data))
+    }
+
+    /// Kills a member's process, and takes files from its disk.
+    pub fn take_files(&mut self, id: Id, lost: Lost) -> Result<(), String> {
+        self.end_process(id, Death::Killed);
+        self.apply_damage(id, Damage::Missing(lost))
     }
 
     /// Damages a member's data.
@@ -61,7 +72,17 @@ impl World {
         if damage != Damage::Store {
             self.break_process(id, Death::Killed);
         }
-        let Some(member) = self.members.get_mut(&id) else { return Ok("killed processes") };
+        self.apply_damage(id, damage)?;
+        Ok(match damage {
+            Damage::Log => "damaged logs",
+            Damage::Store => "damaged stores",
+            Damage::Missing(Lost::Segment) => "missing segments",
+            Damage::Missing(_) => "missing folders",
+        })
+    }
+
+    fn apply_damage(&mut self, id: Id, damage: Damage) -> Result<(), String> {
+        let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let damaged = match damage {
             Damage::Log => member.disk.damage_log(),
             Damage::Store => member.disk.damage_store(),
@@ -72,12 +93,7 @@ impl World {
             member.note_damage();
         }
         self.log_fault(format_args!("the disk of member {id} loses data: {damage:?}"));
-        Ok(match damage {
-            Damage::Log => "damaged logs",
-            Damage::Store => "damaged stores",
-            Damage::Missing(Lost::Segment) => "missing segments",
-            Damage::Missing(_) => "missing folders",
-        })
+        Ok(())
     }
 
     /// Ends a member if it may not have noticed yet that its data is damaged. Its next start does.

@@ -14,15 +14,15 @@ use crate::world::World;
 pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
 /// Percentage of the storms that follow a scenario.
-const SCENARIOS: u64 = 25;
+const SCENARIOS: u64 = 30;
 
 pub struct Fate {
     pub random: Random,
     is_calm: bool,
     /// Whether no storm follows.
     pub is_over: bool,
-    /// A leader that reaches only a minority in this calm.
-    pub minority_leader: Option<Id>,
+    /// A leader that reaches only a minority in this calm, and the machines that it doesn't reach.
+    pub minority_leader: Option<(Id, Vec<Id>)>,
     /// Members that lose power as soon as they write a newer term, because they vote or follow another leader.
     pub ambushed: BTreeMap<Id, u64>,
     /// What this storm does instead of random faults.

@@ -63,19 +63,20 @@ impl World {
         }
     }
 
-    /// Asks every member with a vote for a read, except those that have only just begun and a leader that reaches too few others.
+    /// Asks every member with a vote for a read, except those that have only just begun or don't reach the leader.
     pub fn ask_for_reads(&mut self) {
         self.liveness = Liveness::default();
-        // A removal that was under way can give that leader a quorum. It then continues without the members that it doesn't reach. If it has no
-        // quorum, the check of the writes fails.
-        if self.fate.minority_leader.is_some_and(|leader| self.known_leader() == Some(leader)) {
-            return;
-        }
+        let apart = match &self.fate.minority_leader {
+            // A removal that was under way can give that leader a quorum. It then continues without the members that it doesn't reach.
+            Some((leader, unreached)) if self.known_leader() == Some(*leader) => unreached.clone(),
+            Some((leader, _)) => vec![*leader],
+            None => Vec::new(),
+        };
         for id in self.voters().machines() {
             let Some(member) = self.members.get_mut(&id) else { continue };
             let begun = member.begun().filter(|begun| *begun + 3 * ELECTION <= self.now);
             let (Some(begun), Some(parts)) = (begun, member.parts()) else { continue };
-            if !member.is_sound() || self.fate.minority_leader == Some(id) {
+            if !member.is_sound() || apart.contains(&id) {
                 continue;
             }
             let answered = self.liveness.answered.clone();

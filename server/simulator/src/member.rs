@@ -152,6 +152,13 @@ impl Member {
         self.replacement.is_none() && self.damaged.is_none_or(|damaged| checked > Some(damaged))
     }
 
+    /// Returns whether the member looks like a new one after fate has damaged its data. Then only a leader can tell whether it has lost some.
+    pub fn may_have_lost_all(&self) -> bool {
+        let is_empty =
+            |process: &Process| process.parts.borrow().as_ref().is_some_and(|parts| parts.store.applied().index == 0);
+        self.damaged.is_some() && self.process.as_ref().is_some_and(is_empty)
+    }
+
     /// Returns whether the process has no reason to fail: neither its disk nor its data has had a fault.
     pub fn has_to_work(&self) -> bool {
         self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
@@ -190,7 +197,7 @@ impl Member {
     }
 
     pub fn end(&mut self, death: Death, network: &Network) {
-        if self.is_sound() {
+        if self.is_sound() && !self.may_have_lost_all() {
             self.damaged = None;
         }
         match death {

@@ -1,14 +1,18 @@
-//! Storms whose faults follow a plan. Each one leads to a state around an election or a snapshot that random faults hardly ever reach.
+//! Storms whose faults follow a plan. Each one leads to a state around an election, a snapshot or a new member that random faults hardly ever reach.
 
 use std::time::Duration;
 
+use quorate_server::raft::Change;
+
 use crate::Id;
 use crate::agenda::Event;
+use crate::disk::Lost;
 use crate::fate::{MS, SECOND};
 use crate::member::Death;
+use crate::network::url;
 use crate::world::World;
 
-static PLANS: [Plan; 5] = [
+static PLANS: [Plan; 7] = [
     Plan {
         name: "former leaders that wake up",
         voters: 3,
@@ -54,9 +58,23 @@ static PLANS: [Plan; 5] = [
         voters: 3,
         steps: &[
             (Cue::Within(MS), leave_witness_behind),
-            (Cue::Within(SECOND), hand_over_to_witness),
+            (Cue::Within(FALLING_BEHIND), hand_over_to_witness),
             (Cue::Within(SECOND), depend_on_witness),
         ],
+    },
+    Plan {
+        name: "stores lost after snapshots",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), let_witness_begin_anew),
+            (Cue::Snapshot, write_at_leader),
+            (Cue::Within(Duration::from_millis(100)), take_store_from_witness),
+        ],
+    },
+    Plan {
+        name: "removals before the first entry",
+        voters: 3,
+        steps: &[(Cue::Within(MS), add_isolated_newcomer), (Cue::Within(SECOND), remove_newcomer)],
     },
 ];
 
@@ -81,6 +99,8 @@ enum Cue {
     Within(Duration),
     /// A member has become the leader, and the others don't know it yet.
     Election,
+    /// The witness has installed a snapshot.
+    Snapshot,
 }
 
 /// A plan that is being carried out.
@@ -100,6 +120,8 @@ struct Roles {
     witness: Id,
     /// The leader that was elected last.
     leader: Id,
+    /// A machine that has no member yet.
+    newcomer: Id,
 }
 
 impl Roles {
@@ -121,7 +143,7 @@ impl World {
         let random = &mut self.fate.random;
         let (Some(plan), Some(witness)) = (random.pick(&plans), random.pick(&followers)) else { return false };
         self.log_fault(format_args!("a scenario begins with leader {leader} and witness {witness}: {}", plan.name));
-        let roles = Roles { voters, former: leader, witness, leader };
+        let roles = Roles { voters, former: leader, witness, leader, newcomer: self.administrator.next_id() };
         self.fate.scenario = Some(Scenario { name: plan.name, steps: plan.steps, roles });
         self.plan_step();
         true
@@ -132,6 +154,19 @@ impl World {
         let Some(scenario) = &mut self.fate.scenario else { return };
         scenario.roles.leader = leader;
         if let [(Cue::Election, _), ..] = scenario.steps {
+            self.agenda.add(self.now, Event::Step);
+        }
+    }
+
+    /// Returns the machine whose snapshot a scenario waits for.
+    pub fn awaited_snapshot(&self) -> Option<Id> {
+        let scenario = self.fate.scenario.as_ref()?;
+        matches!(scenario.steps, [(Cue::Snapshot, _), ..]).then_some(scenario.roles.witness)
+    }
+
+    /// Tells the scenario that the member on this machine has installed a snapshot.
+    pub fn note_snapshot(&mut self, host: Id) {
+        if self.awaited_snapshot() == Some(host) {
             self.agenda.add(self.now, Event::Step);
         }
     }
@@ -153,7 +188,7 @@ impl World {
             [(Cue::Within(time), _), ..] => {
                 self.agenda.add(self.now + self.fate.random.time(*time / 2, *time), Event::Step);
             }
-            [(Cue::Election, _), ..] => {}
+            [(Cue::Election | Cue::Snapshot, _), ..] => {}
             [] => {
                 self.fate.count(name);
                 self.agenda.add(self.now + self.fate.random.time(100 * MS, SECOND), Event::Calm);
@@ -259,6 +294,36 @@ fn restart_witness_and_fail_copy(world: &mut World, roles: &Roles) -> Result<(),
 fn hand_over_to_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
     roles.except(&[roles.leader]).into_iter().for_each(|id| world.end_process(id, Death::Killed));
     world.move_leader(roles.witness);
+    Ok(())
+}
+
+/// The others replace the witness by a member with an empty log. Its disk is so slow that the log shows nothing of its snapshot for a while.
+fn let_witness_begin_anew(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.take_files(roles.witness, Lost::Log)?;
+    if let Some(member) = world.members.get_mut(&roles.witness) {
+        member.disk.set_steady_pace(300 * MS);
+    }
+    world.restart(roles.witness)
+}
+
+/// The witness looks like a new member again. Only the leader knows that it has acknowledged a snapshot.
+fn take_store_from_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    match world.have_their_data(roles.except(&[roles.witness])) {
+        true => world.take_files(roles.witness, Lost::Store),
+        false => Ok(()),
+    }
+}
+
+fn add_isolated_newcomer(world: &mut World, roles: &Roles) -> Result<(), String> {
+    let id = roles.newcomer;
+    world.separate(&[id], &roles.voters);
+    world.ask_for_change(Change::Add { id, peer_urls: vec![url(id)], learner: true });
+    Ok(())
+}
+
+/// No leader calls the newcomer any more, and it knows no member's id. It must find out by itself that it was removed.
+fn remove_newcomer(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.ask_for_change(Change::Remove(roles.newcomer));
     Ok(())
 }
 

@@ -80,7 +80,8 @@ impl World {
         if !self.snapshots.interrupted_next.contains(&host) || is_calm && !self.relapse.is_of(host) {
             return Ok(());
         }
-        if !self.members.get(&host).is_some_and(|member| member.disk.has_snapshot()) {
+        let has_snapshot = self.members.get(&host).is_some_and(|member| member.disk.has_snapshot());
+        if !has_snapshot || self.awaited_snapshot().is_some() {
             return Ok(());
         }
         let may_lose_data = !is_calm && self.is_whole();
@@ -146,6 +147,7 @@ impl World {
         let Some(position) = installed.filter(|_| installed != before) else { return Ok(()) };
         self.trace.log(self.now, Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));
         self.fate.count("installed snapshots");
+        self.note_snapshot(host);
         // Makes the comparison begin at the first revision that isn't compacted.
         self.checks.forget(host);
         self.checks.look_at(host, parts)?;

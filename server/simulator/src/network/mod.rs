@@ -205,6 +205,18 @@ mod tests {
     }
 
     #[test]
+    fn a_call_that_was_given_up_behind_a_cut_never_arrives() {
+        let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
+        let mut incoming = network.listen(2);
+        network.set_link(1, 2, Link { is_cut: true, ..Link::default() });
+        assert!(network.connect(1, 2).now_or_never().is_none());
+        network.deliver(later);
+        network.heal();
+        network.deliver(later);
+        assert!(incoming.try_recv().is_err());
+    }
+
+    #[test]
     fn a_closed_link_carries_only_connections_from_the_other_side() {
         let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
         let mut incoming = [1, 2].map(|host| network.listen(host));

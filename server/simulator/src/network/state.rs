@@ -170,13 +170,14 @@ impl State {
         link.is_cut || link.is_closed && matches!(freight, Freight::Call(_)) || !self.hosts.contains_key(to)
     }
 
-    /// Lets everything continue that isn't blocked any more, in the order in which it was sent.
+    /// Lets everything continue that isn't blocked any more, in the order in which it was sent. A machine stops repeating a call when its
+    /// process has given it up.
     pub(super) fn release(&mut self) {
         let now = kernel::now();
         for (number, flight) in std::mem::take(&mut self.held) {
             if self.is_blocked(&flight) {
                 self.held.insert(number, flight);
-            } else {
+            } else if !matches!(&flight.freight, Freight::Call(answer) if answer.is_closed()) {
                 self.flights.insert((now, number), flight);
             }
         }
