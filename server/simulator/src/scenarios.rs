@@ -1,4 +1,4 @@
-//! Storms whose faults follow a plan. Each one leads to a state around an election, a snapshot or a new member that random faults hardly ever reach.
+//! Storms whose faults follow a plan. Each one leads to a state that random faults hardly ever reach.
 
 use std::time::Duration;
 
