@@ -241,8 +241,8 @@ fn a_missing_segment_is_refused_also_after_a_power_failure() {
     log.writer.step();
     let names = log.segments();
     assert!(names.len() > 4);
-    for (at, name) in names.iter().enumerate() {
-        let disk = log.disk.crash(|| false);
+    for (at, name, survives) in names.iter().enumerate().flat_map(|(at, name)| [(at, name, true), (at, name, false)]) {
+        let disk = log.disk.crash(|| survives);
         disk.remove_file(&dir().join(name)).unwrap();
         match Log::open(&disk, 1024, 0) {
             Err(Error::MissingSegment { missing, .. }) => assert_eq!(missing, at as u64),
