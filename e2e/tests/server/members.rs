@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, MemberAddOptions};
+use etcd_client::{Client, GetOptions, MemberAddOptions};
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
@@ -294,14 +294,8 @@ async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its
 #[tokio::test]
 async fn a_member_that_is_removed_before_it_has_got_an_entry_ends() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
-    let first = cluster.members()[0].initial_entry();
-    cluster.member(0).start(&first).unwrap();
-    cluster.member(0).ready().await.unwrap();
-    let mut client = cluster.members()[0].client().await.unwrap();
-    let options = MemberAddOptions::new().with_is_learner();
-    let added = client.member_add([cluster.members()[1].peer_url()], Some(options)).await.unwrap();
+    let (mut client, id) = first_member_and_learner(&mut cluster).await;
     let elsewhere = Port::reserve().unwrap();
-    cluster.member(1).flag("--initial-cluster-state=existing");
     cluster.member(1).flag(format!("--listen-peer-urls={}", elsewhere.url()));
     cluster.launch(1).unwrap();
     let log = cluster.members()[1].data_dir().join("member/wal");
@@ -310,9 +304,53 @@ async fn a_member_that_is_removed_before_it_has_got_an_entry_ends() {
     })
     .await
     .unwrap();
-    client.member_remove(added.member().unwrap().id()).await.unwrap();
+    client.member_remove(id).await.unwrap();
     let status = cluster.member(1).running().unwrap().end().await.unwrap();
     assert!(status.success(), "a removed member ends as one that was stopped: {status}");
+}
+
+/// With its vote, the learner would be needed for the quorum.
+#[tokio::test]
+async fn a_learner_that_has_caught_up_is_not_promoted_while_it_is_away() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
+    let (mut client, id) = first_member_and_learner(&mut cluster).await;
+    cluster.launch(1).unwrap();
+    cluster.member(1).ready().await.unwrap();
+    client.put("key", "before", None).await.unwrap();
+    let mut learner = cluster.members()[1].client().await.unwrap();
+    wait::until("a learner that has caught up", CHANGE_LIMIT, async || {
+        let read = learner.get("key", Some(GetOptions::new().with_serializable())).await.unwrap();
+        Ok(if read.count() == 1 { Look::Yes(()) } else { Look::NotYet("it lacks the key".to_owned()) })
+    })
+    .await
+    .unwrap();
+
+    cluster.member(1).kill().unwrap();
+    let refusal = client.member_promote(id).await.unwrap_err().to_string();
+    assert!(refusal.contains("can only promote a learner member which is in sync with leader"), "{refusal}");
+    client.put("key", "after", None).await.unwrap();
+
+    cluster.launch(1).unwrap();
+    wait::until("a learner promoted", CHANGE_LIMIT, async || {
+        Ok(match client.member_promote(id).await {
+            Ok(_) => Look::Yes(()),
+            Err(error) => Look::NotYet(error.to_string()),
+        })
+    })
+    .await
+    .unwrap();
+}
+
+/// Starts the first member alone, and adds the second one as a learner without starting it. Returns a client and the learner's id.
+async fn first_member_and_learner(cluster: &mut Cluster) -> (Client, u64) {
+    let first = cluster.members()[0].initial_entry();
+    cluster.member(0).start(&first).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let options = MemberAddOptions::new().with_is_learner();
+    let added = client.member_add([cluster.members()[1].peer_url()], Some(options)).await.unwrap();
+    cluster.member(1).flag("--initial-cluster-state=existing");
+    (client, added.member().unwrap().id())
 }
 
 /// Adds a learner that never starts. When this succeeds, all members have been connected for as long as etcd requires.

@@ -6,7 +6,7 @@ use crate::Id;
 use crate::agenda::Event;
 use crate::disk::Lost;
 use crate::fate::{MS, SECOND};
-use crate::member::{Death, Member};
+use crate::member::{Death, Member, machine_of};
 use crate::voters::Voters;
 use crate::world::World;
 
@@ -45,7 +45,16 @@ impl World {
 
     /// Returns whether all voters have their data, and any one of them may lose it.
     pub fn is_whole(&self) -> bool {
-        self.spare_voters() > 0 && self.have_their_data(self.voters().machines())
+        self.spare_voters() > 0
+            && self.have_their_data(self.voters().machines())
+            && self.have_their_data(self.next_voters())
+    }
+
+    /// Returns the machines of the members whose vote may be on its way. A leader can't know what happens to them in that time.
+    fn next_voters(&self) -> Vec<Id> {
+        let voters = self.voters().machines();
+        let listed = self.known_members().into_iter().map(|member| machine_of(member.id));
+        listed.filter(|id| !voters.contains(id) && self.members.contains_key(id)).collect()
     }
 
     /// Returns whether each of these machines has a member with all its data.

@@ -1,5 +1,4 @@
-//! Learns from refusals what other processes know about this member. The question is an empty request for a pre-vote, which changes
-//! nothing.
+//! Questions to other processes that change nothing. Each one is an empty request, and the answer is whether and how it is refused.
 
 use quorate_proto::peer::{self, peer_client::PeerClient};
 use tonic::Status;
@@ -30,8 +29,16 @@ pub async fn ask_at(transport: &Transport, peer_urls: &[String]) {
     }
 }
 
-/// Sends an empty request, and returns the error with which the other process refuses it. If that process is another member, or doesn't
-/// know this member, it refuses the request before reading it.
+/// Returns whether a member runs at this moment, and still has the entries that it has acknowledged. If it has lost some, it refuses a
+/// stream of appends.
+pub async fn has_kept_entries(transport: &Transport, target: u64) -> bool {
+    let Ok(mut client) = transport.client(target, Traffic::Heartbeat) else { return false };
+    let call = client.append(transport.appends_request(target, futures::stream::empty()));
+    matches!(tokio::time::timeout(transport.timing().call, call).await, Ok(Ok(_)))
+}
+
+/// Sends an empty request for a pre-vote, and returns the error with which the other process refuses it. If that process is another
+/// member, or doesn't know this member, it refuses the request before reading it.
 pub async fn ask_nothing(transport: &Transport, target: u64, mut client: PeerClient<Channel>) -> Option<Status> {
     let call = client.pre_vote(transport.request(target, peer::VoteRequest::default()));
     tokio::time::timeout(transport.timing().call, call).await.ok()?.err()

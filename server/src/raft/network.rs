@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 
 use super::observer::Direction;
 use super::snapshot::{Folder, Snapshot};
-use super::transport::{ACKNOWLEDGED_HEADER, Traffic, Transport};
+use super::transport::{Traffic, Transport};
 use super::types::{self, LogId, Peer, TypeConfig, Vote};
 use super::{fork, snapshot_send, wire};
 use crate::wal::Wal;
@@ -278,10 +278,7 @@ impl RaftNetworkV2<C> for Network {
             self.failed = true;
             let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT);
             let requests = send_requests(input, sent, self.transport.log().cloned());
-            let mut request = self.transport.request(self.target, requests);
-            if let Ok(value) = self.transport.acknowledged().of(self.target).to_header().parse() {
-                request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);
-            }
+            let request = self.transport.appends_request(self.target, requests);
             let mut client = self.client()?;
             // The member sends the response's headers at once. If it hangs, the connection's keep-alive ends the call.
             let responses = client.append(request).await.map_err(rpc_error)?.into_inner();

@@ -167,7 +167,7 @@ async fn a_change_of_the_members_waits_for_a_leader_that_has_just_been_elected()
 }
 
 #[tokio::test]
-async fn only_removed_members_are_refused_a_vote() {
+async fn a_member_counts_as_removed_only_after_its_removal() {
     const NEW: u64 = 9;
     const UNHEARD_OF: u64 = 10;
     let place = Place::new();

@@ -68,11 +68,12 @@ impl Members {
         }
         let is_ready = |id| self.has_caught_up(id) && self.core.transport.answers(id);
         match next_voter(membership.membership(), is_ready) {
-            Some(id) => {
+            // It may have ended or lost its data since it caught up. With its vote, it would count as a voter that is away.
+            Some(id) if inquiry::has_kept_entries(&self.core.transport, id).await => {
                 tracing::info!(member_id = format!("{id:x}"), "a member has caught up and gets its vote");
                 self.write(ChangeMembers::AddVoterIds(BTreeSet::from([id])), &membership).await
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 }

@@ -15,11 +15,10 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
 use tonic::Status as GrpcStatus;
 
-use super::announce;
 use super::handle::{Core, Error, Handle, Inner};
 use super::strict::{self, View};
 use super::types::{Peer, StoredMembership, TypeConfig};
-use super::wire;
+use super::{announce, inquiry, wire};
 use crate::config::Url;
 use crate::position::Position;
 
@@ -114,7 +113,7 @@ pub struct Facts<'a> {
     pub membership: &'a StoredMembership,
     /// Whether a member with the new member's id was removed.
     pub is_id_removed: bool,
-    /// Whether the member to promote has nearly all of the log.
+    /// Whether the member to promote has nearly all of the log. Under the strict rules, it must have confirmed that just now.
     pub has_caught_up: bool,
     /// Whether the member to replace answers or is this one.
     pub is_answering: bool,
@@ -329,7 +328,7 @@ impl Members {
     /// Checks a change. If a new leader hasn't heard from enough members yet, waits for them.
     async fn check_patiently(&self, change: &Change, membership: &StoredMembership) -> Result<(), Refusal> {
         loop {
-            let checked = self.facts(change, membership).check(change);
+            let checked = self.facts(change, membership).await.check(change);
             match checked {
                 Err(Refusal::Strict(strict::Refusal::Unhealthy)) if self.leads_newly() => {
                     tokio::time::sleep(AGAIN).await;
@@ -436,7 +435,7 @@ impl Facts<'_> {
 }
 
 impl Members {
-    fn facts<'a>(&self, change: &Change, membership: &'a StoredMembership) -> Facts<'a> {
+    async fn facts<'a>(&self, change: &Change, membership: &'a StoredMembership) -> Facts<'a> {
         let mut facts = Facts {
             rules: self.rules,
             membership,
@@ -449,7 +448,10 @@ impl Members {
         };
         match change {
             Change::Add { id, .. } => facts.is_id_removed = self.core.store.is_removed_member(*id),
-            Change::Promote(id) => facts.has_caught_up = self.has_caught_up(*id),
+            Change::Promote(id) => {
+                facts.has_caught_up = self.has_caught_up(*id)
+                    && (!self.rules.strict || inquiry::has_kept_entries(&self.core.transport, *id).await);
+            }
             Change::Replace(Replacement { former_id, id, committed, .. }) => {
                 facts.is_id_removed = self.core.store.is_removed_member(*id);
                 facts.is_answering =

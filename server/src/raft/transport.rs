@@ -419,8 +419,18 @@ impl Transport {
     /// Creates a candidate's request. It includes the newest term that the receiver has led, so that the receiver can detect if it has
     /// forgotten that.
     pub fn candidates_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        self.reminding_request(target, message, self.led.newest(target))
+    }
+
+    /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has acknowledged, so that the
+    /// receiver can detect if it has lost that.
+    pub fn appends_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
+        self.reminding_request(target, appends, Some(self.acknowledged.of(target)))
+    }
+
+    fn reminding_request<T>(&self, target: u64, message: T, remembered: Option<Acknowledged>) -> tonic::Request<T> {
         let mut request = self.request(target, message);
-        if let Some(value) = self.led.newest(target).and_then(|led| led.to_header().parse().ok()) {
+        if let Some(value) = remembered.and_then(|remembered| remembered.to_header().parse().ok()) {
             request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);
         }
         request
