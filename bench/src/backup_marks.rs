@@ -34,10 +34,10 @@ const LOOK: Duration = Duration::from_secs(1);
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the cluster.
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = crate::amount::count::<usize>)]
     mib: usize,
     /// Number of backups. Latency is measured before and during each one.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -30,13 +30,13 @@ const KEYS: usize = 1000;
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values that the new member must receive.
-    #[arg(long, default_value_t = 2048)]
+    #[arg(long, default_value_t = 2048, value_parser = crate::amount::count::<usize>)]
     mib: usize,
     /// Puts of 256 bytes per second during the measurement.
-    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 2000, value_parser = crate::amount::count::<u32>)]
     rate: u32,
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

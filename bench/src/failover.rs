@@ -29,7 +29,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 #[derive(Args)]
 pub struct Arguments {
     /// Number of leaders to kill, and of leaders to stop, for each cluster and timing.
-    #[arg(long, default_value_t = 50)]
+    #[arg(long, default_value_t = 50, value_parser = crate::amount::count::<usize>)]
     kills: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -46,7 +46,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(LEAST..))]
     keys: u64,
     /// Number of times that each call is measured. Table and plot show medians.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -36,13 +36,13 @@ const KEY_END: &str = "fill0";
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the large answer.
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 200, value_parser = crate::amount::count::<usize>)]
     mib: usize,
     /// Number of keys of which the compaction removes a version.
-    #[arg(long, default_value_t = 1_000_000)]
+    #[arg(long, default_value_t = 1_000_000, value_parser = crate::amount::count::<usize>)]
     keys: usize,
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 5, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 5, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Measures only this kind of answer.
     #[arg(long)]

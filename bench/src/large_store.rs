@@ -26,10 +26,10 @@ const PAGE: i64 = 500;
 #[derive(Args)]
 pub struct Arguments {
     /// Number of keys. Each has 64 bytes and a value of 256 bytes.
-    #[arg(long, default_value_t = 1_000_000)]
+    #[arg(long, default_value_t = 1_000_000, value_parser = crate::amount::count::<u64>)]
     keys: u64,
     /// Number of times that each call is measured. The table shows medians.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -25,10 +25,10 @@ const RENEWALS: u32 = 100_000;
 #[derive(Args)]
 pub struct Arguments {
     /// Number of leases. Each has a key.
-    #[arg(long, default_value_t = 200_000)]
+    #[arg(long, default_value_t = 200_000, value_parser = crate::amount::count::<u32>)]
     leases: u32,
     /// Number of times that calls and restarts are measured. The table shows medians.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -1,5 +1,6 @@
 //! Runs the measurements of docs/benchmarks.md: `make bench BENCH=NAME`.
 
+mod amount;
 mod backup_marks;
 mod catch_up;
 mod clients;
@@ -45,7 +46,7 @@ struct Command {
     #[command(subcommand)]
     bench: Bench,
     /// Minutes after which an unfinished measurement fails.
-    #[arg(long, global = true, default_value_t = 180)]
+    #[arg(long, global = true, default_value_t = 180, value_parser = crate::amount::count::<u32>)]
     at_most: u32,
 }
 

@@ -10,11 +10,6 @@ pub fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// Reads the number of measurements from the command line.
-pub fn rounds(text: &str) -> Result<usize, &'static str> {
-    text.parse().ok().filter(|rounds| *rounds > 0).ok_or("it must be a whole number, 1 or more")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -23,10 +18,5 @@ mod tests {
     fn the_median_of_an_even_number_lies_between_the_middle_two() {
         assert_eq!(median(vec![9.0, 1.0, 3.0]), 3.0);
         assert_eq!(median(vec![4.0, 1.0, 3.0, 9.0]), 3.5);
-    }
-
-    #[test]
-    fn a_median_needs_a_round() {
-        assert_eq!(["0", "1", "x"].map(|text| rounds(text).ok()), [None, Some(1), None]);
     }
 }

@@ -28,7 +28,7 @@ const UNDISTURBED: Duration = Duration::from_secs(10);
 #[derive(Args)]
 pub struct Arguments {
     /// Number of rounds. Each round makes all changes on a new Kubernetes.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -30,10 +30,10 @@ const UPDATED: Duration = Duration::from_secs(7200);
 /// Measures the operator with many idle clusters of one member each, on the tests' Kubernetes.
 #[derive(Args)]
 pub struct Arguments {
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 200, value_parser = crate::amount::count::<usize>)]
     clusters: usize,
     /// Duration of the measurement in minutes.
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_parser = crate::amount::count::<u64>)]
     minutes: u64,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -20,10 +20,10 @@ const STEP_LIMIT: Duration = Duration::from_secs(900);
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the snapshot.
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = 1024, value_parser = crate::amount::count::<usize>)]
     mib: usize,
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 5, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 5, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.
     #[arg(long)]

@@ -28,10 +28,10 @@ const REQUESTS_AT_LEAST: u64 = 1000;
 #[derive(Args)]
 pub struct Arguments {
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 5, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 5, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Factor for the number of requests of every run.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 1.0, value_parser = crate::amount::factor)]
     scale: f64,
     /// Runs only workloads whose name contains this text.
     #[arg(long, default_value = "")]

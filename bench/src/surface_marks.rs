@@ -27,13 +27,13 @@ const PACE: Duration = Duration::from_millis(5);
 #[derive(Args)]
 pub struct Arguments {
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 10, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 10, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Duration of each measurement in seconds.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<u64>)]
     seconds: u64,
     /// Number of clients that put as fast as the server answers, each on its own connection.
-    #[arg(long, default_value_t = 32)]
+    #[arg(long, default_value_t = 32, value_parser = crate::amount::count::<usize>)]
     clients: usize,
     /// Number of callers that try wrong passwords.
     #[arg(long, default_value_t = 200)]

@@ -35,13 +35,13 @@ const MIB: f64 = (1 << 20) as f64;
 /// Fills three of upstream's members and three of ours with keys, and measures the console beside `etcdctl watch`.
 #[derive(Args)]
 pub struct Arguments {
-    #[arg(long, default_value_t = 1_000_000)]
+    #[arg(long, default_value_t = 1_000_000, value_parser = crate::amount::count::<usize>)]
     keys: usize,
     /// Number of times that each figure is measured. The table shows medians.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Number of puts per second that the watches report.
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 100, value_parser = crate::amount::count::<u32>)]
     puts: u32,
     /// Also writes the table to this file.
     #[arg(long)]

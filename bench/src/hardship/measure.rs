@@ -20,7 +20,7 @@ use crate::rows::FLAVOURS;
 #[derive(Args)]
 pub struct Arguments {
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 3, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Measures only faults whose name contains this text.
     #[arg(long, default_value = "")]

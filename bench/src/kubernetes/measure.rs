@@ -43,7 +43,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1000..))]
     nodes: u32,
     /// Number of rounds. The table shows medians.
-    #[arg(long, default_value_t = 1, value_parser = crate::median::rounds)]
+    #[arg(long, default_value_t = 1, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the tables to this file.
     #[arg(long)]
