@@ -69,6 +69,20 @@ pub async fn on_volume(members: usize, megabytes: u32) -> (Cluster, Volume) {
     (cluster, volume)
 }
 
+/// Fills the first member's volume, also the space that the member gives back, until the member has found that it can't flush its store.
+async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
+    const NOTICED: &str = "no space to flush the store";
+    let member = cluster.member(0).running().unwrap();
+    let before = member.log().matches(NOTICED).count();
+    wait::until("a member that can't flush", LIMIT, async || {
+        volume.fill()?;
+        let log = member.log();
+        Ok(if log.matches(NOTICED).count() > before { Look::Yes(()) } else { Look::NotYet(log) })
+    })
+    .await
+    .unwrap();
+}
+
 #[tokio::test]
 async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
     let (mut cluster, volume) = on_volume(1, 400).await;
@@ -76,7 +90,7 @@ async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
     for key in 0..100 {
         put(&mut client, &format!("key {key}"), 1000).await.unwrap();
     }
-    volume.fill().unwrap();
+    fill_to_the_last_byte(&mut cluster, &volume).await;
     until_refused(&mut client).await;
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
     let health = ctl.run(&["endpoint", "health"]).await.unwrap();
@@ -96,7 +110,9 @@ async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
     })
     .await
     .unwrap();
-    volume.fill().unwrap();
+    // A disk that fills in the middle of this would stop the store.
+    cluster.member(0).running().unwrap().logs("returned compacted space to the disk").await.unwrap();
+    fill_to_the_last_byte(&mut cluster, &volume).await;
     let mut client = cluster.client().await.unwrap();
     until_refused(&mut client).await;
     assert_eq!(count(&mut client).await, 98);
@@ -114,7 +130,7 @@ async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
         let mut client = cluster.members()[leader].client().await.unwrap();
         client.move_leader(first.header().unwrap().member_id()).await.unwrap();
     }
-    volume.fill().unwrap();
+    fill_to_the_last_byte(&mut cluster, &volume).await;
     wait::until("another leader", LIMIT, async || {
         Ok(if cluster.leader().await? == 0 {
             Look::NotYet("the one with the full disk".to_owned())
@@ -148,13 +164,11 @@ async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
         put(&mut client, &format!("key {key}"), 1000).await.unwrap();
     }
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
-    let mut revision = 1;
+    fill_to_the_last_byte(&mut cluster, &volume).await;
+    // The store can keep deletes in memory, but a defragmentation makes it write tables.
+    let defragmented = ctl.run(&["defrag", "--command-timeout=1s"]).await.unwrap();
+    assert_ne!(defragmented.code, 0, "{defragmented:?}");
     wait::until("a refused delete", LIMIT, async || {
-        // Also takes the space that the member gives back.
-        volume.fill()?;
-        // The store can keep deletes in memory, but it writes tables after a compaction.
-        revision += 1;
-        ctl.run(&["compaction", &revision.to_string()]).await?;
         let deleted = ctl.run(&["del", "key 1"]).await?;
         let is_refused = deleted.code != 0 && deleted.stderr.contains("no space left on the disk");
         Ok(if is_refused { Look::Yes(()) } else { Look::NotYet(format!("{deleted:?}")) })

@@ -134,10 +134,12 @@ async fn give_way(raft: &raft::Handle) -> bool {
 }
 
 /// Returns the space of compacted keys and of old log entries to the disk. Does the former at the start and after each compaction.
+/// Both flush the store, so they wait until there is room for that.
 async fn free(raft: &raft::Handle, store: &Store, patience: &Patience) {
     // The last compaction whose space was returned to the disk. `None` if that isn't known since the start.
     let mut freed = None;
     let (mut was_full, mut lacked_segment, mut is_log_short) = (false, false, false);
+    let mut lacked_room = false;
     loop {
         tokio::time::sleep(PACE).await;
         let compacted = Some(store.compact_revision());
@@ -151,6 +153,16 @@ async fn free(raft: &raft::Handle, store: &Store, patience: &Patience) {
         }
         if !is_full {
             freed = compacted;
+        }
+        let lacks_room = is_full && lacks_room_to_flush(store).await;
+        if lacks_room && !lacked_room {
+            tracing::warn!(
+                "no space to flush the store: deletes and compactions return no space until other files are deleted or the disk is larger"
+            );
+        }
+        lacked_room = lacks_room;
+        if lacks_room {
+            continue;
         }
         if (is_full || lacks_segment) && !is_log_short {
             raft.shorten_log().await;
@@ -179,6 +191,16 @@ async fn free(raft: &raft::Handle, store: &Store, patience: &Patience) {
         }
         freed = compacted;
     }
+}
+
+/// Checks the disk now, because the result of the last regular check may be too old while another process fills it.
+async fn lacks_room_to_flush(store: &Store) -> bool {
+    if store.unflushed_bytes() == 0 {
+        return false;
+    }
+    let store = store.clone();
+    // This fails only if it panics, which ends the process.
+    threads::spawn_blocking(move || !store.has_room_to_flush()).await.unwrap_or_default()
 }
 
 #[cfg(test)]

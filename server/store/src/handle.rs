@@ -157,6 +157,13 @@ impl Store {
         backend.unflushed_bytes()
     }
 
+    /// Returns whether [`Store::flush`] is likely to find enough space. After a flush that doesn't, the store takes no writes until it
+    /// is opened again.
+    pub fn has_room_to_flush(&self) -> bool {
+        let backend = self.shared.read().backend.clone();
+        backend.has_room_to_flush()
+    }
+
     /// Returns a position up to which the applied entries are known to be durable.
     pub fn flushed(&self) -> Position {
         *self.shared.flushed.lock()

@@ -125,6 +125,11 @@ pub trait Backend: View + Send + Sync {
         0
     }
 
+    /// Returns whether a flush is likely to find enough space on the disk.
+    fn has_room_to_flush(&self) -> bool {
+        true
+    }
+
     /// Rewrites the files without rows that were deleted or overwritten.
     fn compact(&self) -> Result<(), Error>;
 

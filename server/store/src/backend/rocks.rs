@@ -17,7 +17,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use quorate_machine::background::Slices;
 use quorate_machine::disk::{Disk, RealDisk};
-use quorate_machine::full_disk::{Patience, REWRITE_BYTES};
+use quorate_machine::full_disk::{Patience, REWRITE_BYTES, Space};
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
     DBCompressionType, FlushOptions, IngestExternalFileOptions, LogLevel, ReadOptions, SstFileWriter, WriteBatch,
@@ -55,6 +55,8 @@ const CACHED_ROWS: usize = 8192;
 const LEVEL_ZERO_FILES_MAX: i32 = 36;
 /// Unit of the numbers of blocks that the system returns.
 const DISK_BLOCK_BYTES: u64 = 512;
+/// Space that a flush needs beside that of its rows: the last blocks of each table, and the list of tables.
+const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 /// Number of bytes that a scan reads ahead.
 const READAHEAD_BYTES: usize = 1 << 20;
 
@@ -439,6 +441,11 @@ impl Backend for Rocks {
 
     fn unflushed_bytes(&self) -> u64 {
         self.sum_of_families(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+    }
+
+    fn has_room_to_flush(&self) -> bool {
+        let needed = self.unflushed_bytes() + FLUSH_OVERHEAD_BYTES;
+        Space::of(&self.discard.folder).map_or(true, |space| space.free >= needed)
     }
 
     fn compact(&self) -> Result<(), Error> {
