@@ -1,6 +1,7 @@
 //! Simulates clusters from seeds, and prints for each finding the command that repeats it.
 
 use std::io::{self, Write};
+use std::num::NonZero;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,14 +36,14 @@ struct Arguments {
     trace: bool,
     /// Number of seeds to simulate, each in a process of its own. By default, simulates until Ctrl-C.
     #[arg(long)]
-    seeds: Option<u64>,
+    seeds: Option<NonZero<u64>>,
     /// The first seed. By default 1 with --seeds, and otherwise another one each time.
     #[arg(long)]
     first: Option<u64>,
     /// Number of simulations at the same time. By default, one for each processor.
     #[arg(long)]
-    at_once: Option<usize>,
-    /// Simulated seconds for each seed. Nothing breaks in the first 4 and the last 14.
+    at_once: Option<NonZero<usize>>,
+    /// Simulated seconds for each seed, 20 to 86400. Nothing breaks in the first 4 and the last 14.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(20..=86_400))]
     seconds: u64,
 }
@@ -75,10 +76,10 @@ fn run_many(arguments: &Arguments) -> bool {
     let first = first.unwrap_or_else(|| if seeds.is_some() { 1 } else { any_seed() });
     println!("simulating from seed {first} on");
     let is_stopped = listen_for_interrupt();
-    let end = seeds.map_or(u64::MAX, |count| first.saturating_add(count));
-    let runs = (first..end).map(|seed| Run { seed, seconds }).take_while(|_| !is_stopped.load(Ordering::Relaxed));
+    let last = seeds.map_or(u64::MAX, |count| first.saturating_add(count.get() - 1));
+    let runs = (first..=last).map(|seed| Run { seed, seconds }).take_while(|_| !is_stopped.load(Ordering::Relaxed));
     let progress = Mutex::new((Tally::default(), Instant::now()));
-    runs::run_all(&program, at_once.unwrap_or_else(runs::processors), runs, |run, result| {
+    runs::run_all(&program, at_once.map_or_else(runs::processors, NonZero::get), runs, |run, result| {
         let (tally, told) = &mut *progress.lock();
         if let Some(finding) = tally.add(run, result) {
             println!("{finding}");
