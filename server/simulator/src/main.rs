@@ -79,7 +79,7 @@ fn run_many(arguments: &Arguments) -> bool {
     let last = seeds.map_or(u64::MAX, |count| first.saturating_add(count.get() - 1));
     let runs = (first..=last).map(|seed| Run { seed, seconds }).take_while(|_| !is_stopped.load(Ordering::Relaxed));
     let progress = Mutex::new((Tally::default(), Instant::now()));
-    runs::run_all(&program, at_once.map_or_else(runs::processors, NonZero::get), runs, |run, result| {
+    runs::run_all(&program, at_once.unwrap_or_else(runs::processors), runs, |run, result| {
         let (tally, told) = &mut *progress.lock();
         if let Some(finding) = tally.add(run, result) {
             println!("{finding}");

@@ -45,21 +45,21 @@ impl Run {
 }
 
 /// Returns how many simulations keep all processors busy.
-pub fn processors() -> usize {
-    thread::available_parallelism().map_or(1, NonZero::get)
+pub fn processors() -> NonZero<usize> {
+    thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN)
 }
 
 /// Simulates all `runs`, `at_once` at a time, and passes each result to `tell`. Ends early if the user presses Ctrl-C.
 pub fn run_all(
     program: &Path,
-    at_once: usize,
+    at_once: NonZero<usize>,
     runs: impl Iterator<Item = Run> + Send,
     tell: impl Fn(Run, io::Result<Report>) + Sync,
 ) {
     let runs = Mutex::new(runs);
     let next = || runs.lock().next();
     thread::scope(|scope| {
-        for _ in 0..at_once.max(1) {
+        for _ in 0..at_once.get() {
             scope.spawn(|| {
                 while let Some(run) = next() {
                     match run.report(program) {

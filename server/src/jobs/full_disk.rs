@@ -195,6 +195,7 @@ async fn free(raft: &raft::Handle, store: &Store, patience: &Patience) {
 
 /// Checks the disk now, because the result of the last regular check may be too old while another process fills it.
 async fn lacks_room_to_flush(store: &Store) -> bool {
+    // Without rows in memory there is nothing to check. A simulated store never reports any, so it needs no thread here.
     if store.unflushed_bytes() == 0 {
         return false;
     }
