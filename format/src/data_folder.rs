@@ -5,3 +5,51 @@ pub const MEMBER: &str = "member";
 
 /// Name of [`MEMBER`] while a restore writes it. The log may be in its place already, so a server must not start beside it.
 pub const RESTORING: &str = "member.restoring";
+
+/// File in [`MEMBER`] that has the format version of the data directory, as a decimal number. A directory without it has version 1.
+pub const FORMAT: &str = "format";
+
+/// The newest format version that this release can open, and the one that it writes.
+pub const FORMAT_VERSION: u32 = 1;
+
+/// Reason why a program must leave a data directory untouched.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FormatError {
+    #[error(
+        "it has format version {0}, and this release knows only versions up to {FORMAT_VERSION}. Use the release that wrote it, or a later \
+         one. The directory is unchanged"
+    )]
+    Newer(u64),
+    #[error(
+        "its file {MEMBER}/{FORMAT} has no format version, but {0:?}. Put the file back, or copy it from another member that runs the same \
+         release. The directory is unchanged"
+    )]
+    Invalid(String),
+}
+
+/// Checks the content of the file [`FORMAT`]. A later release may add lines after the version.
+pub fn check_format(content: &[u8]) -> Result<(), FormatError> {
+    let text = String::from_utf8_lossy(content);
+    let line = text.lines().next().unwrap_or_default().trim();
+    match line.parse::<u64>() {
+        Ok(version) if version > u64::from(FORMAT_VERSION) => Err(FormatError::Newer(version)),
+        Ok(1..) => Ok(()),
+        Ok(0) | Err(_) => Err(FormatError::Invalid(line.chars().take(40).collect())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_format_version_is_accepted() {
+        for known in ["1\n", "1", "1\r\n"] {
+            assert_eq!(check_format(known.as_bytes()), Ok(()), "{known:?}");
+        }
+        assert_eq!(check_format(b"2\nanything\n"), Err(FormatError::Newer(2)));
+        for invalid in ["", "0", "one"] {
+            assert_eq!(check_format(invalid.as_bytes()), Err(FormatError::Invalid(invalid.to_owned())));
+        }
+    }
+}
