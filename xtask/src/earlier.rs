@@ -1,5 +1,5 @@
-//! Builds the programs of an earlier release from the history of this repository. Tests upgrade them, and `e2e/samples/make` makes samples
-//! of what they store.
+//! Builds the programs of earlier releases from the history of this repository. Tests upgrade them, and `e2e/samples/make` makes samples of
+//! what they store.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -9,24 +9,39 @@ use crate::run::{self, Failure};
 use crate::test::QUICKLY;
 use crate::{build, clients, files, images};
 
+/// A release, and the programs of it that tests and samples need.
+struct Release {
+    commit: &'static str,
+    programs: &'static [&'static str],
+    /// Name of the link to its folder in `bin/`.
+    link: &'static str,
+}
+
 /// The first release whose data, packages and charts can be upgraded.
-const COMMIT: &str = "82d7c892abf8ce37058f331ef352fb96c2c7139c";
-const PROGRAMS: [&str; 5] = ["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"];
-/// Dependencies of which this checkout uses more features than the release.
+const FIRST: Release = Release {
+    commit: "82d7c892abf8ce37058f331ef352fb96c2c7139c",
+    programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
+    link: "earlier",
+};
+/// The release before this one. Its members and ours form one cluster during a rolling upgrade.
+const PREVIOUS: Release = Release {
+    commit: "90d04af5273ab521890a6f203ec40206875d4e9e",
+    programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup"],
+    link: "previous",
+};
+/// Dependencies of which this checkout uses more features than a release.
 const GROWN: [&str; 3] = ["aws-lc-sys", "libmimalloc-sys", "tonic"];
 /// Name of the operator's image.
 const IMAGE: &str = "earlier-operator";
 
-/// Builds the programs and the operator's image unless the cache has them. Links the image in `bin/images/`, and the release's charts as
-/// `bin/earlier-charts`. A checkout without history does without them, and the test says so.
+/// Builds the first release's programs and its operator's image unless the cache has them. Links the image in `bin/images/`, and the
+/// release's charts as `bin/earlier-charts`. A checkout without history does without them, and the test says so.
 pub fn build(place: &Place) -> Result<(), Failure> {
-    let mut known = run::command(place, "git", &["cat-file", "-e", COMMIT]);
-    if !known.stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
-        eprintln!("skipping the earlier release, because this checkout has no commit {COMMIT}");
+    if !FIRST.is_in_history(place) {
         return Ok(());
     }
     let release = programs(place)?;
-    let image = clients::complete(cache(place).join("image"), |folder| {
+    let image = clients::complete(FIRST.cache(place).join("image"), |folder| {
         images::lay_out(place, &release, &folder.join("context"))?;
         images::archive(place, &place.checkout.join("Dockerfile"), "operator", IMAGE, folder)?;
         images::clear(folder)
@@ -36,52 +51,77 @@ pub fn build(place: &Place) -> Result<(), Failure> {
     run::link(&image.join(&file), &place.images(), &file)
 }
 
-/// Builds the programs unless the cache has them. Links their folder as `bin/earlier`, and returns it.
+/// Builds the first release's programs unless the cache has them. Links their folder as `bin/earlier`, and returns it.
 pub fn programs(place: &Place) -> Result<PathBuf, Failure> {
-    let folder = clients::complete(cache(place).join("programs"), |folder| make(place, folder))?;
-    run::link(&folder, &place.bin(), "earlier")?;
-    Ok(folder)
+    FIRST.provide(place)
 }
 
-fn cache(place: &Place) -> PathBuf {
-    place.cache.join("earlier").join(COMMIT)
-}
-
-/// Fills `folder` with the programs, without their line tables, and with the charts.
-fn make(place: &Place, folder: &Path) -> Result<(), Failure> {
-    let source = folder.join("source");
-    unpack(place, &source)?;
-    // Cargo reads `.cargo/` of the folder in which it runs, which is this checkout. With the same settings, it needn't compile many
-    // dependencies again.
-    let mut cargo = run::cargo(place, &["build", "--manifest-path"]);
-    cargo.arg(source.join("Cargo.toml")).args(QUICKLY);
-    for program in build::compile(place, cargo, &PROGRAMS)? {
-        let mut strip = run::command(place, "strip", &["--strip-debug", "-o"]);
-        strip.arg(folder.join(program.file_name().unwrap_or_default())).arg(&program);
-        run::run(strip)?;
+/// Builds the previous release's programs unless the cache has them, and links their folder as `bin/previous`. A checkout without history
+/// does without them, and the tests say so.
+pub fn previous(place: &Place) -> Result<(), Failure> {
+    if PREVIOUS.is_in_history(place) {
+        PREVIOUS.provide(place)?;
     }
-    std::fs::rename(source.join("charts"), folder.join("charts")).map_err(Failure::io("moving the charts"))?;
-    files::remove_folder(&source)
+    Ok(())
 }
 
-/// Writes the files of the release to `source`.
-fn unpack(place: &Place, source: &Path) -> Result<(), Failure> {
-    files::make_folder(source)?;
-    let mut extract = run::command(place, "sh", &["-c", r#"git archive "$1" | tar --extract --directory "$2""#]);
-    extract.args(["sh", COMMIT]).arg(source);
-    run::run(extract)?;
-    let manifest = source.join("Cargo.toml");
-    let adapted = adapt(&files::read(&manifest)?, &files::read(&place.checkout.join("Cargo.toml"))?);
-    files::write(&source.join("features.rs"), "")?;
-    files::write(&manifest, adapted)
+impl Release {
+    /// Returns whether this checkout has the release's commit. If not, says that the release is skipped.
+    fn is_in_history(&self, place: &Place) -> bool {
+        let mut known = run::command(place, "git", &["cat-file", "-e", self.commit]);
+        let is_known = known.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
+        if !is_known {
+            eprintln!("skipping an earlier release, because this checkout has no commit {}", self.commit);
+        }
+        is_known
+    }
+
+    fn provide(&self, place: &Place) -> Result<PathBuf, Failure> {
+        let folder = clients::complete(self.cache(place).join("programs"), |folder| self.make(place, folder))?;
+        run::link(&folder, &place.bin(), self.link)?;
+        Ok(folder)
+    }
+
+    fn cache(&self, place: &Place) -> PathBuf {
+        place.cache.join("earlier").join(self.commit)
+    }
+
+    /// Fills `folder` with the programs, without their line tables, and with the charts.
+    fn make(&self, place: &Place, folder: &Path) -> Result<(), Failure> {
+        let source = folder.join("source");
+        self.unpack(place, &source)?;
+        // Cargo reads `.cargo/` of the folder in which it runs, which is this checkout. With the same settings, it needn't compile many
+        // dependencies again.
+        let mut cargo = run::cargo(place, &["build", "--manifest-path"]);
+        cargo.arg(source.join("Cargo.toml")).args(QUICKLY);
+        for program in build::compile(place, cargo, self.programs)? {
+            let mut strip = run::command(place, "strip", &["--strip-debug", "-o"]);
+            strip.arg(folder.join(program.file_name().unwrap_or_default())).arg(&program);
+            run::run(strip)?;
+        }
+        std::fs::rename(source.join("charts"), folder.join("charts")).map_err(Failure::io("moving the charts"))?;
+        files::remove_folder(&source)
+    }
+
+    /// Writes the files of the release to `source`.
+    fn unpack(&self, place: &Place, source: &Path) -> Result<(), Failure> {
+        files::make_folder(source)?;
+        let mut extract = run::command(place, "sh", &["-c", r#"git archive "$1" | tar --extract --directory "$2""#]);
+        extract.args(["sh", self.commit]).arg(source);
+        run::run(extract)?;
+        let manifest = source.join("Cargo.toml");
+        let adapted = adapt(self.commit, &files::read(&manifest)?, &files::read(&place.checkout.join("Cargo.toml"))?);
+        files::write(&source.join("features.rs"), "")?;
+        files::write(&manifest, adapted)
+    }
 }
 
-/// Returns the release's `Cargo.toml` for a build in the target folder of this checkout, whose own is `present`.
-fn adapt(earlier: &str, present: &str) -> String {
+/// Returns the `Cargo.toml` of the release `commit` for a build in the target folder of this checkout, whose own is `present`.
+fn adapt(commit: &str, earlier: &str, present: &str) -> String {
     let profiles = |manifest: &str| manifest.find("\n[profile.").unwrap_or(manifest.len());
     // Cargo would take crates of the same name and version in another folder for those of this checkout. `Cargo.lock` has the old version,
     // so cargo writes it again and would refuse `--locked`.
-    let version = format!("\nversion = \"0.1.0-earlier-{}\"\n", &COMMIT[..7]);
+    let version = format!("\nversion = \"0.1.0-earlier-{}\"\n", &commit[..7]);
     let own = earlier[..profiles(earlier)].replacen("\nversion = \"0.1.0\"\n", &version, 1);
     // With other features or another profile, cargo would compile the dependencies again. An empty package asks for the same features.
     let package =
@@ -105,6 +145,6 @@ mod tests {
         let adapted = "[workspace.package]\nversion = \"0.1.0-earlier-82d7c89\"\n\n[workspace.dependencies]\nhttp = \"1\"\n\n\
             [package]\nname = \"features\"\nedition = \"2024\"\n\n[lib]\npath = \"features.rs\"\n\n[dependencies]\ntonic = \"2\"\n\n\
             [profile.release]\ncodegen-units = 4\n\n[profile.release.package]\n\"*\" = { debug = false }\n";
-        assert_eq!(adapt(earlier, present), adapted);
+        assert_eq!(adapt(FIRST.commit, earlier, present), adapted);
     }
 }

@@ -7,7 +7,7 @@
 //! - [`release`] makes packages, archives and images for users, for each [`processor`].
 //! - [`debian`] makes a Debian in which the tests install our package.
 //! - [`images`] builds archives of the container images for the tests' Kubernetes.
-//! - [`earlier`] builds the programs of an earlier release, and its operator's image.
+//! - [`earlier`] builds the programs of earlier releases, and an operator's image.
 //! - [`mod@test`] runs the tests in groups, and [`count`] counts them and lists the slowest.
 //! - [`verify`] runs the checks that a commit must pass, and repairs what can be repaired automatically.
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input.
@@ -75,6 +75,8 @@ enum Task {
     Images,
     /// Builds the programs of an earlier release, and its operator's image. Links them in bin/earlier/ and bin/images/.
     Earlier,
+    /// Builds the programs of the previous release, and links them in bin/previous/.
+    Previous,
     /// Makes the files of a release in bin/release/.
     Release {
         /// Processors to build for. All if omitted.
@@ -119,6 +121,7 @@ fn perform(task: Task) -> Result<(), Failure> {
         Task::Debian => debian::build(&place),
         Task::Images => images::build(&place),
         Task::Earlier => earlier::build(&place),
+        Task::Previous => earlier::previous(&place),
         Task::Release { processors } => release::make(&place, &processors),
         Task::Test { groups } => test::run(&place, &groups),
         Task::Verify => verify::verify(&place),

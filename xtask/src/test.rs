@@ -146,6 +146,7 @@ fn prepare(place: &Place, group: Group) -> Result<Command, Failure> {
             clients::build(place)?;
             schemathesis::build(place)?;
             azurite::build(place)?;
+            earlier::previous(place)?;
         }
         Group::Kubernetes => {
             images::build(place)?;
