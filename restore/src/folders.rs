@@ -14,7 +14,7 @@ pub struct Folders {
     /// The log's folder if it isn't in `member`.
     pub(crate) wal_dir: Option<PathBuf>,
     /// Folders that this restore has created, outermost first.
-    created: Vec<PathBuf>,
+    pub(crate) created: Vec<PathBuf>,
     locks: Vec<File>,
 }
 

@@ -18,7 +18,7 @@ pub(crate) const STAGED_LOG: &str = "restoring";
 /// more.
 pub(crate) const NOTE: &str = "restored-log";
 /// Folder that the root of a file system has.
-const LOST_AND_FOUND: &str = "lost+found";
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// What an unfinished restore has left in the folders of a new member.
 #[derive(Clone, Debug, Default)]

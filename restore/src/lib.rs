@@ -8,6 +8,7 @@
 //! - [`store`]: Quorate's own format.
 //! - [`Folders`]: locks the folders against other restores, and removes what a killed one has left.
 //! - [`Staging`]: the folder while it is being written. It gets its final name only when it is complete.
+//! - [`repair`]: copies an existing member to a new data directory, for `etcdutl repair`.
 
 mod cluster;
 pub mod database;
@@ -18,6 +19,7 @@ mod leases;
 mod leftovers;
 mod log;
 pub mod peer_url;
+pub mod repair;
 mod staging;
 pub mod store;
 

@@ -9,6 +9,7 @@ use std::{
 use super::{
     Session, failed,
     rewrite::{Database, own_store},
+    source,
 };
 use crate::{
     failure::Failure,
@@ -31,6 +32,7 @@ impl Defrag {
     pub(super) fn run(self, session: &Session) -> Result<(), Failure> {
         let data_dir = self.data_dir;
         let start = Instant::now();
+        source::check_format(Path::new(&data_dir)).map_err(failed)?;
         if let Some(store) = own_store(&data_dir) {
             let path = ("path", store.display().to_string().into());
             info("nothing to defragment: Quorate frees unused space automatically", vec![path]);

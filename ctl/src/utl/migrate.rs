@@ -6,9 +6,12 @@
 //! etcd also refuses to migrate if the log has requests that the target version doesn't know. The only one that 3.5
 //! doesn't know comes from etcd's own tests, so this isn't checked here.
 
+use std::path::Path;
+
 use super::{
     Session, failed,
     rewrite::{Database, MetaRow},
+    source,
 };
 use crate::{
     failure::Failure,
@@ -53,6 +56,7 @@ impl std::fmt::Display for Version {
 impl Migrate {
     pub(super) fn run(self, session: &Session) -> Result<(), Failure> {
         let target = Version::target(&self.target_version).map_err(Failure::bad_args)?;
+        source::check_format(Path::new(&self.data_dir)).map_err(failed)?;
         let database = Database::open(&self.data_dir, session.lock_timeout).map_err(failed)?;
         let current = current(&database).inspect_err(|_| {
             let text =

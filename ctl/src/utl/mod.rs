@@ -5,6 +5,7 @@ pub(crate) mod for_etcdctl;
 mod hash_kv;
 mod migrate;
 mod progress;
+mod repair;
 mod restore;
 mod rewrite;
 mod snapshot;
@@ -17,6 +18,7 @@ use std::{ffi::OsString, process::ExitCode, time::Duration};
 use clap::{CommandFactory, Parser, Subcommand};
 use quorate_restore::store;
 
+pub use self::repair::{Correction, RepairStore, Repaired};
 use crate::{
     command_line::{self, Help, Line, Read},
     completion::Completion,
@@ -27,7 +29,10 @@ use crate::{
 
 /// The arguments of etcdutl.
 #[derive(Parser)]
-#[command(name = "etcdutl", about = "Shows and restores snapshots, and defragments and migrates data folders of etcd")]
+#[command(
+    name = "etcdutl",
+    about = "Shows and restores snapshots, and defragments, migrates and repairs data directories"
+)]
 struct Cli {
     /// Time to wait for the lock on a database file; 0 means no limit
     #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = go::parse_duration)]
@@ -52,6 +57,7 @@ enum Command {
     Version(version::Version),
     Completion(Completion),
     Migrate(migrate::Migrate),
+    Repair(repair::Repair),
     Help(Help),
 }
 
@@ -73,15 +79,16 @@ impl Session {
     }
 }
 
-/// Runs etcdutl. The first of `args` is the program's name. `begin_store` makes the stores of restored members.
-pub fn run(args: Vec<OsString>, begin_store: store::Begin) -> ExitCode {
-    match parse_and_run(args, begin_store) {
+/// Runs etcdutl. The first of `args` is the program's name. `begin_store` makes the stores of restored members, and
+/// `repair_store` corrects damaged ones.
+pub fn run(args: Vec<OsString>, begin_store: store::Begin, repair_store: RepairStore) -> ExitCode {
+    match parse_and_run(args, begin_store, repair_store) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
 }
 
-fn parse_and_run(args: Vec<OsString>, begin_store: store::Begin) -> Result<(), Failure> {
+fn parse_and_run(args: Vec<OsString>, begin_store: store::Begin, repair_store: RepairStore) -> Result<(), Failure> {
     let program = command_line::define(Cli::command());
     let line = match Line::read(&program, args.into_iter().skip(1).collect())? {
         Read::Line(line) => line,
@@ -96,6 +103,7 @@ fn parse_and_run(args: Vec<OsString>, begin_store: store::Begin) -> Result<(), F
         Command::Version(version) => version.run(),
         Command::Completion(completion) => completion.run(program),
         Command::Migrate(migrate) => migrate.run(&session),
+        Command::Repair(repair) => repair.run(&session, repair_store),
         Command::Help(help) => help.run(&program),
     }
 }

@@ -8,12 +8,54 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_format::{bbolt::Reader, error_chain};
+use quorate_format::{
+    bbolt::Reader,
+    data_folder::{self, FORMAT, MEMBER},
+    error_chain,
+};
 
 use super::failed;
 use crate::{failure::Failure, go};
 
 const LOCK_RETRY: Duration = Duration::from_millis(50);
+
+/// Returns an error if a data directory has a format that this release doesn't know. Must be called before anything in it is changed.
+pub(super) fn check_format(data_dir: &Path) -> Result<(), String> {
+    let path = data_dir.join(MEMBER).join(FORMAT);
+    match fs::read(&path) {
+        Ok(content) => data_folder::check_format(&content)
+            .map_err(|error| format!("cannot use the data directory {}: {error}", data_dir.display())),
+        Err(error) if is_missing(&error) => Ok(()),
+        Err(error) => Err(format!("open {}: {}", path.display(), go::error_text(&error))),
+    }
+}
+
+/// Keeps servers from starting on a member until the returned files are closed. Creates nothing, so the member may be on a read-only disk.
+pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, limit: Duration) -> Result<Vec<File>, String> {
+    let member = data_dir.join(MEMBER);
+    let mut locks = Vec::new();
+    // A server locks both. Each of them may be missing.
+    for path in [member.join("LOCK"), wal_dir.map_or_else(|| member.join("wal"), Path::to_owned)] {
+        let file = match File::open(&path) {
+            Err(error) if is_missing(&error) => continue,
+            opened => opened.map_err(|error| format!("open {}: {}", path.display(), go::error_text(&error)))?,
+        };
+        match wait_for_lock(&file, File::try_lock_shared, limit) {
+            Ok(()) => locks.push(file),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                return Err(format!("{} is in use by another process: stop the member first", data_dir.display()));
+            }
+            // Some network file systems can't lock directories.
+            Err(_) if path.is_dir() => {}
+            Err(error) => return Err(format!("could not lock {}: {}", path.display(), go::error_text(&error))),
+        }
+    }
+    Ok(locks)
+}
+
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
 
 /// Opens a database for reading. Like bbolt, locks it against writers until the reader is dropped.
 pub(super) fn open_database(path: &str, lock_timeout: Duration) -> Result<Reader, Failure> {

@@ -19,6 +19,7 @@ mod metrics;
 mod mirror;
 mod openapi;
 mod reconnect;
+mod repair;
 mod rules;
 mod snapshot;
 mod surface;

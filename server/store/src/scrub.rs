@@ -48,6 +48,14 @@ impl Store {
         Ok(Scrub { store: self.clone(), copy, folder: folder.to_owned(), families_done: 0, from: Vec::new() })
     }
 
+    /// Checks that all rows can be read from disk, in the same way as a member that receives a snapshot. Records damage
+    /// that it finds. `folder` must not exist. It holds a temporary copy of the store.
+    pub fn verify(&self, folder: &Path) -> Result<(), Error> {
+        let read = self.checkpoint(folder).and_then(|_| self.prepare(folder)).map(drop);
+        self.disk().remove_dir_all(folder).map_err(Error::file(folder))?;
+        read.inspect_err(|error| self.damage().note(error))
+    }
+
     fn has_spare_space(&self, folder: &Path) -> bool {
         self.disk().has_room(folder.parent().unwrap_or(folder), SPARE_BYTES)
     }

@@ -1,10 +1,14 @@
-//! Makes the store of a restored member. This is the only part of the command-line tools that needs RocksDB, so it isn't in their library.
+//! Makes the store of a restored member, and repairs a damaged one. This is the only part of the command-line tools that needs RocksDB, so
+//! it isn't in their library.
 
 use std::path::Path;
 
+use quorate_ctl::utl::{Correction, Repaired};
+use quorate_format::error_chain;
 use quorate_restore::Error;
 use quorate_restore::database::Rows;
 use quorate_restore::store::Store;
+use quorate_store::repair::{Flip, Whole};
 use quorate_store::{Bucket, Import, Options};
 
 struct NewStore(Import);
@@ -13,6 +17,17 @@ struct NewStore(Import);
 pub(crate) fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
     let import = quorate_store::import(folder, &Options::default()).map_err(failed)?;
     Ok(Box::new(NewStore(import)))
+}
+
+/// Corrects the flipped bits of the store in a directory.
+pub(crate) fn repair(directory: &Path) -> Result<Repaired, String> {
+    let mut corrections = Vec::new();
+    let mut note = |Flip { path, byte, bit }: &Flip| {
+        corrections.push(Correction { path: path.clone(), byte: *byte, bit: *bit });
+    };
+    let Whole { applied, revision } =
+        quorate_store::repair::repair(directory, &mut note).map_err(|error| error_chain(&error))?;
+    Ok(Repaired { corrections, applied, revision })
 }
 
 impl Rows for NewStore {

@@ -6,6 +6,7 @@ mod concurrency;
 mod kv;
 mod leases;
 mod model;
+mod repairing;
 mod replay;
 mod scrubbing;
 mod snapshots;

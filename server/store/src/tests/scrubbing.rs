@@ -50,7 +50,7 @@ fn damage_is_found_in_a_store_whose_rows_are_in_its_cache() {
 
 /// The bits are in a block and in the footer of a table, and in the list of tables.
 #[test]
-fn a_flipped_bit_is_corrected_while_the_store_is_in_use() {
+fn a_flipped_bit_is_found_and_left_while_the_store_is_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let (place, copy) = (folder.path().join("store"), folder.path().join("copy"));
     let mut subject = Subject::in_folder(&place);
@@ -70,8 +70,9 @@ fn a_flipped_bit_is_corrected_while_the_store_is_in_use() {
         let right = byte();
         file.write_all_at(&[right ^ 4], at).unwrap();
         assert!(subject.store.verify(&copy).unwrap_err().is_loss(), "{at} of {}", path.display());
-        subject.store.mend(&copy).unwrap();
-        assert_eq!(byte(), right, "{at} of {}", path.display());
+        assert_eq!(byte(), right ^ 4, "{at} of {}", path.display());
+        file.write_all_at(&[right], at).unwrap();
+        subject.store.verify(&copy).unwrap();
         assert!(!copy.exists());
     }
 }

@@ -1,15 +1,15 @@
-//! Corrects single flipped bits in the files that lead RocksDB to its tables: `CURRENT` names the newest `MANIFEST-*`, which lists the
+//! Finds single flipped bits in the files that lead RocksDB to its tables: `CURRENT` names the newest `MANIFEST-*`, which lists the
 //! tables.
 //!
-//! A manifest consists of records in blocks of 32 KiB. A record's checksum covers its type and its payload. As in tables, another fault may
-//! look like a flipped bit by chance, so only a member that can't get the data from others should use this.
+//! A manifest consists of records in blocks of 32 KiB. A record's checksum covers its type and its payload.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use super::{error::Error, mend::flip_back};
+use super::Flip;
+use crate::error::Error;
 
 const BLOCK_BYTES: usize = 32 << 10;
 /// Size of a record's checksum (4 bytes), the length of its payload (2) and its type (1).
@@ -19,22 +19,16 @@ const TYPE: usize = 6;
 /// The polynomial of CRC-32C, with reversed bits.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// Flips back a wrong bit in these files of the database in `rows`. Returns false if they have no such fault.
-pub fn mend_manifest(rows: &Path) -> Result<bool, Error> {
+/// Returns a flipped bit in these files of the database in `rows`. Returns an error if they can't be read.
+pub(super) fn find(rows: &Path) -> Result<Option<Flip>, Error> {
+    let read = |path: &Path| fs::read(path).map_err(Error::file(path));
     let current = rows.join("CURRENT");
-    let Ok(text) = fs::read(&current) else { return Ok(false) };
-    match named_by(&text, rows) {
-        Some(manifest) => correct(&manifest, wrong_bit),
-        None => correct(&current, |text| wrong_bit_of_name(text, rows)),
-    }
-}
-
-/// Flips the bit of a file that `find` returns. Returns false if it finds no bit.
-fn correct(path: &Path, find: impl FnOnce(&[u8]) -> Option<usize>) -> Result<bool, Error> {
-    let content = fs::read(path).map_err(Error::file(path))?;
-    let Some(bit) = find(&content) else { return Ok(false) };
-    flip_back(path, bit as u64, content[bit / 8] ^ (1 << (bit % 8))).map_err(Error::file(path))?;
-    Ok(true)
+    let text = read(&current)?;
+    let (bit, path) = match named_by(&text, rows) {
+        Some(manifest) => (wrong_bit(&read(&manifest)?), manifest),
+        None => (wrong_bit_of_name(&text, rows), current),
+    };
+    Ok(bit.map(|bit| Flip::at(path, 0, bit)))
 }
 
 /// Returns the manifest that the content of `CURRENT` names, if it exists.
@@ -117,7 +111,7 @@ fn bit_with_effect(bytes: usize, difference: u32) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Options, Store, mend};
+    use crate::{Options, Store, repair::repair};
 
     /// Returns the manifest of a store that was opened and closed, and the path of its `CURRENT`.
     fn closed(dir: &Path) -> (PathBuf, PathBuf) {
@@ -149,9 +143,9 @@ mod tests {
             fs::write(&path, flipped(&whole, 8 * 9 + 1)).unwrap();
             let refusal = Store::open(dir.path(), Options::default()).err().unwrap();
             assert!(refusal.is_loss(), "{refusal}");
-            assert!(mend(dir.path(), &refusal).unwrap());
+            repair(dir.path(), &mut |_| {}).unwrap();
             assert_eq!(fs::read(&path).unwrap(), whole);
-            assert!(!mend(dir.path(), &refusal).unwrap());
+            assert_eq!(find(&dir.path().join("rows-1")).unwrap(), None);
         }
         closed(dir.path());
     }

@@ -1,53 +1,33 @@
-//! Corrects single flipped bits in the footers of RocksDB's tables. A footer is the end of a table and leads to everything else in it.
+//! Finds single flipped bits in the footers of RocksDB's tables. A footer is the end of a table and leads to everything else in it.
 //!
 //! A footer has a checksum of its own, to which RocksDB adds a number that depends on the table and on the footer's offset.
 
-use std::{
-    fs::{self, File},
-    io,
-    os::unix::fs::FileExt,
-    path::Path,
-};
-
 use twox_hash::XxHash3_64;
 
-use super::{
-    error::Error,
-    mend::{flip_back, of_last},
-};
+use super::block::of_last;
 
-const BYTES: usize = 53;
+pub(super) const BYTES: usize = 53;
 /// The number of the checksum type XXH3, and the mark of a footer that has a checksum.
 const BEGINNING: [u8; 5] = [4, 0x3e, 0, 0x7a, 0];
 /// Offset of the checksum. Its four bytes count as zeros when it is calculated.
 const CHECKSUM: usize = 5;
 /// Offset of the table's part of the number that is added.
 const TABLE: usize = 9;
+/// Offset of the metaindex's size.
+const METAINDEX: usize = 13;
 
-/// Flips back a wrong bit in the footer of one of the tables in `rows`. Returns false if no footer has such a fault.
-pub fn mend_footer(rows: &Path) -> Result<bool, Error> {
-    for file in fs::read_dir(rows).map_err(Error::file(rows))? {
-        let path = file.map_err(Error::file(rows))?.path();
-        let is_table = path.extension().is_some_and(|extension| extension == "sst");
-        if is_table && correct(&path).map_err(Error::file(&path))? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// Returns the size of the metaindex, which is the block before the footer.
+pub(super) fn metaindex_bytes(footer: &[u8; BYTES]) -> u64 {
+    number(footer, METAINDEX).into()
 }
 
-fn correct(table: &Path) -> io::Result<bool> {
-    let file = File::open(table)?;
-    let Some(offset) = file.metadata()?.len().checked_sub(BYTES as u64) else { return Ok(false) };
-    let mut footer = [0; BYTES];
-    file.read_exact_at(&mut footer, offset)?;
-    let Some(bit) = wrong_bit(&footer, offset) else { return Ok(false) };
-    flip_back(table, 8 * offset + bit as u64, flipped(&footer, bit)[bit / 8])?;
-    Ok(true)
+/// Returns the number that is added to the checksum of the table's block or footer at `offset`.
+pub(super) fn added(footer: &[u8; BYTES], offset: u64) -> u32 {
+    number(footer, TABLE) ^ (offset as u32).wrapping_add((offset >> 32) as u32)
 }
 
 /// Returns the bit whose flip makes a footer right. `None` if the footer is right already, or has other damage.
-fn wrong_bit(footer: &[u8; BYTES], offset: u64) -> Option<usize> {
+pub(super) fn wrong_bit(footer: &[u8; BYTES], offset: u64) -> Option<usize> {
     if is_right(footer, offset) {
         return None;
     }
@@ -60,12 +40,11 @@ fn flipped(footer: &[u8; BYTES], bit: usize) -> [u8; BYTES] {
     footer
 }
 
-fn is_right(footer: &[u8; BYTES], offset: u64) -> bool {
+pub(super) fn is_right(footer: &[u8; BYTES], offset: u64) -> bool {
     let mut covered = *footer;
     covered[CHECKSUM..CHECKSUM + 4].fill(0);
     let [data @ .., last] = &covered;
-    let added = number(footer, TABLE) ^ (offset as u32).wrapping_add((offset >> 32) as u32);
-    let checksum = (XxHash3_64::oneshot(data) as u32 ^ of_last(*last)).wrapping_add(added);
+    let checksum = (XxHash3_64::oneshot(data) as u32 ^ of_last(*last)).wrapping_add(added(footer, offset));
     footer.starts_with(&BEGINNING) && number(footer, CHECKSUM) == checksum
 }
 
@@ -75,12 +54,15 @@ fn number(footer: &[u8; BYTES], at: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
+    use std::{
+        fs,
+        path::{Path, PathBuf},
+    };
 
     use quorate_format::position::Position;
 
     use super::*;
-    use crate::{Options, Store, apply, mend};
+    use crate::{Options, Store, apply, repair::repair};
 
     /// Writes a store, closes it, and returns the path of one of its tables.
     fn table_of_closed_store(dir: &Path) -> PathBuf {
@@ -116,7 +98,7 @@ mod tests {
             let refusal = Store::open(dir.path(), Options::default()).err().unwrap();
             let said = quorate_format::error_chain(&refusal);
             assert!(refusal.is_loss() && said.contains(".sst") && !said.contains("MANIFEST"), "{said}");
-            assert!(mend(dir.path(), &refusal).unwrap(), "bit {bit}");
+            repair(dir.path(), &mut |_| {}).unwrap();
             assert!(fs::read(&table).unwrap() == whole, "bit {bit}");
         }
         drop(Store::open(dir.path(), Options::default()).unwrap());

@@ -1,0 +1,118 @@
+//! `etcdutl repair`
+//!
+//! [`quorate_restore::repair`] makes the copy, and the program's [`RepairStore`] corrects the store in it.
+
+use std::{
+    fmt::Display,
+    path::{Path, PathBuf},
+};
+
+use quorate_format::{data_folder::MEMBER, error_chain, position::Position};
+use quorate_restore::repair::{Error, MemberCopy, Original};
+
+use super::{Session, failed, progress::Progress, source};
+use crate::{failure::Failure, log::warn, output};
+
+/// Copies a data directory, and corrects single flipped bits in the copy's store
+///
+/// This is for a stopped member whose data no other member has. The original stays unchanged.
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct Repair {
+    /// Required. Data directory of the damaged member
+    #[arg(long, value_name = "DIR")]
+    data_dir: String,
+
+    /// Required. New data directory to write; it must be empty or not exist
+    #[arg(long, value_name = "DIR")]
+    output_dir: String,
+
+    /// The member's --wal-dir, if it has one. Its WAL is copied to member/wal in the new data directory
+    #[arg(long, default_value = "", value_name = "DIR")]
+    wal_dir: String,
+}
+
+/// Function that corrects the store in a directory and reads all of it. It comes from the program, because it needs RocksDB.
+pub type RepairStore = fn(&Path) -> Result<Repaired, String>;
+
+/// A store that can be read completely.
+#[derive(Clone, Debug)]
+pub struct Repaired {
+    pub corrections: Vec<Correction>,
+    pub applied: Position,
+    pub revision: i64,
+}
+
+/// A bit that was flipped back.
+#[derive(Clone, Debug)]
+pub struct Correction {
+    pub path: PathBuf,
+    pub byte: u64,
+    pub bit: u8,
+}
+
+impl Repair {
+    pub(super) fn run(self, session: &Session, repair_store: RepairStore) -> Result<(), Failure> {
+        if self.data_dir.is_empty() || self.output_dir.is_empty() {
+            return Err(Failure::bad_args("--data-dir and --output-dir must not be empty"));
+        }
+        let data_dir = Path::new(&self.data_dir);
+        let wal_dir = (!self.wal_dir.is_empty()).then(|| Path::new(&self.wal_dir));
+        let _locks = source::lock_member(data_dir, wal_dir, session.lock_timeout).map_err(failed)?;
+        source::check_format(data_dir).map_err(failed)?;
+        let say = |error: Error| failed(error_chain(&error));
+        let original = Original::list(data_dir, wal_dir).map_err(say)?;
+        let copy = MemberCopy::begin(&original, Path::new(&self.output_dir), |path, error| {
+            let fields = vec![("path", path.display().to_string().into()), ("error", error.to_string().into())];
+            warn("failed to remove the files of a failed repair", fields);
+        });
+        let copy = copy.map_err(say)?;
+        let mut progress = Progress::new("copying", original.size_bytes());
+        copy.fill(&mut |bytes| progress.add(bytes as usize)).map_err(say)?;
+        drop(progress);
+
+        let store = copy.store();
+        // The copy is gone when the user reads the reason, so it must name the files of the original.
+        let of_original = |text: &str| {
+            text.replace(&*store.to_string_lossy(), &data_dir.join(MEMBER).join("store").to_string_lossy())
+        };
+        let repaired = repair_store(&store).map_err(|reason| self.beyond_repair(of_original(&reason)))?;
+        copy.check_continues(repaired.applied).map_err(|reason| self.beyond_repair(reason))?;
+        copy.publish().map_err(say)?;
+        output::write(self.report(&repaired, &store, original.has_wal()).as_bytes())
+    }
+
+    fn beyond_repair(&self, reason: impl Display) -> Failure {
+        let Self { data_dir, output_dir, wal_dir: _ } = self;
+        failed(format!(
+            "the store can't be repaired: {reason}\n{data_dir} is unchanged, and {output_dir} has no copy. Move {data_dir} to a safe \
+             place, and restore a snapshot with `etcdutl snapshot restore`"
+        ))
+    }
+
+    /// Returns the corrections and the next steps. `store` is the directory in which the corrections were made.
+    fn report(&self, repaired: &Repaired, store: &Path, has_wal: bool) -> String {
+        let (Self { data_dir, output_dir, wal_dir }, Repaired { corrections, applied: _, revision }) = (self, repaired);
+        let mut lines = Vec::new();
+        for Correction { path, byte, bit } in corrections {
+            let file = path.strip_prefix(store).unwrap_or(path).display();
+            lines.push(format!("Corrected bit {bit} of byte {byte} in {MEMBER}/store/{file}"));
+        }
+        lines.push(match corrections.len() {
+            0 => format!(
+                "Nothing in the store is damaged. It has revision {revision}, and {output_dir} is a plain copy."
+            ),
+            _ => format!("The store in {output_dir} can be read completely. It has revision {revision}."),
+        });
+        lines.push(format!("{data_dir} is unchanged. Never run members on both directories."));
+        let flag = match (has_wal, wal_dir.is_empty()) {
+            (true, true) => "",
+            (true, false) => " and without --wal-dir: the copy has the WAL in member/wal",
+            (false, _) => " and the same --wal-dir as before, if it had one: the copy has no WAL",
+        };
+        lines.push(format!("To use the copy, start the member with --data-dir {output_dir}{flag}."));
+        if !corrections.is_empty() {
+            lines.push("Then save a snapshot, and check the disk and the memory of this machine.".to_owned());
+        }
+        lines.join("\n") + "\n"
+    }
+}

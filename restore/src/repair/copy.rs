@@ -1,0 +1,138 @@
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use quorate_format::data_folder::{MEMBER, RESTORING};
+use quorate_format::position::Position;
+use quorate_wal::{Options, Wal};
+
+use super::original::Entry;
+use super::{Error, Original, STORE, WAL};
+use crate::leftovers::{exists, sync};
+use crate::staging::TellLeftover;
+use crate::{Folders, Leftovers};
+
+/// A copy of a member under the temporary name of a restore, beside which no server starts. Dropping it before [`MemberCopy::publish`] removes it.
+#[must_use = "a copy that isn't published disappears"]
+pub struct MemberCopy<'a> {
+    original: &'a Original,
+    folders: Folders,
+    /// Temporary name of `member`.
+    member: PathBuf,
+    tell_leftover: TellLeftover,
+}
+
+impl<'a> MemberCopy<'a> {
+    /// Checks and locks the new data directory, and removes what a killed run has left in it. Copies nothing yet.
+    pub fn begin(original: &'a Original, data_dir: &Path, tell_leftover: TellLeftover) -> Result<Self, Error> {
+        if original.overlaps(data_dir) {
+            return Err(Error::Nested(data_dir.to_owned()));
+        }
+        let check_empty = || match exists(data_dir) && !Leftovers::find(data_dir, None).are_all_in(data_dir) {
+            true => Err(Error::NotEmpty(data_dir.to_owned())),
+            false => Ok(()),
+        };
+        check_empty()?;
+        let folders = Folders::lock(data_dir, None)?;
+        // The process that held the lock before may have made a member.
+        check_empty()?;
+        check_space(data_dir, original.size_bytes())?;
+        let member = data_dir.join(RESTORING);
+        DirBuilder::new().mode(0o700).create(&member).map_err(Error::write(&member))?;
+        Ok(Self { original, folders, member, tell_leftover })
+    }
+
+    /// Copies and syncs all files. Calls `progress` with the size in bytes of each one.
+    pub fn fill(&self, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        for Entry { from, to, about } in self.original.entries.iter().skip(1) {
+            let to = self.member.join(to);
+            let copied = match about.is_dir() {
+                true => DirBuilder::new().mode(0o700).create(&to),
+                false => copy_file(from, &to).map(&mut *progress),
+            };
+            copied.map_err(|source| Error::Copy { from: from.clone(), to, source })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the directory of the copied store.
+    pub fn store(&self) -> PathBuf {
+        self.member.join(STORE)
+    }
+
+    /// Returns an error if entries are missing between the store's last one and the WAL. A store that has lost the end of its manifest can be
+    /// read without an error, but has an older state. Damage to the WAL itself is left to the server, which can continue without it.
+    pub fn check_continues(&self, applied: Position) -> Result<(), Error> {
+        let (wal, options) = (self.member.join(WAL), Options::default());
+        match Wal::owner(&wal, &options).map(|owner| Wal::readable(&wal, owner, applied, &options)) {
+            Some(Err(quorate_wal::Error::Purged { first_index: first, .. })) => {
+                Err(Error::StoreTooOld { applied: applied.index, first })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives the copy the owners and permissions of the original, and then its final name.
+    pub fn publish(self) -> Result<(), Error> {
+        for Entry { from: _, to, about } in self.original.entries.iter().rev() {
+            let path = self.member.join(to);
+            inherit(&path, about).and_then(|()| sync(&path)).map_err(Error::write(&path))?;
+        }
+        for created in &self.folders.created {
+            inherit(created, &self.original.about).map_err(Error::write(created))?;
+        }
+        let data_dir = &self.folders.data_dir;
+        self.folders.sync_names().map_err(Error::write(data_dir))?;
+        let member = data_dir.join(MEMBER);
+        fs::rename(&self.member, &member).map_err(Error::write(&member))?;
+        sync(data_dir).map_err(Error::write(data_dir)).inspect_err(|_| {
+            // A failed run must leave no member.
+            if let Err(error) = fs::rename(&member, &self.member) {
+                (self.tell_leftover)(&member, &error);
+            }
+        })
+    }
+}
+
+impl Drop for MemberCopy<'_> {
+    fn drop(&mut self) {
+        if let Err((path, error)) = Leftovers::of_unfinished(&self.folders.data_dir, None).remove() {
+            (self.tell_leftover)(path, &error);
+        }
+    }
+}
+
+fn check_space(data_dir: &Path, wanted_bytes: u64) -> Result<(), Error> {
+    // Some file systems report no size. If one of them is too small, the copy fails later.
+    let Some(disk) = rustix::fs::statvfs(data_dir).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
+    let free_blocks = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+    let free_bytes = free_blocks.saturating_mul(disk.f_frsize);
+    match free_bytes < wanted_bytes {
+        true => Err(Error::NoSpace { path: data_dir.to_owned(), free_bytes, wanted_bytes }),
+        false => Ok(()),
+    }
+}
+
+/// Writes a new file, never a link, because a correction would change the original too. Returns its size in bytes.
+fn copy_file(from: &Path, to: &Path) -> io::Result<u64> {
+    let mut copy = File::options().write(true).create_new(true).mode(0o600).open(to)?;
+    let bytes = io::copy(&mut File::open(from)?, &mut copy)?;
+    copy.sync_all()?;
+    Ok(bytes)
+}
+
+/// Administrators repair as root, but servers run as other users.
+fn inherit(path: &Path, original: &Metadata) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    let of_owner = if original.is_dir() { 0o700 } else { 0o600 };
+    let owned = chown(path, Some(original.uid()), Some(original.gid()));
+    for changed in [owned, fs::set_permissions(path, Permissions::from_mode(original.mode() | of_owner))] {
+        match changed {
+            // Only root can give files away, and not all file systems have owners.
+            Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {}
+            changed => changed?,
+        }
+    }
+    Ok(())
+}

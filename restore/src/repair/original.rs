@@ -1,0 +1,130 @@
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use quorate_format::data_folder::MEMBER;
+use quorate_format::wal::SegmentName;
+
+use super::{Error, STORE, WAL};
+use crate::leftovers::{LOST_AND_FOUND, parent};
+
+/// A member's files are at most four levels deep. Symbolic links can form a loop.
+const DEPTH_MAX: usize = 8;
+const ENTRIES_MAX: usize = 1_000_000;
+/// Beginnings of the names in `member` that a server doesn't need at a start: reserved space, and snapshots in transit.
+const TEMPORARY: [&str; 3] = ["reserve", "outgoing-", "incoming-"];
+/// The WAL's next segments, which are empty.
+const SPARE_SEGMENTS: [&str; 2] = ["0.tmp", "1.tmp"];
+
+/// The files of a stopped member.
+#[derive(Debug)]
+pub struct Original {
+    data_dir: PathBuf,
+    /// Metadata of the data directory.
+    pub(super) about: Metadata,
+    /// Each directory comes before its content. The first one is `member`.
+    pub(super) entries: Vec<Entry>,
+}
+
+/// A file or directory to copy.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) from: PathBuf,
+    /// Path below `member` in the copy.
+    pub(super) to: PathBuf,
+    pub(super) about: Metadata,
+}
+
+impl Original {
+    /// Lists the files. Follows symbolic links, so that the copy shares nothing with the original. A WAL in `wal_dir` becomes `member/wal`.
+    pub fn list(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        let about = fs::metadata(data_dir).map_err(Error::read(data_dir))?;
+        let member = data_dir.join(MEMBER);
+        let store = member.join(STORE);
+        if !store.try_exists().map_err(Error::read(&store))? {
+            return Err(Error::NoStore(store));
+        }
+        let mut original = Self { data_dir: data_dir.to_owned(), about, entries: Vec::new() };
+        original.add(&member, Path::new(""))?;
+        // The server ignores `member/wal` if it has the flag.
+        let wal = wal_dir.map_or_else(|| member.join(WAL), Path::to_owned);
+        if wal_dir.is_some() || wal.exists() {
+            original.add(&wal, Path::new(WAL))?;
+        }
+        if wal_dir.is_some() && !original.has_wal() {
+            return Err(Error::NoWal(wal));
+        }
+        Ok(original)
+    }
+
+    fn add(&mut self, from: &Path, to: &Path) -> Result<(), Error> {
+        if to.components().count() > DEPTH_MAX || self.entries.len() == ENTRIES_MAX {
+            return Err(Error::Endless(from.to_owned()));
+        }
+        let about = fs::metadata(from).map_err(Error::read(from))?;
+        let is_dir = about.is_dir();
+        if !is_dir && !about.is_file() {
+            return Err(Error::Special(from.to_owned()));
+        }
+        self.entries.push(Entry { from: from.to_owned(), to: to.to_owned(), about });
+        if is_dir {
+            for entry in fs::read_dir(from).map_err(Error::read(from))? {
+                let name = entry.map_err(Error::read(from))?.file_name();
+                if !is_left_out(to, &name.to_string_lossy()) {
+                    self.add(&from.join(&name), &to.join(&name))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the size of all files to copy.
+    pub fn size_bytes(&self) -> u64 {
+        self.entries.iter().filter(|entry| entry.about.is_file()).map(|entry| entry.about.len()).sum()
+    }
+
+    /// Returns whether the copy gets a WAL.
+    pub fn has_wal(&self) -> bool {
+        let is_segment = |name: &Path| name.to_string_lossy().parse::<SegmentName>().is_ok();
+        self.entries.iter().any(|entry| entry.to.strip_prefix(WAL).is_ok_and(is_segment))
+    }
+
+    /// Returns whether writing to `path`, which need not exist, could change the original.
+    pub(super) fn overlaps(&self, path: &Path) -> bool {
+        let own = || self.entries.iter().filter(|entry| entry.about.is_dir());
+        let around = enclosing(path);
+        let is_inside = own().map(|entry| &entry.about).chain([&self.about]).any(|about| around.contains(&id(about)));
+        let mut own_paths = own().map(|entry| &entry.from).chain([&self.data_dir]);
+        is_inside || fs::metadata(path).is_ok_and(|about| own_paths.any(|own| enclosing(own).contains(&id(&about))))
+    }
+}
+
+/// `directory` is a path below `member` in the copy.
+fn is_left_out(directory: &Path, name: &str) -> bool {
+    name == LOST_AND_FOUND
+        || match directory.to_str() {
+            Some("") => name == WAL || TEMPORARY.iter().any(|start| name.starts_with(start)),
+            // `--wal-dir` may be the data directory itself.
+            Some(WAL) => name == MEMBER || SPARE_SEGMENTS.contains(&name),
+            _ => false,
+        }
+}
+
+/// Returns the ids of the directory at `path` and of all that contain it. Paths wouldn't do: links and mounts give a directory several.
+fn enclosing(path: &Path) -> Vec<(u64, u64)> {
+    let mut at = path;
+    while !at.exists() && parent(at) != at {
+        at = parent(at);
+    }
+    let (mut at, mut ids) = (at.to_owned(), Vec::new());
+    // The root is its own parent.
+    while let Some(found) = fs::metadata(&at).ok().map(|about| id(&about)).filter(|found| ids.last() != Some(found)) {
+        ids.push(found);
+        at.push("..");
+    }
+    ids
+}
+
+fn id(about: &Metadata) -> (u64, u64) {
+    (about.dev(), about.ino())
+}

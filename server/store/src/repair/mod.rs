@@ -1,0 +1,99 @@
+//! Corrects single flipped bits in the files of a closed store. Only `etcdutl repair` does this, and only to a copy.
+//!
+//! If a single bit has flipped, flipping it back makes a checksum right again. In a block with other damage, flipping some bit may also give the
+//! right checksum by chance, and the block then contains wrong data. The probability is the block's number of bits divided by 2^32: one in
+//! 130,000 for 4 KiB. So this is an administrator's decision, for data that no other member has.
+//!
+//! [`manifest`], [`table`] and [`block`] find the bits, and change nothing.
+
+mod block;
+mod flip;
+mod footer;
+mod manifest;
+mod table;
+
+use std::{
+    fs::File,
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+use quorate_format::position::Position;
+
+use crate::{backend::Family, error::Error, open, options::Options, snapshot::folder::Folder};
+
+/// Maximum number of bits to correct. More of them mean that the disk has a larger fault.
+const FLIPS_MAX: usize = 100;
+
+/// A flipped bit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Flip {
+    pub path: PathBuf,
+    /// Offset in the file.
+    pub byte: u64,
+    /// From 0 for the lowest bit to 7.
+    pub bit: u8,
+}
+
+/// The state of a store whose rows could all be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Whole {
+    pub applied: Position,
+    pub revision: i64,
+}
+
+/// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them. Returns an error if the
+/// store has other damage. Writes to the files in place, so they must not be links to those of another store.
+pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&Flip)) -> Result<Whole, Error> {
+    let options = Options::default();
+    let rows = Folder::open(options.engine.disk(), dir)?.rows();
+    let mut flips = 0;
+    loop {
+        let flip = match find_in_structure(&rows)? {
+            Some(flip) => flip,
+            None => match read_all(&rows, &options) {
+                Ok(whole) => return Ok(whole),
+                Err(damage) => block::find(&rows, &damage)?.ok_or(damage)?,
+            },
+        };
+        if flips == FLIPS_MAX {
+            return Err(Error::Damaged(format!("more than {FLIPS_MAX} bits have flipped")));
+        }
+        flip.undo().map_err(Error::file(&flip.path))?;
+        corrected(&flip);
+        flips += 1;
+    }
+}
+
+/// Returns a flipped bit in the parts that lead RocksDB to the rows. They must be right before it reads them: it takes a manifest's record with a
+/// wrong length for a torn write, and opens an older state without an error.
+fn find_in_structure(rows: &Path) -> Result<Option<Flip>, Error> {
+    manifest::find(rows)?.map_or_else(|| table::find(rows), |flip| Ok(Some(flip)))
+}
+
+/// Reads and decodes all rows. Opens them only for reading, because RocksDB otherwise removes the tables that a damaged manifest doesn't list.
+fn read_all(rows: &Path, options: &Options) -> Result<Whole, Error> {
+    let backend = options.engine.open_for_reading(rows, options)?;
+    // Of these families, a start reads only single rows.
+    for family in [Family::Meta, Family::Auth] {
+        open::for_each(&*backend, family, |_, _| Ok(()))?;
+    }
+    let state = open::restore(backend)?;
+    Ok(Whole { applied: state.applied, revision: state.revision })
+}
+
+impl Flip {
+    /// `bit` counts from the lowest bit of the byte at `offset`.
+    fn at(path: PathBuf, offset: u64, bit: usize) -> Self {
+        Self { path, byte: offset + (bit / 8) as u64, bit: (bit % 8) as u8 }
+    }
+
+    fn undo(&self) -> io::Result<()> {
+        let file = File::options().read(true).write(true).open(&self.path)?;
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, self.byte)?;
+        file.write_all_at(&[byte[0] ^ (1 << self.bit)], self.byte)?;
+        file.sync_all()
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds single flipped bits in the parts that describe a table: its footer, the metaindex before it, and the blocks that the metaindex lists.
+//!
+//! RocksDB decodes a table's properties before it verifies their checksum, so its error may name neither the block nor the table.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt,
+    path::Path,
+};
+
+use quorate_format::protobuf::take_varint;
+
+use super::{Flip, block, footer};
+use crate::error::Error;
+
+/// Returns a flipped bit in one of the tables in `rows`.
+pub(super) fn find(rows: &Path) -> Result<Option<Flip>, Error> {
+    for file in fs::read_dir(rows).map_err(Error::file(rows))? {
+        let path = file.map_err(Error::file(rows))?.path();
+        let is_table = path.extension().is_some_and(|extension| extension == "sst");
+        if is_table && let Some((offset, bit)) = find_in(&path).map_err(Error::file(&path))? {
+            return Ok(Some(Flip::at(path, offset, bit)));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the offset of the damaged part, and the bit in it. Follows only parts whose checksums are right.
+fn find_in(table: &Path) -> io::Result<Option<(u64, usize)>> {
+    let file = File::open(table)?;
+    let Some(end) = file.metadata()?.len().checked_sub(footer::BYTES as u64) else { return Ok(None) };
+    let mut footer = [0; footer::BYTES];
+    file.read_exact_at(&mut footer, end)?;
+    if !footer::is_right(&footer, end) {
+        return Ok(footer::wrong_bit(&footer, end).map(|bit| (end, bit)));
+    }
+    let metaindex_bytes = footer::metaindex_bytes(&footer);
+    let Some(metaindex) = end.checked_sub(metaindex_bytes + block::TRAILER_BYTES as u64) else { return Ok(None) };
+    let mut left = vec![(metaindex, metaindex_bytes)];
+    while let Some((offset, bytes)) = left.pop() {
+        if offset.saturating_add(bytes) > end {
+            return Ok(None);
+        }
+        let mut content = vec![0; bytes as usize + block::TRAILER_BYTES];
+        file.read_exact_at(&mut content, offset)?;
+        let stored = block::written(&content).wrapping_sub(footer::added(&footer, offset));
+        if !block::is_right(&content, stored) {
+            return Ok(block::correct(&mut content, stored).map(|bit| (offset, bit)));
+        }
+        if offset == metaindex {
+            left = listed(&content[..bytes as usize]).unwrap_or_default();
+            left.retain(|(offset, _)| *offset < metaindex);
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the offset and size of each block in a metaindex. Its entries are followed by a list of 32-bit numbers, and by the length of that list.
+fn listed(metaindex: &[u8]) -> Option<Vec<(u64, u64)>> {
+    let (rest, numbers) = metaindex.split_last_chunk()?;
+    let mut entries = rest.get(..rest.len().checked_sub(4 * u32::from_le_bytes(*numbers) as usize)?)?;
+    let mut blocks = Vec::new();
+    while !entries.is_empty() {
+        let _shared_name_bytes = take_varint(&mut entries)?;
+        let (name_bytes, value_bytes) = (take_varint(&mut entries)?, take_varint(&mut entries)?);
+        let (mut value, rest) = entries.get(name_bytes as usize..)?.split_at_checked(value_bytes as usize)?;
+        blocks.push((take_varint(&mut value)?, take_varint(&mut value)?));
+        entries = rest;
+    }
+    Some(blocks)
+}

@@ -1,0 +1,96 @@
+//! Flipped bits of a closed store are corrected.
+
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+use super::*;
+use crate::repair::{Flip, Whole, repair};
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+/// Writes a store with two tables of keys, and closes it. Returns its state and its files.
+fn closed(dir: &Path) -> (Whole, Files) {
+    let mut subject = Subject::in_folder(dir);
+    for key in 0..60 {
+        subject.put(&format!("key {key}"), &format!("value {key}").repeat(10));
+        if key % 50 == 9 {
+            subject.store.flush().unwrap();
+        }
+    }
+    let whole = Whole { applied: subject.store.applied(), revision: subject.store.revision() };
+    drop(subject);
+    (whole, files(dir))
+}
+
+fn files(dir: &Path) -> Files {
+    let paths = fs::read_dir(dir.join("rows-1")).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+fn flip(path: &Path, byte: usize, bit: u8) -> Flip {
+    let mut content = fs::read(path).unwrap();
+    content[byte] ^= 1 << bit;
+    fs::write(path, content).unwrap();
+    Flip { path: path.to_owned(), byte: byte as u64, bit }
+}
+
+fn repaired(dir: &Path) -> Result<(Whole, Vec<Flip>), Error> {
+    let mut flips = Vec::new();
+    Ok((repair(dir, &mut |flip| flips.push(flip.clone()))?, flips))
+}
+
+fn named<'a>(files: &'a Files, parts: &'a [&str]) -> impl Iterator<Item = (&'a PathBuf, &'a Vec<u8>)> {
+    files.iter().filter(|(path, _)| parts.iter().any(|part| path.file_name().unwrap().to_string_lossy().contains(part)))
+}
+
+#[test]
+fn an_intact_store_stays_as_it_is() {
+    let dir = tempfile::tempdir().unwrap();
+    let (whole, before) = closed(dir.path());
+    assert_eq!(repaired(dir.path()).unwrap(), (whole, Vec::new()));
+    assert!(files(dir.path()) == before);
+}
+
+/// The step in the table is small enough that each kind of block gets a flipped bit.
+#[test]
+fn a_flipped_bit_is_corrected_anywhere_in_a_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let (whole, before) = closed(dir.path());
+    let table = named(&before, &[".sst"]).max_by_key(|(_, content)| content.len()).unwrap();
+    let others = named(&before, &["MANIFEST-", "CURRENT"]).map(|file| (file, 97));
+    for ((path, content), step) in others.chain([(table, 29)]) {
+        for byte in (0..content.len()).rev().step_by(step) {
+            let flipped = flip(path, byte, (byte % 8) as u8);
+            let found = repaired(dir.path()).unwrap_or_else(|error| panic!("{flipped:?}: {error:?}"));
+            assert_eq!(found, (whole, vec![flipped]));
+        }
+    }
+    assert!(files(dir.path()) == before);
+}
+
+#[test]
+fn flipped_bits_in_all_files_are_corrected_together() {
+    let dir = tempfile::tempdir().unwrap();
+    let (whole, before) = closed(dir.path());
+    let mut flipped = Vec::new();
+    for (path, content) in named(&before, &[".sst", "MANIFEST-"]) {
+        flipped.extend([flip(path, 10, 1), flip(path, content.len() - 20, 2)]);
+    }
+    let (found, flips) = repaired(dir.path()).unwrap();
+    assert_eq!((found, flips.len()), (whole, flipped.len()));
+    assert!(files(dir.path()) == before);
+}
+
+#[test]
+fn other_damage_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, before) = closed(dir.path());
+    for (path, content) in named(&before, &[".sst", "MANIFEST-", "CURRENT"]) {
+        for byte in [7, 8] {
+            flip(path, byte, 1);
+        }
+        assert!(repaired(dir.path()).is_err(), "two bits of {}", path.display());
+        fs::remove_file(path).unwrap();
+        assert!(repaired(dir.path()).is_err(), "without {}", path.display());
+        fs::write(path, content).unwrap();
+    }
+}
