@@ -56,7 +56,8 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         }
     }
     let mut table = format!(
-        "One member and a snapshot with {} MiB of values of 4 KiB; medians of {}, in seconds.\n\n\
+        "One member and a snapshot with {} MiB of values of 4 KiB; medians of {}, in seconds. Quorate restores with \
+         `--native-format`.\n\n\
          | server | `etcdutl snapshot restore` | first start | together |\n|---|---:|---:|---:|\n",
         arguments.mib, arguments.rounds
     );
@@ -80,7 +81,7 @@ async fn restore(flavour: Flavour, snapshot: &Path) -> Result<(f64, f64), Error>
     let mut cluster = Cluster::builder(flavour, 1).flag("--quota-backend-bytes=8589934592").prepare()?;
     let list = cluster.initial_cluster().to_owned();
     let member = cluster.member(0);
-    let arguments = [
+    let mut arguments = vec![
         "snapshot".to_owned(),
         "restore".to_owned(),
         snapshot.to_string_lossy().into_owned(),
@@ -89,6 +90,9 @@ async fn restore(flavour: Flavour, snapshot: &Path) -> Result<(f64, f64), Error>
         format!("--initial-cluster={list}"),
         format!("--initial-advertise-peer-urls={}", member.peer_url()),
     ];
+    if flavour == Flavour::Quorate {
+        arguments.push("--native-format".to_owned());
+    }
     let began = Instant::now();
     Ctl::etcdutl(flavour)?.limit(STEP_LIMIT).run(&arguments).await?.success()?;
     let restore = began.elapsed().as_secs_f64();

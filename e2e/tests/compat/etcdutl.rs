@@ -127,3 +127,25 @@ async fn errors_in_command_lines_are_reported_as_by_upstream() {
     let differences = difference("usage", &expected.await, &got.await);
     assert!(differences.is_empty(), "{differences}");
 }
+
+#[tokio::test]
+async fn every_command_refuses_a_newer_format_by_name_and_changes_nothing() {
+    let mut cluster = holey().await;
+    let (data_dir, new) = (cluster.member(0).data_dir(), cluster.folder().join("new"));
+    let (mark, database) = (data_dir.join("member/format"), data_dir.join("member/snap/db"));
+    fs::write(&mark, "4000\n").unwrap();
+    let before = fs::read(&database).unwrap();
+    let flag = format!("--data-dir={}", data_dir.display());
+    for command in [
+        &["defrag"][..],
+        &["migrate", "--target-version=3.6", "--force"],
+        &["repair", "--output-dir", new.to_str().unwrap()],
+        &["snapshot", "restore", database.to_str().unwrap(), "--skip-hash-check"],
+    ] {
+        let output = run(Flavour::Quorate, &[command, &[&flag]].concat()).await;
+        assert!(output.code == 1 && output.stderr.contains("it has format version 4000"), "{command:?}: {output:?}");
+    }
+    assert!(fs::read(&database).unwrap() == before && !new.exists());
+    fs::write(&mark, "1\n").unwrap();
+    run(Flavour::Quorate, &["defrag", &flag]).await.success().unwrap();
+}

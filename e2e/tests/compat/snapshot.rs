@@ -53,7 +53,7 @@ async fn save(cluster: &Cluster, client: Flavour, file: &Path) {
 }
 
 /// Restores the snapshot to the data folder of a prepared member, and starts the member.
-async fn restore(server: Flavour, utl: Flavour, file: &Path) -> Cluster {
+async fn restore(server: Flavour, utl: Flavour, file: &Path, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::builder(server, 1).prepare().unwrap();
     let peer_url = cluster.member(0).peer_url();
     let data_dir = cluster.member(0).data_dir();
@@ -71,10 +71,11 @@ async fn restore(server: Flavour, utl: Flavour, file: &Path) -> Cluster {
         "--initial-advertise-peer-urls",
         &peer_url,
     ];
-    if (utl, server) == (Flavour::Quorate, Flavour::Upstream) {
-        arguments.push("--etcd-format");
-    }
+    arguments.extend(flags);
     Ctl::etcdutl(utl).unwrap().run(&arguments).await.unwrap().success().unwrap();
+    let is_native = flags.contains(&"--native-format");
+    let written = ["member/store", "member/snap/db"].map(|name| data_dir.join(name).exists());
+    assert_eq!(written, [is_native, !is_native]);
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
     // Our server doesn't use etcd's database file. It must not leave an outdated file at a place where users look for
@@ -84,12 +85,16 @@ async fn restore(server: Flavour, utl: Flavour, file: &Path) -> Cluster {
 }
 
 async fn check(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto: Flavour) {
+    check_with(from, saved_by, restored_by, onto, &[]).await;
+}
+
+async fn check_with(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto: Flavour, flags: &[&str]) {
     let source = Cluster::single(from).await.unwrap();
     fill(&mut source.client().await.unwrap()).await;
     let file = source.folder().join("snapshot.db");
     save(&source, saved_by, &file).await;
     let expected = contents(&source).await;
-    let restored = restore(onto, restored_by, &file).await;
+    let restored = restore(onto, restored_by, &file, flags).await;
     assert_eq!(contents(&restored).await, expected);
     // The restored member must also accept writes.
     let put = restored.client().await.unwrap().put("after", "v", None).await.unwrap();
@@ -114,6 +119,16 @@ async fn our_snapshot_restores_with_our_tools_onto_our_server() {
 #[tokio::test]
 async fn a_folder_restored_by_our_etcdutl_starts_an_upstream_server() {
     check(Flavour::Upstream, Flavour::Upstream, Flavour::under_test(), Flavour::Upstream).await;
+}
+
+#[tokio::test]
+async fn the_flag_for_the_default_format_is_still_accepted() {
+    check_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Upstream, &["--etcd-format"]).await;
+}
+
+#[tokio::test]
+async fn a_directory_in_the_native_format_starts_our_server() {
+    check_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Quorate, &["--native-format"]).await;
 }
 
 #[tokio::test]

@@ -76,16 +76,22 @@ pub(super) struct Restore {
           hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
     mark_compacted: bool,
 
-    /// Make a folder on which etcd starts too. Quorate then has to copy all data at its first start
+    /// Write the format on which both etcd and Quorate start. This is the default
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true",
           hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
     etcd_format: bool,
+
+    /// Write Quorate's own format, which saves copying all data at the first start. etcd can't start on it
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true",
+          hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
+    native_format: bool,
 }
 
 impl Restore {
-    /// Restores the snapshot. Without `begin_store`, the folder gets etcd's format in any case.
+    /// Restores the snapshot. Without `begin_store`, `--native-format` is refused.
     pub(super) fn run(self, begin_store: Option<store::Begin>) -> Result<(), Failure> {
         let plan = Plan::new(self, begin_store)?;
+        source::check_format(&plan.data_dir).map_err(failed)?;
         plan.check_folders().map_err(failed)?;
         info("restoring snapshot", plan.log_fields());
         perform(&plan)?;

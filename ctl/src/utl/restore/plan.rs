@@ -38,6 +38,7 @@ impl Plan {
             bump_revision,
             mark_compacted,
             etcd_format,
+            native_format,
         } = flags;
         let Ok([snapshot]) = <[String; 1]>::try_from(args) else {
             return Err(Failure::bad_args("snapshot restore requires exactly one argument"));
@@ -45,6 +46,14 @@ impl Plan {
         if (bump_revision > 0) != mark_compacted {
             return Err(Failure::bad_args("--mark-compacted required if --bump-revision > 0"));
         }
+        let format = match (native_format, etcd_format, begin_store) {
+            (false, _, _) => Format::Etcd,
+            (true, true, _) => {
+                return Err(Failure::bad_args("--native-format and --etcd-format can't be used together"));
+            }
+            (true, false, None) => return Err(Failure::bad_args("--native-format needs `etcdutl snapshot restore`")),
+            (true, false, Some(begin)) => Format::Quorate(begin),
+        };
         let or = |given: String, default: &str| if given.is_empty() { default.to_owned() } else { given };
         let (name, token) = (or(name, NAME), or(initial_cluster_token, TOKEN));
         let (list, urls) = (or(initial_cluster, CLUSTER), or(initial_advertise_peer_urls, PEER_URLS));
@@ -52,7 +61,6 @@ impl Plan {
         let wal_dir = if wal_dir.is_empty() { data_dir.join("member").join("wal") } else { PathBuf::from(wal_dir) };
         let cluster = Cluster::from_flags(&list, &token, &urls, &name).map_err(failed)?;
         let bump_revision = mark_compacted.then_some(bump_revision);
-        let format = begin_store.filter(|_| !etcd_format).map_or(Format::Etcd, Format::Quorate);
         Ok(Self {
             snapshot,
             cluster,

@@ -207,3 +207,19 @@ fn flags_that_need_each_other_come_together() {
     let failure = restore(folder.path(), &[]).unwrap_err();
     assert!(failure.text().ends_with("snapshot.db: no such file or directory"), "{}", failure.text());
 }
+
+#[test]
+fn the_native_format_is_written_only_on_request() {
+    let is_native = |flags: &[&str], begin: Option<store::Begin>| {
+        let cli = Cli::try_parse_from([&["restore", "file"], flags].concat()).unwrap();
+        let plan = Plan::new(cli.restore, begin).map_err(|failure| failure.exit())?;
+        Ok(matches!(plan.format, quorate_restore::Format::Quorate(_)))
+    };
+    let begin: Option<store::Begin> = Some(|_| Err(Error::Store("unused".into())));
+    for flags in [&[][..], &["--etcd-format"], &["--etcd-format=false"], &["--etcd-format", "--native-format=false"]] {
+        assert_eq!(is_native(flags, begin), Ok(false), "{flags:?}");
+    }
+    assert_eq!(is_native(&["--native-format"], begin), Ok(true));
+    assert_eq!(is_native(&["--native-format", "--etcd-format"], begin), Err(crate::failure::Exit::BadArgs));
+    assert_eq!(is_native(&["--native-format"], None), Err(crate::failure::Exit::BadArgs));
+}
