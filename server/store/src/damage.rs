@@ -49,7 +49,7 @@ impl Damage {
         self.0.borrow().as_ref().is_some_and(|found| found.may_pass)
     }
 
-    /// Clears the record after all damage was repaired, or has passed.
+    /// Clears the record after an error has passed.
     pub fn forget(&self) {
         self.0.send_replace(None);
     }

@@ -75,7 +75,7 @@ fn find_in_structure(rows: &Path) -> Result<Option<Flip>, Error> {
 /// Reads and decodes all rows. Opens them only for reading, because RocksDB otherwise removes the tables that a damaged manifest doesn't list.
 fn read_all(rows: &Path, options: &Options) -> Result<Whole, Error> {
     let backend = options.engine.open_for_reading(rows, options)?;
-    // Of these families, a start reads only single rows.
+    // A start reads only single rows of these families.
     for family in [Family::Meta, Family::Auth] {
         open::for_each(&*backend, family, |_, _| Ok(()))?;
     }
