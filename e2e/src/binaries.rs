@@ -86,6 +86,11 @@ pub fn earlier_charts() -> Option<PathBuf> {
     Some(own_dir().join("earlier-charts")).filter(|folder| folder.is_dir())
 }
 
+/// Returns the path of the previous release's server, which `cargo xtask previous` builds. Only checkouts with history have it.
+pub fn previous_etcd() -> Option<PathBuf> {
+    Some(own_dir().join("previous/etcd")).filter(|program| program.is_file())
+}
+
 /// Returns the path of a file that `make release` writes, by the beginning and the end of its name. In between is the version.
 pub fn released(start: &str, end: &str) -> Result<PathBuf, Error> {
     let folder = repository().join("bin/release");

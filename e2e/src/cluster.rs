@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::Error;
 use crate::binaries::Flavour;
+use crate::link::Link;
 use crate::member::{Member, connect};
 use crate::wait::{self, Look};
 
@@ -72,9 +73,13 @@ impl Builder {
             self.flags.iter().for_each(|flag| member.flag(flag.clone()));
             members.push(member);
         }
-        let initial_cluster = members.iter().map(Member::initial_entry).collect::<Vec<_>>().join(",");
-        Ok(Cluster { members, initial_cluster, folder })
+        Ok(Cluster { initial_cluster: list(&members), members, folder })
     }
+}
+
+/// Returns the value of `--initial-cluster` for these members.
+fn list(members: &[Member]) -> String {
+    members.iter().map(Member::initial_entry).collect::<Vec<_>>().join(",")
 }
 
 impl Cluster {
@@ -86,6 +91,48 @@ impl Cluster {
     /// Starts a cluster of one member.
     pub async fn single(flavour: Flavour) -> Result<Cluster, Error> {
         Cluster::builder(flavour, 1).start().await
+    }
+
+    /// Makes the other members connect to member `at` through a link. Call it before the first start.
+    pub async fn link(&mut self, at: usize) -> Result<Link, Error> {
+        let link = self.members[at].link().await?;
+        self.initial_cluster = list(&self.members);
+        Ok(link)
+    }
+
+    /// Does the same as [`Cluster::link`] for all members.
+    pub async fn link_all(&mut self) -> Result<Vec<Link>, Error> {
+        let mut links = Vec::new();
+        for at in 0..self.members.len() {
+            links.push(self.link(at).await?);
+        }
+        Ok(links)
+    }
+
+    /// Starts the first `count` members as a cluster without the others, and waits until each is healthy.
+    pub async fn launch_first(&mut self, count: usize) -> Result<(), Error> {
+        let first = &mut self.members[..count];
+        let list = list(first);
+        first.iter_mut().try_for_each(|member| member.start(&list))?;
+        for member in first {
+            member.ready().await?;
+        }
+        Ok(())
+    }
+
+    /// Adds member `at` as a voter as soon as the cluster allows it, and returns its id. [`Cluster::launch`] then makes it join, if it is
+    /// the last member.
+    pub async fn add(&mut self, at: usize) -> Result<u64, Error> {
+        let peer_url = self.members[at].peer_url();
+        let mut client = self.members[self.leader().await?].client().await?;
+        self.members[at].flag("--initial-cluster-state=existing");
+        wait::until("the addition of a member", LEADER_LIMIT, async || {
+            Ok(match client.member_add([peer_url.clone()], None).await {
+                Ok(added) => Look::Yes(added.member().map_or(0, etcd_client::Member::id)),
+                Err(error) => Look::NotYet(error.to_string()),
+            })
+        })
+        .await
     }
 
     /// Starts or restarts member `at` without waiting. [`Member::ready`] waits until it is healthy.
@@ -142,6 +189,21 @@ impl Cluster {
     /// Waits until all running members agree on a leader, and returns its index in [`Cluster::members`].
     pub async fn leader(&self) -> Result<usize, Error> {
         wait::until("agreement on a leader", LEADER_LIMIT, async || Ok(self.look_for_leader().await)).await
+    }
+
+    /// Moves the leadership to member `at`.
+    pub async fn lead(&self, at: usize) -> Result<(), Error> {
+        let id = self.members[at].id().await?;
+        wait::until(&format!("the leadership of {}", self.members[at].name()), LEADER_LIMIT, async || {
+            let leader = self.leader().await?;
+            if leader == at {
+                return Ok(Look::Yes(()));
+            }
+            // The leader refuses while the other member lags.
+            let moved = self.members[leader].client().await?.move_leader(id).await;
+            Ok(Look::NotYet(format!("{moved:?}")))
+        })
+        .await
     }
 
     async fn look_for_leader(&self) -> Look<usize> {

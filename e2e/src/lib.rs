@@ -11,15 +11,17 @@
 //! - [`browser`]: controls a real Chromium.
 //! - [`terminal`]: answers the questions of a tool on a terminal. [`transcript`]: normalises the output of two command lines.
 //! - [`surface`]: lists the flags, commands and metrics of a program, and writes the page of differences.
-//! - [`prometheus`]: evaluates etcd's alerting rules, and dashboards. [`link`]: a delayed connection between members.
+//! - [`prometheus`]: evaluates etcd's alerting rules, and dashboards. [`link`]: a slow or broken connection between members.
 //! - [`machines`]: a cluster with a network for each member, in which packets can be lost. [`disk`]: slow syncs.
 //! - [`root`]: runs programs in a root folder that has nothing else. [`debian`]: a Debian of its own, with systemd.
+//! - [`contents`]: shows whether a directory has changed.
 //! - [`cost`]: processor time and memory of a process, for the benchmarks.
 
 pub mod binaries;
 pub mod browser;
 pub mod certs;
 pub mod cluster;
+pub mod contents;
 pub mod cost;
 pub mod ctl;
 pub mod debian;

@@ -1,8 +1,8 @@
-//! A proxy that delays connections to a member.
+//! A proxy that delays, throttles or cuts connections to a member.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,8 +23,23 @@ const PIECE_BYTES: usize = 16 << 10;
 #[derive(Debug)]
 pub struct Link {
     port: Port,
-    delay_ms: Arc<AtomicU64>,
+    state: Arc<State>,
     task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    delay_ms: AtomicU64,
+    /// 0 means no limit.
+    bytes_per_second: AtomicU64,
+    is_cut: AtomicBool,
+    carried_bytes: AtomicU64,
+}
+
+impl State {
+    fn delay(&self) -> Duration {
+        Duration::from_millis(self.delay_ms.load(Ordering::Relaxed))
+    }
 }
 
 impl Link {
@@ -32,14 +47,34 @@ impl Link {
     pub async fn start(target: SocketAddr) -> Result<Link, Error> {
         let port = Port::reserve()?;
         let listener = TcpListener::bind(port.address()).await.map_err(Error::io("listening for a link"))?;
-        let delay_ms = Arc::new(AtomicU64::new(0));
-        let task = tokio::spawn(accept(listener, target, delay_ms.clone()));
-        Ok(Link { port, delay_ms, task })
+        let state = Arc::new(State::default());
+        let task = tokio::spawn(accept(listener, target, state.clone()));
+        Ok(Link { port, state, task })
     }
 
     /// Delays all data that is sent later by this time, in each direction.
     pub fn delay(&self, by: Duration) {
-        self.delay_ms.store(by.as_millis() as u64, Ordering::Relaxed);
+        self.state.delay_ms.store(by.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Limits the bandwidth of each connection in each direction. `None` removes the limit.
+    pub fn throttle(&self, bytes_per_second: Option<u64>) {
+        self.state.bytes_per_second.store(bytes_per_second.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Lets no data pass until [`Link::mend`] is called. Connections that send any are closed.
+    pub fn cut(&self) {
+        self.state.is_cut.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets data pass again.
+    pub fn mend(&self) {
+        self.state.is_cut.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns the number of bytes that the link has forwarded in both directions.
+    pub fn carried_bytes(&self) -> u64 {
+        self.state.carried_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the URL at which the link accepts connections.
@@ -54,27 +89,41 @@ impl Drop for Link {
     }
 }
 
-async fn accept(listener: TcpListener, target: SocketAddr, delay_ms: Arc<AtomicU64>) {
+async fn accept(listener: TcpListener, target: SocketAddr, state: Arc<State>) {
     // Dropped with the task, which closes all connections.
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
-        // If the member doesn't listen yet, the client must connect again.
-        let Ok(far) = TcpStream::connect(target).await else { continue };
-        let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-        connections.spawn(pass(near_in, far_out, delay_ms.clone()));
-        connections.spawn(pass(far_in, near_out, delay_ms.clone()));
+        while connections.try_join_next().is_some() {}
+        connections.spawn(forward(near, target, state.clone()));
     }
 }
 
-async fn pass(mut from: OwnedReadHalf, to: OwnedWriteHalf, delay_ms: Arc<AtomicU64>) {
+async fn forward(near: TcpStream, target: SocketAddr, state: Arc<State>) {
+    // On a real network, TCP's handshake takes a round trip before any data is sent.
+    tokio::time::sleep(2 * state.delay()).await;
+    // If the member doesn't listen yet, the client must connect again.
+    let Ok(far) = TcpStream::connect(target).await else { return };
+    // Nagle's algorithm would add up to 40 ms to the delay.
+    if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
+        return;
+    }
+    let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+    tokio::join!(pass(near_in, far_out, &state), pass(far_in, near_out, &state));
+}
+
+async fn pass(mut from: OwnedReadHalf, to: OwnedWriteHalf, state: &State) {
     let (sender, receiver) = mpsc::channel(PIECES);
     let arriving = arrive(receiver, to);
     let leaving = async move {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = from.read(&mut piece).await {
-            let due = Instant::now() + Duration::from_millis(delay_ms.load(Ordering::Relaxed));
-            if sender.send((due, piece[..length].to_vec())).await.is_err() {
+            let due = Instant::now() + state.delay();
+            if state.is_cut.load(Ordering::Relaxed) || sender.send((due, piece[..length].to_vec())).await.is_err() {
                 break;
+            }
+            state.carried_bytes.fetch_add(length as u64, Ordering::Relaxed);
+            if let limit @ 1.. = state.bytes_per_second.load(Ordering::Relaxed) {
+                tokio::time::sleep(Duration::from_secs_f64(length as f64 / limit as f64)).await;
             }
         }
     };

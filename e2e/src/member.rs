@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use etcd_client::{Client, ConnectOptions};
+use etcd_client::{Client, ConnectOptions, StatusResponse};
 
 use crate::Error;
 use crate::binaries::Flavour;
 use crate::health;
+use crate::link::Link;
 use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};
@@ -25,9 +26,15 @@ const THREADS: [&str; 2] = ["1", "4"];
 pub struct Member {
     name: String,
     flavour: Flavour,
+    /// Server to run instead of the flavour's.
+    program: Option<PathBuf>,
+    /// Command that runs the server, such as `strace` with its options.
+    wrapper: Vec<String>,
     folder: PathBuf,
     client: Port,
     peer: Port,
+    /// URL of a link in front of the peer port.
+    link_url: Option<String>,
     /// Port for health checks in plain text, if clients must use TLS.
     metrics: Option<Port>,
     peers_are_secured: bool,
@@ -42,9 +49,12 @@ impl Member {
         Ok(Member {
             name: name.to_owned(),
             flavour,
+            program: None,
+            wrapper: Vec::new(),
             folder: folder.to_owned(),
             client: Port::reserve()?,
             peer: Port::reserve()?,
+            link_url: None,
             metrics: None,
             peers_are_secured: false,
             flags: Vec::new(),
@@ -84,6 +94,24 @@ impl Member {
     /// Selects the binary for all later starts. The data folder stays.
     pub fn set_flavour(&mut self, flavour: Flavour) {
         self.flavour = flavour;
+        self.program = None;
+    }
+
+    /// Selects another release of the server for all later starts, until [`Member::set_flavour`] is called.
+    pub fn set_program(&mut self, program: &Path) {
+        self.program = Some(program.to_owned());
+    }
+
+    /// Makes all later starts run the server by this command, which must replace itself with the server. An empty one runs it directly.
+    pub fn wrap(&mut self, wrapper: &[&str]) {
+        self.wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
+    }
+
+    /// Puts a link in front of the peer port, and makes it the member's peer URL.
+    pub(crate) async fn link(&mut self) -> Result<Link, Error> {
+        let link = Link::start(self.peer.address()).await?;
+        self.link_url = Some(link.url());
+        Ok(link)
     }
 
     /// Returns the member's name in the cluster.
@@ -110,6 +138,10 @@ impl Member {
 
     /// Returns the URL for peers.
     pub fn peer_url(&self) -> String {
+        self.link_url.clone().unwrap_or_else(|| self.listen_peer_url())
+    }
+
+    fn listen_peer_url(&self) -> String {
         url(self.peers_are_secured, &self.peer)
     }
 
@@ -121,7 +153,15 @@ impl Member {
     /// Starts the process with this value of `--initial-cluster`, or without the flag if the value is empty. [`Member::ready`] waits until
     /// it is healthy.
     pub fn start(&mut self, initial_cluster: &str) -> Result<(), Error> {
-        let mut command = Command::new(self.flavour.etcd()?);
+        let program = self.program.clone().map_or_else(|| self.flavour.etcd(), Ok)?;
+        let mut command = match self.wrapper.split_first() {
+            Some((wrapper, options)) => {
+                let mut command = Command::new(wrapper);
+                command.args(options).arg(program);
+                command
+            }
+            None => Command::new(program),
+        };
         // The developer's environment variables, such as `ETCD_*` or proxy settings, must not affect the member.
         command.env_clear();
         if self.flavour == Flavour::Quorate
@@ -135,7 +175,7 @@ impl Member {
             .arg("--data-dir")
             .arg(self.data_dir())
             .args(["--listen-client-urls", &self.client_url(), "--advertise-client-urls", &self.client_url()])
-            .args(["--listen-peer-urls", &self.peer_url(), "--initial-advertise-peer-urls", &self.peer_url()])
+            .args(["--listen-peer-urls", &self.listen_peer_url(), "--initial-advertise-peer-urls", &self.peer_url()])
             .args(["--log-outputs", "stderr"])
             .args(&self.flags);
         if !initial_cluster.is_empty() {
@@ -191,6 +231,21 @@ impl Member {
     /// Returns a client that uses only this member.
     pub async fn client(&self) -> Result<Client, Error> {
         connect(&[self.endpoint()]).await
+    }
+
+    /// Returns the member's answer to `Status`.
+    pub async fn status(&self) -> Result<StatusResponse, Error> {
+        self.client().await?.status().await.map_err(Error::client(format!("the status of {}", self.name)))
+    }
+
+    /// Returns the id under which the member runs.
+    pub async fn id(&self) -> Result<u64, Error> {
+        Ok(self.status().await?.header().map_or(0, |header| header.member_id()))
+    }
+
+    /// Returns the status code and body of `GET path`, such as `/readyz` or `/metrics`.
+    pub async fn get(&self, path: &str) -> Result<(u16, String), Error> {
+        health::get(self.metrics.as_ref().unwrap_or(&self.client).address(), path).await
     }
 }
 

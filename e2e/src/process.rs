@@ -118,6 +118,18 @@ impl Process {
         self.signal(Signal::CONT)
     }
 
+    /// Ends the program that traces this process, such as `strace --daemonize`. The process continues.
+    pub fn end_tracer(&self) -> Result<(), Error> {
+        let what = format!("ending the tracer of {}", self.name);
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid().as_raw_nonzero()));
+        let status = status.map_err(Error::io(&what))?;
+        let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:")?.trim().parse().ok());
+        let Some(tracer) = tracer.and_then(Pid::from_raw) else {
+            return Err(Error::Answer { what, answer: "it has none".into() });
+        };
+        kill_process(tracer, Signal::TERM).map_err(|errno| Error::Io { what, source: errno.into() })
+    }
+
     fn signal(&self, signal: Signal) -> Result<(), Error> {
         kill_process(self.pid(), signal)
             .map_err(|errno| Error::Io { what: format!("sending {signal:?} to {}", self.name), source: errno.into() })

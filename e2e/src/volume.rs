@@ -1,5 +1,5 @@
-//! File systems in a separate mount namespace. One kind has a fixed size and can be filled by a test, the other kind is
-//! read-only.
+//! File systems in a separate mount namespace. They have a fixed size that a test can fill, report their size in an unusual
+//! way, or are read-only.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -24,6 +24,25 @@ impl Volume {
         let holder =
             namespace::hold("a volume", &["--mount"], setup, megabytes.to_string(), &folder.join("volume.log")).await?;
         Ok(Volume { holder })
+    }
+
+    /// Creates an empty file system that reports a size of 0, and no free blocks.
+    pub async fn without_size(folder: &Path) -> Result<Volume, Error> {
+        let setup = "mount -t ramfs -o mode=700 ramfs /mnt";
+        let holder = namespace::hold("a ramfs", &["--mount"], setup, "", &folder.join("ramfs.log")).await?;
+        Ok(Volume { holder })
+    }
+
+    /// Creates an ext4 on which all free blocks, about 1 GiB, are reserved for root. Returns `None` if this user can't mount an image.
+    pub async fn reserved_for_root(folder: &Path) -> Result<Option<Volume>, Error> {
+        if !rustix::process::geteuid().is_root() || !Path::new("/dev/loop-control").exists() {
+            return Ok(None);
+        }
+        let setup = r#"truncate --size=2G "$1" && mkfs.ext4 -q -m 50 -E lazy_itable_init,lazy_journal_init "$1" &&
+            mount -o loop,noinit_itable "$1" /mnt &&
+            fallocate --length $(($(stat --file-system --format '%a * %S' /mnt))) /mnt/filler"#;
+        let (image, log) = (folder.join("ext4.img"), folder.join("ext4.log"));
+        Ok(Some(Volume { holder: namespace::hold("an ext4", &["--mount"], setup, image, &log).await? }))
     }
 
     /// Mounts the folder `source` a second time, but read-only. `folder` receives the log.
