@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Signal, kill_process};
 
-const PREFIX: &str = "h/";
+pub const PREFIX: &str = "h/";
 const CLIENTS: usize = 8;
 const KEYS: u32 = 12;
 /// Duration of the fault injection.
@@ -22,7 +22,7 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
 /// Number of calls that must succeed between two faults, so that each fault happens under load.
 const CALLS_BETWEEN_FAULTS: u64 = 200;
 
-async fn more_calls(progress: &Progress, after: &str) {
+pub async fn more_calls(progress: &Progress, after: &str) {
     let goal = progress.acknowledged() + CALLS_BETWEEN_FAULTS;
     wait::until(&format!("{CALLS_BETWEEN_FAULTS} calls after {after}"), RECOVERY_LIMIT, async || {
         let now = progress.acknowledged();
@@ -33,7 +33,7 @@ async fn more_calls(progress: &Progress, after: &str) {
 }
 
 /// Stops the clients, reads the committed events from every member, and checks the history.
-async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
+pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
     let operations = traffic.stop().await.unwrap();
     let hashes = cluster.hashes().await.unwrap();
     let mut histories = Vec::new();

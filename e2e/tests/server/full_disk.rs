@@ -192,3 +192,39 @@ async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
     volume.free().unwrap();
     until_accepted(&mut client).await;
 }
+
+/// Checks that a single member on the volume accepts writes, also after it has flushed its store and restarted.
+async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
+    cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
+    for key in ["key 1", "key 2"] {
+        cluster.launch(0).unwrap();
+        // A member that takes its disk for full never becomes healthy, but answers reads.
+        let mut client = wait::until("an answer", LIMIT, async || {
+            let mut client = cluster.client().await?;
+            let got = client.get(key, None).await;
+            Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
+        })
+        .await
+        .unwrap();
+        put(&mut client, key, 1000).await.unwrap();
+        cluster.member(0).ready().await.unwrap();
+        cluster.member(0).terminate().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_file_system_that_reports_no_size_is_not_full() {
+    let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
+    let volume = Volume::without_size(cluster.folder()).await.unwrap();
+    takes_writes(cluster, &volume).await;
+}
+
+#[tokio::test]
+async fn root_writes_to_the_blocks_that_are_reserved_for_it() {
+    let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
+    let Some(volume) = Volume::reserved_for_root(cluster.folder()).await.unwrap() else {
+        println!("only root can mount an image, and only with loop devices, so nothing was tested");
+        return;
+    };
+    takes_writes(cluster, &volume).await;
+}
