@@ -94,7 +94,7 @@ pictures:
 	@scripts/claim-target
 	@$(XTASK) build
 	@$(XTASK) tools etcd
-	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --release --quiet --workspace --config .cargo/tests.toml --test server console::
+	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --release --quiet --workspace --config .cargo/checks.toml --config .cargo/tests.toml --test server console::
 
 cargo:
 	@scripts/install-packages build
@@ -112,7 +112,7 @@ simulate:
 	@scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
-	@cargo run --release --quiet --bin quorate-simulator -- $(ARGS)
+	@cargo run --release --quiet --config .cargo/checks.toml --bin quorate-simulator -- $(ARGS)
 
 mutants:
 	@scripts/install-packages build

@@ -9,13 +9,11 @@ use quorate_tls::address::Address;
 
 use crate::dial::Dial;
 
-/// Longest time for an answer, as in etcd.
-const ANSWER: Duration = Duration::from_secs(1);
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the answer from a peer URL, which may be that of a Unix socket. Returns `None` if there is no answer in time.
-pub async fn get(dial: &Dial, url: &str, path: &'static str) -> Option<Response<Bytes>> {
-    tokio::time::timeout(ANSWER, ask(dial, url, path)).await.ok().flatten()
+/// Returns the answer from a peer URL, which may be that of a Unix socket. Returns `None` if there is no answer within `limit`.
+pub async fn get(dial: &Dial, url: &str, path: &'static str, limit: Duration) -> Option<Response<Bytes>> {
+    tokio::time::timeout(limit, ask(dial, url, path)).await.ok().flatten()
 }
 
 async fn ask(dial: &Dial, url: &str, path: &'static str) -> Option<Response<Bytes>> {
@@ -31,6 +29,8 @@ mod tests {
     use tokio::net::{TcpListener, UnixListener};
 
     use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(30);
 
     /// Answers one request with its first line.
     async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
@@ -53,9 +53,9 @@ mod tests {
         tokio::spawn(async move { answer(by_socket.accept().await.unwrap().0).await });
         tokio::spawn(async move { answer(by_port.accept().await.unwrap().0).await });
         for url in [socket, format!("http://{port}")] {
-            let answer = get(&Dial::default(), &url, "/members").await.unwrap();
+            let answer = get(&Dial::default(), &url, "/members", LIMIT).await.unwrap();
             assert_eq!(answer.into_body(), "GET /members HTTP/1.1", "{url}");
         }
-        assert!(get(&Dial::default(), "unix:/nowhere", "/members").await.is_none());
+        assert!(get(&Dial::default(), "unix:/nowhere", "/members", LIMIT).await.is_none());
     }
 }

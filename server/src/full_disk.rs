@@ -13,7 +13,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 pub use quorate_machine::full_disk::{Patience, Space, has_room, is_cause_of, is_out_of_space};
 
-use crate::former;
+use crate::data_folder;
+use crate::disk::RealDisk;
 
 /// A running member keeps one in this many bytes of the reserve, so that it can start again if another program takes all the rest.
 const START_PART: u64 = 5;
@@ -139,7 +140,7 @@ impl Disks {
     /// Frees the reserve, and deletes other files that the member can do without.
     fn give_back(&self, data: Space) -> io::Result<()> {
         self.shrink_reserve(data, data.reserved() / START_PART)?;
-        if former::remove(&self.root)? {
+        if data_folder::remove_former(&RealDisk::default(), &self.root)? {
             tracing::warn!("the disk is full: deleted the old data that was kept when this member was replaced");
         }
         Ok(())

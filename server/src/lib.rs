@@ -17,7 +17,7 @@
 //! A read needs no log entry. `http/client/kv` waits until `raft/read` has confirmed that a quorum still follows the leader,
 //! and then reads from `store/kv`.
 //!
-//! `node` starts and connects these modules. `jobs` has background tasks, most of them for the leader. They change keys only by
+//! `node` starts and connects these modules, and `recovery` handles lost or damaged data. `jobs` has background tasks, most of them for the leader. They change keys only by
 //! proposing log entries.
 
 pub use quorate_config as config;
@@ -36,6 +36,7 @@ pub mod node;
 
 pub mod http;
 pub mod raft;
+pub mod recovery;
 
 pub mod discovery;
 pub mod jobs;
@@ -43,7 +44,6 @@ pub mod program;
 pub mod proxy;
 
 mod fetch;
-mod former;
 pub mod full_disk;
 mod go_flags;
 mod gzip;
@@ -53,6 +53,8 @@ pub mod memory;
 pub mod metrics;
 pub mod notify;
 pub mod open_files;
+mod own_address;
+pub mod process_id;
 pub mod telemetry;
 pub mod traffic;
 pub mod version;

@@ -48,6 +48,7 @@ impl Group {
             Group::InProcess => arguments.extend(["--workspace", "--lib", "--bins"]),
             _ => arguments.push("--workspace"),
         }
+        arguments.extend(CHECKED);
         if self != Group::Simulation {
             arguments.extend(QUICKLY);
         }
@@ -114,12 +115,14 @@ fn print(count: &Count, parts: &Parts) -> Result<(), Failure> {
 
 /// Options that make cargo compile our own crates without optimisation, which takes a fifth of the time. Only tests run the result.
 pub const QUICKLY: [&str; 2] = ["--config", ".cargo/tests.toml"];
+/// Options that give our own crates overflow checks and debug assertions.
+pub const CHECKED: [&str; 2] = ["--config", ".cargo/checks.toml"];
 
 /// Builds everything for all groups, with our crates and the foreign tools in parallel. Sequential builds would leave processors idle while
 /// the largest crates compile alone. Errors are ignored here: the group that needs the failed build repeats it and reports the error.
 fn build_everything(place: &Place) {
     let tests = ["build", "--release", "--workspace", "--tests", "--keep-going"];
-    let tests = [&tests[..], &QUICKLY].concat();
+    let tests = [&tests[..], &CHECKED, &QUICKLY].concat();
     let simulation = [&Group::Simulation.arguments()[..], &["--no-run"]].concat();
     std::thread::scope(|scope| {
         scope.spawn(|| {

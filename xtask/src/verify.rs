@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::place::Place;
 use crate::run::{self, Failure, cargo};
-use crate::test::QUICKLY;
+use crate::test::{CHECKED, QUICKLY};
 use crate::tidy;
 
 /// Version of cargo-deny, which checks licences, sources, and banned or duplicate crates.
@@ -51,7 +51,7 @@ pub fn fix(place: &Place) -> Result<(), Failure> {
     }
     // With the whole workspace, the dependencies have the features for which `make test` has compiled them.
     let transcripts = ["test", "--release", "--workspace", "--lib", "raft::transcript"];
-    let mut transcripts = cargo(place, &[&transcripts[..], &QUICKLY].concat());
+    let mut transcripts = cargo(place, &[&transcripts[..], &CHECKED, &QUICKLY].concat());
     transcripts.env("QUORATE_WRITE_TRANSCRIPTS", "1");
     run::run(transcripts)?;
     run::run(cargo(place, &["fmt", "--all"]))

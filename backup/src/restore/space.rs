@@ -19,8 +19,11 @@ pub(super) fn wanted_bytes(database_bytes: u64, changes_bytes: u64) -> u64 {
 pub(super) fn check(folder: &Path, wanted_bytes: u64) -> Result<(), Error> {
     let fail = |error: rustix::io::Errno| Error::Folder { path: folder.to_owned(), source: error.into() };
     let volume = rustix::fs::statvfs(folder).map_err(fail)?;
-    let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
-    match free_bytes < wanted_bytes {
+    // A file system reserves blocks for root.
+    let free_blocks = if rustix::process::geteuid().is_root() { volume.f_bfree } else { volume.f_bavail };
+    let free_bytes = free_blocks.saturating_mul(volume.f_frsize);
+    // Some file systems report no size.
+    match volume.f_blocks > 0 && free_bytes < wanted_bytes {
         true => Err(Error::NoSpace { path: folder.to_owned(), free_bytes, wanted_bytes }),
         false => Ok(()),
     }

@@ -32,7 +32,7 @@ pub use help::{COMMIT, git_sha, go_arch};
 pub use notice::Notice;
 pub use resolved::{
     AuthToken, AutoCompaction, Config, Discovery, DiscoveryKeys, DiscoveryUrl, InitialClusterState, Log, LogFormat,
-    LogLevel, LogOutput, LogRotation, Tls, TlsVersion, Tracing,
+    LogLevel, LogOutput, LogRotation, OnDataLoss, Tls, TlsVersion, Tracing,
 };
 pub use threads::threads;
 pub use url::{Scheme, Url};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::feature_gate::{FeatureGates, Gate};
 use super::given::Given;
-use super::resolved::{Config, InitialClusterState};
+use super::resolved::{Config, InitialClusterState, OnDataLoss};
 use super::table;
 use super::url::{self, Url};
 use super::value::{self, Value};
@@ -181,6 +181,7 @@ pub fn resolve(given: &Given, sources: &Sources, notices: &mut Vec<Notice>) -> R
         discovery_srv,
         discovery_srv_name: r.nonempty("discovery-srv-name")?,
         strict_reconfig_check: r.bool("strict-reconfig-check")?,
+        on_data_loss: if r.text("on-data-loss")? == "stop" { OnDataLoss::Stop } else { OnDataLoss::Replace },
         max_learners,
         force_new_cluster: r.bool("force-new-cluster")?,
         unsafe_no_fsync: r.bool("unsafe-no-fsync")?,

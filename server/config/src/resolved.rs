@@ -87,6 +87,8 @@ pub struct Config {
     pub discovery_srv_name: Option<String>,
     /// `--strict-reconfig-check`: refuses membership changes that would lose the quorum. Default true.
     pub strict_reconfig_check: bool,
+    /// `--on-data-loss`: default `replace`.
+    pub on_data_loss: OnDataLoss,
     /// `--max-learners`: maximum number of learners in the cluster. Default 1, at least 1.
     pub max_learners: usize,
     /// `--force-new-cluster`: makes this member the only one of its cluster, and keeps its data and identity. Default false.
@@ -155,6 +157,15 @@ pub struct Config {
 pub enum InitialClusterState {
     New,
     Existing,
+}
+
+/// What a member of a cluster does if its data is lost or damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnDataLoss {
+    /// It asks the other members to replace it by a new member.
+    Replace,
+    /// It exits with the reason, and keeps its data and its id.
+    Stop,
 }
 
 /// Rule by which the leader compacts automatically.

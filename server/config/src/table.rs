@@ -208,6 +208,7 @@ pub static FLAGS: &[Flag] = &[
     flag(Clustering, "discovery-srv", Text, "", Used, "DNS domain whose SRV records list the first members."),
     flag(Clustering, "discovery-srv-name", Text, "", Used, "Suffix of the service name in the SRV records of --discovery-srv."),
     flag(Clustering, "strict-reconfig-check", Bool, "true", Used, "Refuse membership changes that would lose the quorum."),
+    flag(Clustering, "on-data-loss", Choice(&["replace", "stop"]), "replace", Used, "What a member of a cluster does if its data is lost or damaged: have the others 'replace' it by a new member, or 'stop' with the reason."),
     flag(Clustering, "pre-vote", Bool, "true", Used, "Before an election, ask the other members whether they would vote, so that a returning member doesn't depose a healthy leader."),
     flag(Clustering, "auto-compaction-retention", Text, "0", Used, "History to keep: a duration (a bare number is hours), or a number of revisions. 0 turns compaction off."),
     flag(Clustering, "auto-compaction-mode", Text, "periodic", Used, "Meaning of --auto-compaction-retention: 'periodic' for a duration, 'revision' for a number of revisions."),

@@ -24,6 +24,9 @@ const LOG_BYTES: u64 = 2 * 64_000_000;
 /// Size of the reserve, which the member frees when the disk is full.
 const RESERVED_BYTES: u64 = 32 << 20;
 
+/// Stands for the space of a disk whose size is unknown. Sums with it don't overflow.
+const UNKNOWN_BYTES: u64 = 1 << 60;
+
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// Whether writers wait when the disk is full, instead of failing. All clones share the same state.
@@ -145,8 +148,17 @@ pub struct Space {
 impl Space {
     pub fn of(folder: &Path) -> io::Result<Self> {
         let disk = statvfs(folder)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Ok(Self { size: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
+        // A file system reserves blocks for root, so that its programs can continue when others have filled it.
+        let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+        Ok(Self::of_blocks(disk.f_blocks, free, disk.f_frsize))
+    }
+
+    fn of_blocks(size: u64, free: u64, block_bytes: u64) -> Self {
+        match size.saturating_mul(block_bytes) {
+            // The file system reports no size, as ramfs and some FUSE file systems do. Only a failed write shows that it is full.
+            0 => Self { size: UNKNOWN_BYTES, free: UNKNOWN_BYTES },
+            size => Self { size, free: free.saturating_mul(block_bytes) },
+        }
     }
 
     /// Returns the free space below which the disk counts as full. On a small disk, this is half of what the log leaves and a
@@ -210,6 +222,12 @@ mod tests {
             is_full = space(free).is_full(is_full);
             assert_eq!(is_full, expected, "{free}");
         }
+    }
+
+    #[test]
+    fn a_disk_without_a_size_is_not_full() {
+        assert!(!Space::of_blocks(0, 0, 4096).is_full(true) && !Space::of_blocks(100, 100, 0).is_full(true));
+        assert!(Space::of_blocks(1 << 20, 0, 4096).is_full(false));
     }
 
     #[test]

@@ -3,13 +3,15 @@
 //! The log's commands take time. They are durable, and answered, when the disk is done with them. While the disk is full, the log waits for
 //! space, as that of a member does. The store and snapshots may still have some ([`Space`]).
 
+use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_server::data_folder::OUTGOING;
-use quorate_server::disk::{Disk as _, Fault, MemoryDisk, Operation};
+use quorate_server::data_folder::{self, DataFolder, OUTGOING};
+use quorate_server::disk::{self, Disk as _, Fault, MemoryDisk, Operation};
 use quorate_server::raft;
 use quorate_server::wal::{self, Entry, HardState, Metadata, Wal, Writer};
 
@@ -17,10 +19,14 @@ use crate::database::{Databases, TABLE};
 use crate::random::Random;
 use crate::{Time, kernel};
 
+/// The data directory.
+pub const ROOT: &str = "/";
 /// The member's folder. Snapshots are in it too.
 pub const MEMBER: &str = "/member";
 const LOG: &str = "/member/wal";
-pub const STORE: &str = "/member/store";
+/// Place of the log while its volume isn't mounted.
+const UNMOUNTED: &str = "/unmounted";
+const STORE: &str = "/member/store";
 const SEGMENT: &str = ".wal";
 /// Small segments, so that the log often begins a new one.
 const SEGMENT_BYTES: u64 = 4 << 10;
@@ -40,16 +46,31 @@ pub enum Space {
     Nothing,
 }
 
+/// A fault of the storage that changes no byte, and passes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// Reads of the log's segments fail with an I/O error.
+    LogUnreadable,
+    /// So do those of the small files beside the log.
+    AllUnreadable,
+    /// The log's directory is an empty mount point.
+    LogUnmounted,
+}
+
+/// Writes the log. `None` while no process has opened it.
+pub type LogWriter = Rc<RefCell<Option<Writer>>>;
+
 pub struct Disk {
     random: Random,
     files: MemoryDisk,
     /// The databases of the current process.
     databases: Databases,
-    /// Writes the log. `None` while no process runs.
-    writer: Option<Writer>,
+    writer: LogWriter,
     /// Time when the queued commands are written.
     done: Option<Time>,
     space: Space,
+    /// Whether the log's commands wait, although the disk has space.
+    is_stalled: bool,
     /// Shortest and longest time for one batch of commands.
     fastest: Duration,
     slowest: Duration,
@@ -65,33 +86,45 @@ impl Disk {
     pub const HEALTHY: Duration = Duration::from_millis(4);
 
     /// Returns a disk with a new log, which has the entries `first`.
-    pub fn new(mut random: Random, metadata: Metadata, first: &[Entry]) -> Result<Self, wal::Error> {
-        let files = MemoryDisk::default();
+    pub fn new(random: Random, metadata: Metadata, first: &[Entry]) -> Result<Self, wal::Error> {
+        let (files, folder) = (MemoryDisk::default(), Path::new(MEMBER));
+        let made = files.create_dir(folder).and_then(|()| files.sync_dir(Path::new(ROOT)));
+        made.map_err(|source| wal::Error::Io { action: "create", path: folder.to_owned(), source })?;
+        Wal::write_new(Path::new(LOG), metadata, first, &log_options(Arc::new(files.clone())))?;
+        Ok(Self::with_files(random, files))
+    }
+
+    /// Returns another disk with everything that is durable on this one.
+    pub fn duplicate(&self, random: Random) -> Self {
+        Self::with_files(random, self.files.crash(|| false))
+    }
+
+    fn with_files(mut random: Random, files: MemoryDisk) -> Self {
         let mut choice = random.split();
         files.set_survivors(move || choice.chance(50));
-        let folder = Path::new(MEMBER);
-        let made = files.create_dir(folder).and_then(|()| files.sync_dir(Path::new("/")));
-        made.map_err(|source| wal::Error::Io { action: "create", path: folder.to_owned(), source })?;
-        Wal::write_new(Path::new(LOG), metadata, first, &log_options(&files))?;
-        Ok(Self {
+        Self {
             random,
             databases: Databases::new(files.clone()),
             files,
-            writer: None,
+            writer: LogWriter::default(),
             done: None,
             space: Space::Enough,
+            is_stalled: false,
             fastest: Self::FASTEST,
             slowest: Self::HEALTHY,
             healed: Some(Time::ZERO),
             copy: None,
-        })
+        }
     }
 
-    /// Opens the log for a process that starts.
-    pub fn open_log(&mut self) -> Result<Wal, wal::Error> {
-        let (log, _, writer) = Wal::open_by_hand(Path::new(LOG), log_options(&self.files))?;
-        self.writer = Some(writer);
-        Ok(log)
+    /// Returns the data directory.
+    pub fn folder(&self) -> Result<DataFolder, data_folder::Error> {
+        DataFolder::on(Arc::new(self.files.clone()), Path::new(ROOT))
+    }
+
+    /// Returns the place for the writer of a log that a process opens.
+    pub fn log_writer(&self) -> LogWriter {
+        self.writer.clone()
     }
 
     /// Returns the databases for a process that starts.
@@ -100,20 +133,10 @@ impl Disk {
         self.databases.clone()
     }
 
-    /// Replaces the log and the store by those of a new member.
-    pub fn renew(&mut self, metadata: Metadata) -> Result<(), wal::Error> {
-        let store = Path::new(STORE);
-        let removed = self.files.remove_dir_all(store);
-        removed.map_err(|source| wal::Error::Io { action: "remove", path: store.to_owned(), source })?;
-        let options = log_options(&self.files);
-        Wal::remove(Path::new(LOG), &options)?;
-        Wal::write_new(Path::new(LOG), metadata, &[], &options)
-    }
-
     /// Returns the term and the vote that the log would have after a loss of power at this moment.
     pub fn durable_state(&self) -> Result<HardState, wal::Error> {
         let files = self.files.crash(|| false);
-        let (_, recovered, _) = Wal::open_by_hand(Path::new(LOG), log_options(&files))?;
+        let (_, recovered, _) = Wal::open_by_hand(Path::new(LOG), log_options(Arc::new(files)))?;
         Ok(recovered.state.unwrap_or_default())
     }
 
@@ -125,33 +148,37 @@ impl Disk {
 
     /// Returns the time when the disk has finished what it writes. Begins with what the log has queued.
     pub fn due(&mut self) -> Option<Time> {
-        if self.is_writing() && !self.is_full() && self.done.is_none() {
+        if self.is_writing() && self.can_write() && self.done.is_none() {
             self.done = Some(kernel::now() + self.random.time(self.fastest, self.slowest));
         }
-        self.done.filter(|_| !self.is_full())
+        self.done.filter(|_| self.can_write())
+    }
+
+    fn can_write(&self) -> bool {
+        !self.is_full() && !self.is_stalled
     }
 
     /// Returns whether the log has something that isn't written yet.
     pub fn is_writing(&self) -> bool {
-        self.writer.as_ref().is_some_and(Writer::has_work)
+        self.writer.borrow().as_ref().is_some_and(Writer::has_work)
     }
 
     /// Finishes what the disk writes if that is due.
     pub fn work(&mut self) {
-        if !self.is_full() && self.done.take_if(|done| *done <= kernel::now()).is_some() {
+        if self.can_write() && self.done.take_if(|done| *done <= kernel::now()).is_some() {
             self.write_log();
         }
     }
 
     fn write_log(&mut self) {
-        if let Some(writer) = &mut self.writer {
+        if let Some(writer) = &mut *self.writer.borrow_mut() {
             writer.step();
         }
     }
 
     /// Returns whether the log keeps more entries in memory than it may.
     pub fn has_long_tail(&self) -> bool {
-        self.writer.as_ref().is_some_and(|writer| writer.memory_bytes() > TAIL_BYTES)
+        self.writer.borrow().as_ref().is_some_and(|writer| writer.memory_bytes() > TAIL_BYTES)
     }
 
     pub fn set_pace(&mut self, slowest: Duration) {
@@ -161,6 +188,39 @@ impl Disk {
     /// Lets every batch take about this time.
     pub fn set_steady_pace(&mut self, pace: Duration) {
         (self.fastest, self.slowest) = (pace, pace + Self::HEALTHY);
+    }
+
+    /// Lets the log write nothing until the disk is healed.
+    pub fn stall(&mut self) {
+        self.is_stalled = true;
+    }
+
+    /// Begins an outage. No process may run.
+    pub fn begin_outage(&mut self, outage: Outage) -> io::Result<()> {
+        self.healed = None;
+        if outage != Outage::LogUnmounted {
+            return self.set_unreadable(outage, true);
+        }
+        self.files.rename(Path::new(LOG), Path::new(UNMOUNTED))?;
+        self.files.create_dir(Path::new(LOG))
+    }
+
+    pub fn end_outage(&mut self, outage: Outage) -> io::Result<()> {
+        self.heal();
+        match outage {
+            Outage::LogUnmounted => self.files.rename(Path::new(UNMOUNTED), Path::new(LOG)),
+            Outage::LogUnreadable | Outage::AllUnreadable => self.set_unreadable(outage, false),
+        }
+    }
+
+    fn set_unreadable(&self, outage: Outage, is_unreadable: bool) -> io::Result<()> {
+        let folders = if outage == Outage::AllUnreadable { &[LOG, MEMBER][..] } else { &[LOG] };
+        for folder in folders.iter().map(Path::new) {
+            let paths = self.files.list(folder)?.into_iter().map(|name| folder.join(name));
+            let mut files = paths.filter(|path| self.files.list(path).is_err());
+            files.try_for_each(|path| self.files.set_unreadable(&path, is_unreadable))?;
+        }
+        Ok(())
     }
 
     /// Makes the next sync of a file fail.
@@ -190,6 +250,7 @@ impl Disk {
         self.databases.fail_next_copy(false);
         self.files.end_after(None);
         self.set_space(Space::Enough);
+        self.is_stalled = false;
         self.set_pace(Self::HEALTHY);
         self.healed.get_or_insert(kernel::now());
     }
@@ -296,7 +357,7 @@ impl Disk {
 
     /// Drops what the process had queued. What it had written stays, even without a sync. The process must be gone.
     pub fn end_process(&mut self) {
-        self.writer = None;
+        self.writer.take();
         self.done = None;
         self.files.end_after(None);
     }
@@ -336,13 +397,8 @@ pub enum Lost {
     Store,
 }
 
-fn log_options(files: &MemoryDisk) -> wal::Options {
-    wal::Options {
-        segment_bytes: SEGMENT_BYTES,
-        tail_bytes: TAIL_BYTES,
-        disk: Arc::new(files.clone()),
-        ..wal::Options::default()
-    }
+pub fn log_options(disk: Arc<dyn disk::Disk>) -> wal::Options {
+    wal::Options { segment_bytes: SEGMENT_BYTES, tail_bytes: TAIL_BYTES, disk, ..wal::Options::default() }
 }
 
 #[cfg(test)]
@@ -353,6 +409,14 @@ mod tests {
     use quorate_server::wal::EntryKind;
 
     use super::*;
+
+    impl Disk {
+        fn open_log(&mut self) -> Result<Wal, wal::Error> {
+            let (log, _, writer) = Wal::open_by_hand(Path::new(LOG), log_options(Arc::new(self.files.clone())))?;
+            self.writer.replace(Some(writer));
+            Ok(log)
+        }
+    }
 
     fn disk(seed: u64) -> Disk {
         Disk::new(Random::new(seed), Metadata { node_id: 1, cluster_id: 1 }, &[]).unwrap()

@@ -12,7 +12,8 @@ use quorate_server::raft::Error;
 use quorate_server::store::apply;
 
 use crate::agenda::Event;
-use crate::process::{ELECTION, Parts};
+use crate::flags::ELECTION;
+use crate::process::Parts;
 use crate::random::Random;
 use crate::trace::Actor;
 use crate::world::World;

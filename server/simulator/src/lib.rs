@@ -1,6 +1,6 @@
 //! Simulates whole clusters in one thread, from a seed. The same seed always gives the same events.
 //!
-//! Each member runs the product's own log, store, leases, Raft and peer service. Only what surrounds them is simulated:
+//! Each member runs the product's own recovery, log, store, Raft, leases, jobs and peer port. Only what surrounds them is simulated:
 //!
 //! | module | what it stands for |
 //! |---|---|
@@ -11,14 +11,14 @@
 //! | [`disk`] | a disk that is slow or full, loses what wasn't synced, and flips bits |
 //! | [`database`] | RocksDB |
 //!
-//! [`process`] is the program of a member. It opens the member's data ([`opening`]), and [`member`] connects it with its machine and its disk. If
-//! the member has lost data, its machine asks the others for a new one ([`rejoin`]). In the [`world`], time jumps from one event of the [`agenda`]
-//! to the next:
+//! [`process`] is the program of a member, with its [`flags`]. [`host`] and [`member`] connect it with its machine and its disk. In the
+//! [`world`], time jumps from one event of the [`agenda`] to the next:
 //!
 //! - [`clients`] make requests ([`operation`]), [`watchers`] share a [`stream`] of changes, and some clients hold [`leases`].
 //! - An [`administrator`] changes the members and their [`voters`], and does their [`maintenance`].
 //! - [`fate`] breaks things in storms: [`process_faults`], [`link_faults`], [`disk_faults`], and [`damage`] to data. Transfers of [`snapshots`] are
 //!   interrupted. Some storms follow [`scenarios`]. After each storm comes a [`calm`]. Near the end, a member's disk may [`relapse`].
+//! - Some simulations have no storms, but one of the [`drills`].
 //!
 //! The checks:
 //!
@@ -39,9 +39,12 @@ mod damage;
 mod database;
 mod disk;
 mod disk_faults;
+mod drills;
 mod elections;
 mod fate;
+mod flags;
 mod hardware;
+mod host;
 mod kernel;
 mod leases;
 mod ledger;
@@ -51,12 +54,10 @@ mod machine;
 mod maintenance;
 mod member;
 mod network;
-mod opening;
 mod operation;
 mod process;
 mod process_faults;
 mod random;
-mod rejoin;
 mod relapse;
 pub mod runs;
 mod said;

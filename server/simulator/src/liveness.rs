@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 
 use crate::agenda::Event;
 use crate::disk_faults::SLOW_SYNC;
+use crate::flags::ELECTION;
 use crate::hardware;
 use crate::member::Member;
-use crate::process::ELECTION;
 use crate::world::World;
 use crate::{Id, Time};
 

@@ -43,7 +43,7 @@ struct Arguments {
     /// Number of simulations at the same time. By default, one for each processor.
     #[arg(long)]
     at_once: Option<NonZero<usize>>,
-    /// Simulated seconds for each seed, 20 to 86400. Nothing breaks in the first 4 and the last 14.
+    /// Simulated seconds for each seed, 20 to 86400. Nothing breaks in the first 4 and the last 14. A drill takes the time that it needs.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(20..=86_400))]
     seconds: u64,
 }

@@ -5,34 +5,28 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use quorate_server::data_folder::Successor;
-use quorate_server::last_words;
 use quorate_server::position::Position;
-use quorate_server::raft::{self, Identity, Replacement};
-use quorate_server::wal::{self, Entry, EntryKind, Metadata};
+use quorate_server::raft::{self, Identity};
+use quorate_server::wal::{Entry, EntryKind, Metadata};
 
 use crate::disk::Disk;
+use crate::flags::Flags;
 use crate::hardware::Hardware;
+use crate::host::Host;
 use crate::machine::{Idle, Machine};
 use crate::network::{Interface, Network, url};
-use crate::process::{self, Ended, Given, Parts, Records};
+use crate::process::{self, Ended, Parts, Progress};
 use crate::random::Random;
-use crate::{Id, Time, kernel, rejoin};
+use crate::{Id, Time, kernel};
 
-pub const CLUSTER: u64 = 1;
+const CLUSTER: u64 = 1;
 /// Difference between the ids of a member and of the one that replaces it. No simulation has as many machines.
 const GENERATION: Id = 10_000;
 
 /// Returns the id of the member that replaces another one.
-fn successor(former: Id) -> Id {
+pub fn successor(former: Id) -> Id {
     former + GENERATION
-}
-
-/// Returns the successor of a member that hasn't asked for one yet.
-fn unchosen_successor(former: Id) -> Arc<Successor> {
-    Arc::new(Successor::new(None, move || Ok(successor(former))))
 }
 
 /// Returns the number of the machine on which a member runs.
@@ -47,9 +41,11 @@ pub struct Member {
     pub id: Id,
     pub disk: Disk,
     pub hardware: Hardware,
-    records: Records,
-    /// Set while the member has lost data, and waits until the others have replaced it by a new one.
-    replacement: Option<Replacement>,
+    pub flags: Flags,
+    /// Whether a process has prepared the replacement of this member, and may have asked the others for it.
+    has_successor: bool,
+    /// Whether the member has a history of its own, so that clients and checks leave it alone.
+    pub is_apart: bool,
     /// Time when fate damaged the member's data.
     damaged: Option<Time>,
     /// `None` while the member doesn't run.
@@ -62,8 +58,7 @@ pub struct Member {
 
 struct Process {
     machine: Machine<Ended>,
-    /// `None` until the member has started.
-    parts: Rc<RefCell<Option<Parts>>>,
+    progress: Rc<RefCell<Progress>>,
     begun: Time,
     /// Time when the process continues by itself.
     next: Option<Time>,
@@ -79,63 +74,58 @@ pub enum Death {
 }
 
 impl Member {
-    /// Creates a machine and its first member. `founders` are the first members of the cluster, or empty for a member that joins later.
-    pub fn new(id: Id, founders: &[Id], mut random: Random) -> Result<Self, String> {
-        let hardware = Hardware::new(&mut random);
+    /// Creates a machine and its first member. `founders` are the first members of the cluster, or empty for a member that joins later. That one
+    /// knows the peer URLs `others`.
+    pub fn new(id: Id, founders: &[Id], others: &[String], flags: Flags, mut random: Random) -> Result<Self, String> {
         let metadata = Metadata { node_id: id, cluster_id: CLUSTER };
         let first = if founders.is_empty() { Vec::new() } else { vec![first_entry(founders)?] };
-        let disk = Disk::new(random, metadata, &first).map_err(|error| error.to_string())?;
-        Ok(Self {
-            host: id,
+        let disk = Disk::new(random.split(), metadata, &first).map_err(|error| error.to_string())?;
+        let folder = disk.folder().map_err(|error| error.to_string())?;
+        folder.mark_begun(Identity { cluster_id: CLUSTER, member_id: id }).map_err(|error| error.to_string())?;
+        if founders.is_empty() {
+            folder.note_peers(others);
+        }
+        Ok(Self::with_disk(id, id, disk, flags, random))
+    }
+
+    /// Returns another machine with a copy of this one's disk.
+    pub fn copy_to(&self, host: Id, mut random: Random) -> Self {
+        let disk = self.disk.duplicate(random.split());
+        Self { is_apart: true, ..Self::with_disk(host, self.id, disk, self.flags, random) }
+    }
+
+    fn with_disk(host: Id, id: Id, disk: Disk, flags: Flags, mut random: Random) -> Self {
+        Self {
+            host,
             id,
             disk,
-            hardware,
-            records: Records { peers: Vec::new(), successor: unchosen_successor(id) },
-            replacement: None,
+            hardware: Hardware::new(&mut random),
+            flags,
+            has_successor: false,
+            is_apart: false,
             damaged: None,
             process: None,
             is_paused: false,
             is_removed: false,
-        })
+        }
     }
 
-    /// Starts the process. Returns false if the disk prevents that, so that a supervisor has to try again. `members` are those of the
-    /// cluster.
-    pub fn start(&mut self, network: &Network, members: Vec<raft::Member>) -> Result<bool, String> {
-        let interface = Interface { network: network.clone(), own: self.host };
-        // A real member records them when it joins.
-        if self.records.peers.is_empty() || self.replacement.is_some() && !members.is_empty() {
-            let others = members.iter().filter(|member| machine_of(member.id) != self.host);
-            self.records.peers = others.flat_map(|member| member.peer_urls.clone()).collect();
-        }
-        if let Some(replacement) = self.replacement {
-            self.run_program(rejoin::run(replacement, members, interface), Rc::default(), network)?;
-            return Ok(true);
-        }
-        let log = match self.disk.open_log() {
-            Ok(log) => Ok(log),
-            Err(error) if error.is_loss() || matches!(error, wal::Error::Missing(_)) => Err(last_words::chain(&error)),
-            Err(_) => return Ok(false),
-        };
-        let identity = Identity { cluster_id: CLUSTER, member_id: self.id };
-        let (databases, records) = (self.disk.open_databases(), self.records.clone());
-        let given = Given { identity, log, databases, interface, records };
-        let parts = Rc::default();
-        self.run_program(process::run(given, Rc::clone(&parts)), parts, network)?;
-        Ok(true)
-    }
-
-    fn run_program(
-        &mut self,
-        program: impl Future<Output = Ended> + 'static,
-        parts: Rc<RefCell<Option<Parts>>>,
-        network: &Network,
-    ) -> Result<(), String> {
+    /// Starts the process.
+    pub fn start(&mut self, network: &Network) -> Result<(), String> {
         network.power_on(self.host);
         self.hardware.turn_on();
-        let (hardware, begun) = (self.hardware, kernel::now());
+        let progress = Rc::<RefCell<Progress>>::default();
+        let host = Host {
+            config: self.flags.config(self.host)?,
+            databases: self.disk.open_databases(),
+            log_writer: self.disk.log_writer(),
+            interface: Interface { network: network.clone(), own: self.host },
+            incoming: network.listen(self.host).into(),
+            progress: progress.clone(),
+        };
+        let (hardware, begun, program) = (self.hardware, kernel::now(), process::run(host, progress.clone()));
         let machine = hardware.run(|| Machine::new(program)).map_err(|error| error.to_string())?;
-        self.process = Some(Process { machine, parts, begun, next: Some(begun) });
+        self.process = Some(Process { machine, progress, begun, next: Some(begun) });
         self.is_paused = false;
         Ok(())
     }
@@ -147,42 +137,46 @@ impl Member {
 
     /// Returns whether the member must have all of its data. A start reads and checks everything, so earlier damage is repaired then.
     pub fn is_sound(&self) -> bool {
-        let has_started = |process: &Process| process.parts.borrow().is_some();
+        let has_started = |process: &Process| process.progress.borrow().parts.is_some();
         let checked = self.process.as_ref().filter(|process| has_started(process)).map(|process| process.begun);
-        self.replacement.is_none() && self.damaged.is_none_or(|damaged| checked > Some(damaged))
+        self.damaged.is_none_or(|damaged| checked > Some(damaged))
     }
 
     /// Returns whether the member looks like a new one after fate has damaged its data. Then only a leader can tell whether it has lost some.
     pub fn may_have_lost_all(&self) -> bool {
-        let is_empty =
-            |process: &Process| process.parts.borrow().as_ref().is_some_and(|parts| parts.store.applied().index == 0);
+        let is_empty = |process: &Process| {
+            process.progress.borrow().parts.as_ref().is_some_and(|parts| parts.store.applied().index == 0)
+        };
         self.damaged.is_some() && self.process.as_ref().is_some_and(is_empty)
     }
 
     /// Returns whether the process has no reason to fail: neither its disk nor its data has had a fault.
     pub fn has_to_work(&self) -> bool {
-        self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
+        !self.is_apart && self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
     }
 
     /// Returns whether a process of this member has found damage, and may have asked the others for a replacement.
     pub fn has_successor(&self) -> bool {
-        self.records.successor.id().is_some()
+        self.has_successor
     }
 
-    /// Lets the next process ask the others for a new member. This one knows that the entries up to `committed` are committed.
-    pub fn give_up(&mut self, committed: Position) {
-        let (former_id, id) = (self.id, successor(self.id));
-        self.replacement = Some(Replacement { former_id, id, committed, is_running: false });
+    /// Returns whether the process has begun to prepare its replacement since the last call.
+    pub fn take_surrender(&mut self) -> bool {
+        self.process.as_ref().is_some_and(|process| std::mem::take(&mut process.progress.borrow_mut().gives_up))
     }
 
-    /// Becomes the new member that has replaced the former one, without data. Returns false if the disk prevents that.
+    /// Notes that the member prepares its replacement.
+    pub fn give_up(&mut self) {
+        self.has_successor = true;
+        self.note_damage();
+    }
+
+    /// Takes the id of the member that the process runs as. Returns whether that is a new one, which has replaced the former.
     pub fn renew(&mut self) -> bool {
-        let Some(Replacement { id, .. }) = self.replacement else { return false };
-        if self.disk.renew(Metadata { node_id: id, cluster_id: CLUSTER }).is_err() {
+        let Some(id) = self.own_parts().map(|parts| parts.raft.identity().member_id).filter(|id| *id != self.id) else {
             return false;
-        }
-        (self.id, self.replacement, self.damaged) = (id, None, None);
-        self.records.successor = unchosen_successor(id);
+        };
+        (self.id, self.has_successor, self.damaged) = (id, false, None);
         true
     }
 
@@ -191,7 +185,7 @@ impl Member {
     pub fn has_vote_on_disk(&self, term: u64, leader: Id) -> Result<bool, String> {
         match self.disk.durable_state() {
             Ok(state) => Ok(state.term > term || (state.term, state.vote) == (term, leader)),
-            Err(_) if !self.is_sound() => Ok(true),
+            Err(_) if !self.is_sound() || self.is_apart || !self.disk.has_worked_since(kernel::now()) => Ok(true),
             Err(error) => Err(format!("a loss of power would damage the log of member {}: {error}", self.host)),
         }
     }
@@ -238,9 +232,15 @@ impl Member {
         self.stir();
     }
 
-    /// Returns the parts of the member, if it has started and isn't paused.
+    /// Returns the parts of a member of the cluster, if it serves and isn't paused.
     pub fn parts(&self) -> Option<Parts> {
-        self.process.as_ref().filter(|_| !self.is_paused)?.parts.borrow().clone()
+        self.own_parts().filter(|_| !self.is_apart)
+    }
+
+    /// Works like [`parts`](Self::parts), also for a member that has a history of its own.
+    pub fn own_parts(&self) -> Option<Parts> {
+        let progress = self.process.as_ref().filter(|_| !self.is_paused)?.progress.borrow();
+        progress.parts.clone().filter(|_| !progress.is_ending)
     }
 
     /// Lets the process run at this time.

@@ -1,5 +1,4 @@
-//! The program of a member. It starts the product's log, store, leases, Raft and peer service, and connects them as
-//! `quorate_server::node` does.
+//! The program of a member: the product's recovery, log, store, Raft, leases, jobs and peer port, on a simulated machine.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -8,58 +7,37 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Incoming;
-use quorate_proto::peer::peer_server::PeerServer;
-use quorate_server::data_folder::Successor;
+use futures::FutureExt;
+use quorate_server::data_folder::DataFolder;
 use quorate_server::dial::Dial;
-use quorate_server::disk::Disk;
 use quorate_server::full_disk::{Look, Patience};
-use quorate_server::http::{listener, peer};
+use quorate_server::http::{admin, client, listener, peer};
 use quorate_server::jobs::{self, Lessor};
-use quorate_server::last_words;
 use quorate_server::metrics::Metrics;
-use quorate_server::position::Position;
-use quorate_server::raft::{self, FatalReason, Identity, Remedy};
+use quorate_server::raft::{self, Remedy};
+use quorate_server::recovery::{self, Opened, Recovery, Start, Supervisor};
 use quorate_server::store::Store;
 use quorate_server::store::backend::Engine as _;
-use quorate_server::traffic::Totals;
 use quorate_server::wal::Wal;
-use tokio::sync::mpsc;
-use tower::Service as _;
+use quorate_server::{last_words, node};
 
-use crate::database::Databases;
-use crate::disk::MEMBER;
+use crate::disk::{MEMBER, ROOT};
 use crate::hardware;
-use crate::network::{Interface, Socket, url};
-use crate::opening::{self, data_lost};
+use crate::host::{self, Host};
+use crate::network::url;
 
-/// etcd's defaults.
-const HEARTBEAT: Duration = Duration::from_millis(100);
-pub const ELECTION: Duration = Duration::from_secs(1);
-/// Number of entries after which a member flushes its store, and number of flushed ones that its log keeps. Both are low, so that a member
-/// that was away for a few seconds needs a snapshot.
-const SNAPSHOT_COUNT: u64 = 30;
-const CATCHUP_ENTRIES: u64 = 12;
-const PING: Duration = Duration::from_secs(5);
 /// Time between two looks at the free space.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the program gets from its machine.
-pub struct Given {
-    pub identity: Identity,
-    /// An error if the log is damaged or gone.
-    pub log: Result<Wal, String>,
-    pub databases: Databases,
-    pub interface: Interface,
-    pub records: Records,
-}
-
-/// What a real member keeps in small files of its data folder.
-#[derive(Clone)]
-pub struct Records {
-    /// Peer URLs of the other members.
-    pub peers: Vec<String>,
-    pub successor: Arc<Successor>,
+/// What the simulation sees of a process.
+#[derive(Default)]
+pub struct Progress {
+    /// `None` until the member has started.
+    pub parts: Option<Parts>,
+    /// Whether the member has stopped serving, and closes its data.
+    pub is_ending: bool,
+    /// Set when the member prepares its replacement. The simulation clears it.
+    pub gives_up: bool,
 }
 
 /// The parts of a running member that clients, administrators and checks use.
@@ -75,12 +53,10 @@ pub struct Parts {
 pub enum Ended {
     /// The other members have removed this one.
     Removed,
-    /// The log or Raft has failed. A supervisor starts the program again.
+    /// The member has failed or can't start. A supervisor starts the program again.
     Failed(String),
-    /// The member must not use its data any more. It knows that the entries up to `committed` are committed.
-    DataLost { reason: String, committed: Position },
-    /// The other members have replaced this one by a new one, after it had lost data.
-    Replaced,
+    /// The member must not use its data any more, and restarts to be replaced.
+    DataLost(String),
     /// The other members have lost data that this one has.
     OthersLost(String),
 }
@@ -90,120 +66,95 @@ impl fmt::Display for Ended {
         match self {
             Self::Removed => f.write_str("ends, because it was removed"),
             Self::Failed(reason) => write!(f, "fails: {reason}"),
-            Self::DataLost { reason, .. } => write!(f, "stops using its data: {reason}"),
-            Self::Replaced => f.write_str("was replaced by a new member"),
+            Self::DataLost(reason) => write!(f, "stops using its data: {reason}"),
             Self::OthersLost(reason) => write!(f, "keeps its data: {reason}"),
         }
     }
 }
 
-/// Runs a member. Fills `parts` when it has started.
-pub async fn run(given: Given, parts: Rc<RefCell<Option<Parts>>>) -> Ended {
-    let (own, disk) = (given.interface.own, given.databases.disk());
-    let successor = given.records.successor.clone();
-    let started = match start(given).await {
-        Ok(started) => started,
-        Err(ended) => return ended,
-    };
-    *parts.borrow_mut() = Some(started.clone());
-    start_jobs(&started, own, disk);
-    wait_for_end(&started, successor).await
+impl From<recovery::Error> for Ended {
+    fn from(error: recovery::Error) -> Self {
+        if matches!(error, recovery::Error::OthersLost { .. }) {
+            Self::OthersLost(error.to_string())
+        } else {
+            failed(error)
+        }
+    }
 }
 
-async fn start(given: Given) -> Result<Parts, Ended> {
-    let Given { identity, log, databases, interface, records } = given;
-    let incoming = interface.network.listen(interface.own);
-    let (log, store, writer) = opening::open(log, &databases).await?;
-    let options = raft::Options {
-        identity,
-        heartbeat: HEARTBEAT,
-        election: ELECTION,
-        pre_vote: true,
-        snapshot_count: SNAPSHOT_COUNT,
-        catchup_entries: CATCHUP_ENTRIES,
-        purge_batch: 1,
-        max_request_bytes: 1 << 20,
-        snapshot_dir: MEMBER.into(),
-        first_urls: records.peers,
-        dial: Dial::default().over(Arc::new(interface)),
-        observer: Arc::new(raft::Unobserved),
-        rules: raft::Rules { strict: true, max_learners: 1 },
-    };
-    let raft = raft::start(options, log.clone(), store.clone(), writer).await;
-    let raft = raft.map_err(|error| Ended::Failed(last_words::chain(&error)))?;
-    let lessor = Lessor::start(raft.clone(), store.clone(), Arc::new(Metrics::new(false)), ELECTION);
-    let parts = Parts { raft, log, store, lessor };
-    let Parts { raft, store, lessor, .. } = parts.clone();
-    serve(incoming, peer::Service { raft, store, lessor, snapshot_dir: MEMBER.into() });
-    Ok(parts)
+fn failed(error: impl std::error::Error + 'static) -> Ended {
+    Ended::Failed(last_words::chain(&error))
 }
 
-/// Starts the background jobs that matter in a simulation.
-fn start_jobs(Parts { raft, store, .. }: &Parts, own: u64, disk: Arc<dyn Disk>) {
-    let (publishing, published) = (raft.clone(), store.clone());
-    tokio::spawn(async move {
-        let name = format!("member-{own}");
-        jobs::publish_attributes(&publishing, &published, &name, vec![url(own)]).await;
-    });
+/// Runs a member.
+pub async fn run(host: Host, progress: Rc<RefCell<Progress>>) -> Ended {
+    let dial = Dial::default().over(Arc::new(host.interface.clone()));
+    let ran = async {
+        let folder = DataFolder::on(host.databases.disk(), Path::new(ROOT)).map_err(failed)?;
+        let recovery = Recovery { config: &host.config, folder: &folder, dial: &dial, host: &host };
+        match recovery.start().await? {
+            Start::Member(opened) => run_opened(&recovery, *opened, &progress).await,
+            Start::Removed => Ok(Ended::Removed),
+            Start::Empty => Ok(Ended::Failed("it takes itself for a new member".to_owned())),
+        }
+    };
+    ran.await.unwrap_or_else(|ended| ended)
+}
+
+async fn run_opened(
+    recovery: &Recovery<'_, Host>,
+    opened: Opened,
+    progress: &RefCell<Progress>,
+) -> Result<Ended, Ended> {
+    let (Recovery { config, folder, dial, host }, Opened { identity, wal, store, writer, .. }) = (recovery, opened);
+    let options = node::raft_options(config, identity, folder, (*dial).clone(), Arc::new(raft::Unobserved));
+    // Segments are small here, so even one purged entry may free one.
+    let raft = raft::start(raft::Options { purge_batch: 1, ..options }, wal.clone(), store.clone(), writer);
+    let raft = raft.await.map_err(failed)?;
+    let supervisor = Supervisor::new(recovery, raft.clone(), wal.clone(), store.clone())?;
+    let metrics = Arc::new(Metrics::new(false));
+    let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
+    let member = node::client_member(config, &raft, &store, folder).map_err(failed)?;
+    let parts = Parts { raft: raft.clone(), log: wal, store, lessor };
+    let (disk, patience) = (host.databases.disk(), Patience::default());
     let look = move || {
         let has_some = disk.has_room(Path::new(MEMBER), 0);
         Ok(Look { is_full: hardware::current().is_disk_full, has_some, pause: CHECK_INTERVAL })
     };
-    tokio::spawn(jobs::watch_disks(raft.clone(), store.clone(), look, Patience::default()));
+    let jobs = tokio::spawn(node::run_jobs(config, &member, folder, dial, look, &patience));
+    let (Parts { raft: publishing, store, .. }, name, own) = (parts.clone(), config.name.clone(), host.interface.own);
+    tokio::spawn(async move { jobs::publish_attributes(&publishing, &store, &name, vec![url(own)]).await });
+    let peers = serve_peers(host, &parts, member, metrics);
+    progress.borrow_mut().parts = Some(parts.clone());
+    let ended = tokio::select! {
+        ended = peers => ended,
+        ended = supervisor.wait_for_end(&patience) => ended,
+    };
+    progress.borrow_mut().is_ending = true;
+    jobs.abort();
+    supervisor.finish(&ended).await?;
+    let needs_decision = raft.fatal_reason().now_or_never().is_some_and(|fatal| fatal.remedy == Remedy::Decision);
+    Ok(match ended {
+        recovery::Ended::Removed => Ended::Removed,
+        recovery::Ended::Lost { reason, is_replaced: true } => Ended::DataLost(reason),
+        recovery::Ended::Failed(reason) if needs_decision => Ended::OthersLost(reason),
+        recovery::Ended::Failed(reason) | recovery::Ended::Lost { reason, .. } => Ended::Failed(reason),
+        recovery::Ended::Stopped => Ended::Failed("it has stopped without a signal".to_owned()),
+    })
 }
 
-/// Answers the calls of other members.
-fn serve(mut incoming: mpsc::Receiver<Socket>, service: peer::Service) {
-    let server = PeerServer::new(service)
-        .max_decoding_message_size(raft::MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(raft::MAX_MESSAGE_BYTES);
-    let answer = move |request: http::Request<Incoming>, _: &Totals| server.clone().call(request);
-    let options = listener::Options {
-        max_concurrent_streams: 10_000,
-        keepalive_interval: Some(PING),
-        keepalive_timeout: PING,
-        reuse_port: false,
-        drain: Duration::ZERO,
+/// Answers the calls of other members until the future is dropped.
+async fn serve_peers<T>(host: &Host, parts: &Parts, member: client::Member, metrics: Arc<Metrics>) -> T {
+    let Parts { raft, store, lessor, .. } = parts.clone();
+    let admin = admin::Admin {
+        probe: Arc::new(member.clone()),
+        metrics,
+        request_timeout: host.config.request_timeout(),
+        debugged: None,
     };
-    tokio::spawn(async move {
-        while let Some(socket) = incoming.recv().await {
-            let meter = Arc::new(Totals::default());
-            tokio::spawn(listener::serve_connection(socket, options.clone(), answer.clone(), meter));
-        }
-    });
-}
-
-async fn wait_for_end(Parts { raft, log, store, .. }: &Parts, successor: Arc<Successor>) -> Ended {
-    let mut failed = log.failed();
-    let (own_log, read) = (log.clone(), log.clone());
-    let watched = jobs::Watched {
-        raft: raft.clone(),
-        store: store.clone(),
-        log_is_complete: Box::new(move || own_log.is_complete()),
-        read_log: Arc::new(move |first, bytes| {
-            read.verify(first, bytes)
-                .map_err(|error| jobs::LogDamage { reason: error.to_string(), may_pass: !error.is_loss() })
-        }),
-        copy: Path::new(MEMBER).join(opening::COPY),
-        successor: successor.clone(),
-    };
-    let fatal = tokio::select! {
-        reason = raft.failed() => return Ended::Failed(reason),
-        Ok(failure) = failed.wait_for(Option::is_some) => {
-            return Ended::Failed(failure.as_ref().map(|failure| last_words::chain(failure)).unwrap_or_default());
-        }
-        () = raft.removed() => match successor.id() {
-            // The others may have replaced the member when it asked for that, even in an earlier process.
-            Some(_) => return data_lost(store.damage().found().unwrap_or_default(), log, store),
-            None => return Ended::Removed,
-        },
-        fatal = raft.fatal_reason() => fatal,
-        fatal = jobs::give_way(watched) => fatal,
-    };
-    let FatalReason { reason, remedy } = fatal;
-    match remedy {
-        Remedy::Restart => Ended::Failed(reason),
-        Remedy::Replacement { .. } => data_lost(reason, log, store),
-        Remedy::Decision => Ended::OthersLost(reason),
-    }
+    let service = peer::Service { raft, store, lessor, snapshot_dir: MEMBER.into() };
+    let services = peer::services(service, member, admin.version_router());
+    let answer = move |request, connection: &peer::Connection| services.serve(request, connection);
+    let meter = || Arc::new(peer::Connection::new(Arc::new(raft::Unobserved)));
+    host.accept(|socket| listener::serve_connection(socket, host::listener_options(), answer.clone(), meter())).await
 }

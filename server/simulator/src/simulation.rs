@@ -65,22 +65,13 @@ fn run(Options { seed, length, is_traced }: Options) -> Report {
     threads::simulate(hardware::effort);
     said::listen();
     let threads_before = count_threads();
-    let (mut finding, mut report) = (None, Report::of(seed));
-    match World::new(seed, length, Trace::new(is_traced)) {
-        Err(reason) => finding = Some(reason),
-        Ok(mut world) => {
-            if let Err(reason) = world.run() {
-                finding = Some(format!("after {:?}: {reason}", world.now));
-            }
-            report.trace = world.trace.hash();
-            report.answered = world.clients.answered;
-            report.faults = world.fate.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
-        }
-    }
+    let mut world = World::new(seed, length, Trace::new(is_traced));
+    let mut finding = world.run().err().map(|reason| format!("after {:?}: {reason}", world.now));
+    let faults = world.fate.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
     if finding.is_none() && count_threads().ok() != threads_before.ok() {
         finding = Some("a member has started a thread, so the same seed may have another result next time".to_owned());
     }
-    Report { finding, ..report }
+    Report { seed, trace: world.trace.hash(), answered: world.clients.answered, faults, finding }
 }
 
 impl Report {

@@ -9,6 +9,7 @@ use crate::checks::Checks;
 use crate::clients::Clients;
 use crate::elections::Elections;
 use crate::fate::Fate;
+use crate::flags::Flags;
 use crate::leases::Leases;
 use crate::liveness::Liveness;
 use crate::maintenance::Maintenance;
@@ -31,6 +32,8 @@ const SILENT_END: Duration = Duration::from_secs(5);
 pub const RELAPSE: Duration = Duration::from_secs(1);
 /// Pause before a supervisor starts a member again that has ended by itself.
 const RESTART: Duration = Duration::from_secs(1);
+/// Percentage of the simulations that are drills.
+const DRILLS: u64 = 25;
 
 pub struct World {
     pub now: Time,
@@ -50,13 +53,15 @@ pub struct World {
     pub fate: Fate,
     pub relapse: Relapse,
     pub snapshots: Snapshots,
+    /// The flags of new members.
+    pub flags: Flags,
     random: Random,
     end: Time,
 }
 
 impl World {
-    /// Creates a cluster of three to five members that lives for `length`.
-    pub fn new(seed: u64, length: Duration, trace: Trace) -> Result<Self, String> {
+    /// Creates a world without members. Its storms and calms take `length`, and a drill takes the time that it needs.
+    pub fn new(seed: u64, length: Duration, trace: Trace) -> Self {
         let mut random = Random::new(seed);
         let mut world = Self {
             now: Time::ZERO,
@@ -75,24 +80,42 @@ impl World {
             fate: Fate::new(random.split()),
             relapse: Relapse::new(random.split()),
             snapshots: Snapshots::new(random.split()),
+            flags: Flags::default(),
             random,
             end: length.max(BEGINNING + CALM_END),
         };
-        let founders: Vec<Id> = (1..=3 + world.random.below(3)).collect();
-        for id in &founders {
-            world.add_member(*id, &founders)?;
-        }
-        world.plan();
-        Ok(world)
+        world.flags.has_periodic_jobs = world.random.chance(50);
+        world
     }
 
-    fn plan(&mut self) {
+    /// Runs until the end, or until a check fails.
+    pub fn run(&mut self) -> Result<(), String> {
+        if self.random.chance(DRILLS) {
+            return self.drill();
+        }
+        self.found()?;
+        self.begin_requests();
+        self.plan_storms();
+        self.run_until(self.end)?;
+        self.check_end()
+    }
+
+    /// Starts a cluster of three to five members.
+    pub fn found(&mut self) -> Result<(), String> {
+        let founders: Vec<Id> = (1..=3 + self.random.below(3)).collect();
+        founders.iter().try_for_each(|id| self.add_member(*id, &founders))
+    }
+
+    pub fn begin_requests(&mut self) {
         for client in self.clients.numbers() {
             self.agenda.add(Time::ZERO, Event::Request(client));
         }
         for watcher in self.watchers.numbers() {
             self.agenda.add(Time::ZERO, Event::Watch(watcher));
         }
+    }
+
+    fn plan_storms(&mut self) {
         self.agenda.add(Time::ZERO, Event::Lease);
         self.agenda.add(BEGINNING, Event::Administer);
         self.agenda.add(BEGINNING, Event::Maintain);
@@ -106,18 +129,20 @@ impl World {
 
     /// Adds a machine with an empty disk, and starts its member. `founders` is empty if the member joins a running cluster.
     pub fn add_member(&mut self, id: Id, founders: &[Id]) -> Result<(), String> {
-        let member = Member::new(id, founders, self.random.split())?;
+        let others = self.known_members().into_iter().filter(|member| machine_of(member.id) != id);
+        let others: Vec<String> = others.flat_map(|member| member.peer_urls).collect();
+        let member = Member::new(id, founders, &others, self.flags, self.random.split())?;
         self.members.insert(id, member);
         self.restart(id)
     }
 
-    /// Runs until the end, or until a check fails.
-    pub fn run(&mut self) -> Result<(), String> {
-        while self.now < self.end {
+    /// Runs until `end`, or until a check fails.
+    pub fn run_until(&mut self, end: Time) -> Result<(), String> {
+        while self.now < end {
             let members = self.members.values_mut().filter_map(Member::due).min();
             let next = [members, self.network.next(), self.agenda.next()].into_iter().flatten().min();
             // Without an event, only the time passes.
-            self.now = next.unwrap_or(self.end).clamp(self.now, self.end);
+            self.now = next.unwrap_or(end).clamp(self.now, end);
             kernel::set_time(self.now);
             while let Some(event) = self.agenda.take(self.now) {
                 self.act(event)?;
@@ -125,7 +150,7 @@ impl World {
             self.network.deliver(self.now);
             self.run_members()?;
         }
-        self.check_end()
+        Ok(())
     }
 
     fn act(&mut self, event: Event) -> Result<(), String> {
@@ -190,6 +215,7 @@ impl World {
         if let Some(panic) = said::take_panic() {
             return Err(panic);
         }
+        self.follow_replacement(id)?;
         if let Some(parts) = parts {
             self.check_leader(parts.raft.term(), parts.raft.leader())?;
             self.checks.look_at(id, &parts)?;
@@ -212,6 +238,23 @@ impl World {
         Ok(())
     }
 
+    /// Notes when a member prepares its replacement, and when it has become a new one. Returns an error if fate has taken nothing from it.
+    fn follow_replacement(&mut self, id: Id) -> Result<(), String> {
+        let has_relapsed = self.relapse.is_of(id);
+        let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
+        if member.take_surrender() {
+            if member.is_sound() && !(has_relapsed || member.has_successor() || member.is_apart) {
+                return Err("it gives up its data, although that is intact".to_owned());
+            }
+            member.give_up();
+        }
+        if member.renew() {
+            self.trace.log(self.now, Actor::Member(id), format_args!("begins anew, as member {}", member.id));
+            self.interrupt_next_snapshot(id);
+        }
+        Ok(())
+    }
+
     /// Adds what a member has logged to the trace.
     fn retell(&mut self, id: Id) {
         for line in said::take_lines() {
@@ -227,8 +270,7 @@ impl World {
         match ended {
             Ended::Failed(reason) if had_to_work => return Err(format!("it has failed on a working disk: {reason}")),
             Ended::Failed(_) => self.agenda.add(self.now + RESTART, Event::Restart(id)),
-            Ended::DataLost { reason, committed } => self.replace_member(id, committed, reason)?,
-            Ended::Replaced => self.begin_anew(id)?,
+            Ended::DataLost(_) => self.restart(id)?,
             Ended::OthersLost(reason) => return Err(reason),
             Ended::Removed => {
                 if let Some(member) = self.members.get_mut(&id) {
@@ -251,17 +293,17 @@ impl World {
 
     /// Starts a member, unless it runs or was removed.
     pub fn restart(&mut self, id: Id) -> Result<(), String> {
-        let known = self.known_members();
         let Some(member) = self.members.get_mut(&id).filter(|member| !member.runs() && !member.is_removed) else {
             return Ok(());
         };
-        let has_started = member.start(&self.network, known).map_err(|reason| format!("member {id}: {reason}"))?;
-        self.retell(id);
-        self.trace.log(self.now, Actor::Member(id), if has_started { "starts" } else { "can't start" });
-        if !has_started {
-            self.agenda.add(self.now + RESTART, Event::Restart(id));
-        }
+        member.start(&self.network).map_err(|reason| format!("member {id}: {reason}"))?;
+        self.trace.log(self.now, Actor::Member(id), "starts");
         Ok(())
+    }
+
+    /// Returns the parts of the member on a machine, even if it has a history of its own.
+    pub fn own_parts(&self, host: Id) -> Option<Parts> {
+        self.members.get(&host)?.own_parts()
     }
 
     /// Returns the machines that are still used.
@@ -281,7 +323,7 @@ impl World {
     }
 
     /// Checks that all members are equal at the end, and that the watchers know everything.
-    fn check_end(&mut self) -> Result<(), String> {
+    pub fn check_end(&mut self) -> Result<(), String> {
         let newest = self.checks.ledger.newest();
         let Some(most_advanced) = self.most_advanced() else { return Err("no member runs at the end".to_owned()) };
         self.check_relapse()?;

@@ -1,6 +1,6 @@
 //! Starts a member for the first time.
 
-use super::{Error, InitialCluster, discovery, join, peers, srv, static_list};
+use super::{Error, InitialCluster, Peers, discovery, join, srv, static_list};
 use crate::config::url::texts;
 use crate::config::{Config, Discovery, InitialClusterState, Url};
 use crate::dial::Dial;
@@ -53,7 +53,7 @@ pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
         return join::join(config, &list, dial).await;
     }
     let cluster = static_list::new_cluster(config, &list, &token).await?;
-    refuse_second_life(&cluster, dial).await?;
+    refuse_second_life(&cluster, Peers::new(config, dial)).await?;
     Ok(Identified {
         member_id: cluster.own,
         cluster_id: cluster.cluster_id,
@@ -85,12 +85,14 @@ async fn first_members(config: &Config) -> Result<(String, String), Error> {
 }
 
 /// Refuses to start a member whose id has already served clients. It has lost its data. With the same id, it could elect
-/// a leader that lacks acknowledged writes.
-async fn refuse_second_life(cluster: &InitialCluster, dial: &Dial) -> Result<(), Error> {
+/// a leader that lacks acknowledged writes. Also refuses a cluster whose other members run etcd.
+async fn refuse_second_life(cluster: &InitialCluster, peers: Peers<'_>) -> Result<(), Error> {
     let others = cluster.members.iter().filter(|member| member.id != cluster.own);
     let urls: Vec<Url> = others.flat_map(|member| member.peer_urls.clone()).collect();
-    // Members that don't answer are ignored.
-    for answer in peers::ask(dial, &urls).await {
+    // Members that don't answer are ignored. Those that start at the same time accept the connection, and make this one wait for the limit.
+    let answers = Peers { limit: peers.limit / 2, ..peers }.ask(&urls).await;
+    peers.refuse_etcd(answers.iter().filter(|answer| answer.cluster_id == cluster.cluster_id)).await?;
+    for answer in answers {
         if answer.members.iter().any(|member| member.id == cluster.own && !member.client_urls.is_empty()) {
             return Err(Error::AlreadyBootstrapped(cluster.own));
         }

@@ -45,7 +45,7 @@ pub enum Error {
     EtcdRuns(PathBuf),
     #[error(
         "cannot import the data folder of etcd: {} isn't the database that this member has imported, and {} has what the member has \
-         written since then; to continue with etcd's data, delete the latter",
+         written since then. Move the former away to continue with this member's data, or the latter to continue with etcd's",
         database.display(),
         store.display()
     )]
@@ -65,26 +65,17 @@ pub enum Error {
     #[error("cannot import the data folder of etcd: its database {} can't be read", path.display())]
     Database { path: PathBuf, source: bbolt::Error },
     #[error(
-        "nothing that can be read has the addresses of the other members: if there are any, start this member with --initial-cluster, and they \
-         replace it ({0})"
+        "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start etcd here again. To move \
+         the cluster to Quorate, stop all members, and then start Quorate on each of them",
+        .0.join(", ")
     )]
-    OthersUnknown(String),
-    #[error("{lost} ({said})")]
-    OthersLost { lost: raft::CommittedLost, said: String },
-    #[error(
-        "member {member_id:x} is running already, and {} is a copy of its data folder: add this one as a new member, with an empty folder{}",
-        data_dir.display(),
-        if at.is_empty() { String::new() } else { format!(". The other one answers at {}", at.join(", ")) }
-    )]
-    FolderCopied { member_id: u64, data_dir: PathBuf, at: Vec<String> },
+    PeersRunEtcd(Vec<String>),
     #[error("the stored list of members is invalid")]
     Membership(#[source] raft::MembershipError),
     #[error("failed to write the log")]
     Wal(#[from] wal::Error),
     #[error("failed to write the first members to the log")]
     FirstEntry { source: io::Error },
-    #[error("failed to write the new membership to the log")]
-    Force { source: io::Error },
     #[error("failed to write the imported store")]
     Store(#[from] store::Error),
 }

@@ -15,73 +15,153 @@ use quorate_format::bbolt;
 use quorate_format::wal::{Decoder, EntryType, Record, SegmentName};
 
 use super::Error;
+use super::etcd_cluster::{EtcdCluster, members_in};
+use crate::config::Config;
 use crate::data_folder::DataFolder;
+use crate::dial::Dial;
+use crate::identity::Identity;
 use crate::position::Position;
+use crate::process_id::ProcessId;
 use crate::raft;
 use crate::store::{self, Bucket};
 use crate::wal::{self, PUT_ASIDE, Wal};
 
-/// Imports `member/snap/db`, if the folder has this file and no store yet. Refuses another database beside a store that the member has used:
-/// an administrator may have returned to etcd meanwhile.
-pub fn import(folder: &DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<(), Error> {
-    let database = folder.etcd_database();
-    if !database.exists() {
-        // The process that imported it may have ended before its last step.
-        return Ok(folder.forget_import()?);
+/// Suffix of an empty database that etcd has left.
+const BLANK: &str = "empty";
+
+/// An import that is prepared: the new store is complete, but under another name, and etcd's files are unchanged. Dropping it leaves a directory
+/// on which etcd can start.
+pub struct Import<'a> {
+    note: Note<'a>,
+    database: PathBuf,
+    wal_dir: PathBuf,
+    options: wal::Options,
+    found: Found,
+    /// Position of the last entry that etcd has applied.
+    applied: Position,
+    cluster: EtcdCluster,
+    _lock: File,
+}
+
+impl<'a> Import<'a> {
+    /// Copies `member/snap/db` to a new store, if the folder has this file and no store yet. Refuses another database beside a store that the
+    /// member has used: an administrator may have returned to etcd meanwhile.
+    pub fn prepare(folder: &'a DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
+        let database = folder.etcd_database();
+        if !database.exists() {
+            // The process that imported it may have ended before its last step.
+            folder.forget_import()?;
+            return Ok(None);
+        }
+        let _lock = lock(&database)?;
+        let note = Note::of(folder, &database)?;
+        if folder.has_begun() && is_blank(&database) {
+            tracing::warn!(database = %database.display(), "etcd was started on this data directory and left an empty database: moving it aside");
+            return rename(&database, &with_suffix(&database, BLANK)).map(|()| None);
+        }
+        if folder.store().exists() {
+            if folder.has_begun() && note.read().is_none() {
+                return Err(Error::NewDatabase { database, store: folder.store() });
+            }
+            return finish(folder, &database).map(|()| None);
+        }
+        // Earlier versions wrote the new log to a folder of its own, and then renamed both folders.
+        remove_folder(&with_suffix(wal_dir, "importing"))?;
+        let renamed = with_suffix(wal_dir, PUT_ASIDE);
+        let log = if renamed.exists() && !Wal::exists(wal_dir, options)? { &renamed } else { wal_dir };
+        let found = note.read().map_or_else(|| read_log(log), Ok)?;
+        tracing::info!(database = %database.display(), "importing the database of etcd");
+        let new_store = new_store(folder);
+        remove_folder(&new_store)?;
+        let applied = copy(&database, &new_store)?;
+        let members = members_in(&database).map_err(|source| Error::Database { path: database.clone(), source })?;
+        let identity = Identity { cluster_id: found.metadata.cluster_id, member_id: found.metadata.node_id };
+        let (cluster, log) = (EtcdCluster { identity, members }, log.to_owned());
+        let (wal_dir, options) = (wal_dir.to_owned(), options.clone());
+        let import = Self { note, database, wal_dir, options, found, applied, cluster, _lock };
+        if found.last_request > applied.index {
+            return Err(Error::LogAhead { log, last: found.last_request, applied: applied.index });
+        }
+        Ok(Some(import))
     }
-    let _lock = lock(&database)?;
-    let note = Note::of(folder, &database)?;
-    if !folder.store().exists() {
-        let new_store = with_suffix(&folder.store(), "importing");
-        replace_log(&note, &database, &new_store, wal_dir, options)?;
+
+    /// Returns whether etcd may continue with this directory and the other members. That isn't so if an import has begun to change it, or if
+    /// it was restored from a snapshot and has never run.
+    pub fn needs_quorum(&self) -> bool {
+        self.found.last_request > 0 && self.note.read().is_none() && self.cluster.members.len() > 1
+    }
+
+    /// Returns what this process answers at its peer URLs while it waits for a quorum.
+    pub fn process_id(&self) -> ProcessId {
+        ProcessId::new(self.cluster.identity)
+    }
+
+    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
+        self.cluster.wait_for_quorum(config, dial).await
+    }
+
+    /// Replaces etcd's log by one that fits the new store, and gives that its name. After a crash, the import starts again.
+    pub fn complete(self) -> Result<(), Error> {
+        let Self { note, database, wal_dir, options, found, applied, .. } = &self;
+        let given = wal_dir.join(PUT_ASIDE);
+        if note.read().is_none() {
+            // With `--wal-dir`, an earlier import into another data folder may have left them.
+            remove_folder(&given)?;
+            remove_folder(&with_suffix(&given, "part"))?;
+            note.write(*found)?;
+        }
+        put_aside(wal_dir, &given)?;
+        // Removes what an interrupted import has written.
+        Wal::remove(wal_dir, options)?;
+        // In the new log, this member has voted for itself in the term of the last entry. It can't have voted for another member.
+        Wal::write_after(wal_dir, found.metadata, *applied, options)?;
         // Moves the store last, because its existence means that the import is complete. The log can be on another disk, so it must be
         // durable before.
-        fs::rename(&new_store, folder.store()).map_err(failed(&new_store))?;
-        sync_folder_of(&folder.store())?;
+        rename(&new_store(note.folder), &note.folder.store())?;
         tracing::info!("imported the database of etcd");
-    } else if folder.has_begun() && note.read().is_none() {
-        return Err(Error::NewDatabase { database, store: folder.store() });
+        finish(note.folder, database)
     }
+}
+
+impl Drop for Import<'_> {
+    fn drop(&mut self) {
+        // The copy only takes space. If it stays, the next import removes it.
+        let _ = remove_folder(&new_store(self.note.folder));
+    }
+}
+
+fn new_store(folder: &DataFolder) -> PathBuf {
+    with_suffix(&folder.store(), "importing")
+}
+
+/// Takes the last steps of an import whose store is complete.
+fn finish(folder: &DataFolder, database: &Path) -> Result<(), Error> {
     // With its original name, the database would be taken for one that etcd has written since then.
-    fs::rename(&database, with_suffix(&database, PUT_ASIDE)).map_err(failed(&database))?;
-    sync_folder_of(&database)?;
+    rename(database, &with_suffix(database, PUT_ASIDE))?;
     // Until here, the note says that the database beside the store is the imported one.
     Ok(folder.forget_import()?)
 }
 
-/// Copies the database to a new store, and replaces the log by one that fits it. After a crash, this starts again.
-fn replace_log(
-    note: &Note<'_>,
-    database: &Path,
-    new_store: &Path,
-    wal_dir: &Path,
-    options: &wal::Options,
-) -> Result<(), Error> {
-    remove_folder(new_store)?;
-    let begun = note.read();
-    // Earlier versions wrote the new log to a folder of its own, and then renamed both folders.
-    remove_folder(&with_suffix(wal_dir, "importing"))?;
-    let renamed = with_suffix(wal_dir, PUT_ASIDE);
-    let log = if renamed.exists() && !Wal::exists(wal_dir, options)? { &renamed } else { wal_dir };
-    let found = begun.map_or_else(|| read_log(log), Ok)?;
-    tracing::info!(database = %database.display(), "importing the database of etcd");
+/// Returns whether a database has neither members nor keys. etcd creates such a one before it fails on a log of Quorate.
+fn is_blank(database: &Path) -> bool {
+    let has_no_rows = || -> Result<bool, bbolt::Error> {
+        let reader = bbolt::Reader::open(database)?;
+        for name in [Bucket::Members, Bucket::Key].map(Bucket::name) {
+            if let Some(bucket) = reader.bucket(name.as_bytes())?
+                && bucket.rows().next()?.is_some()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    };
+    fs::metadata(database).is_ok_and(|file| file.len() == 0) || has_no_rows().unwrap_or(false)
+}
 
-    let applied = copy(database, new_store)?;
-    if found.last_request > applied.index {
-        return Err(Error::LogAhead { log: log.to_owned(), last: found.last_request, applied: applied.index });
-    }
-    let given = wal_dir.join(PUT_ASIDE);
-    if begun.is_none() {
-        // With `--wal-dir`, an earlier import into another data folder may have left them.
-        remove_folder(&given)?;
-        remove_folder(&with_suffix(&given, "part"))?;
-        note.write(found)?;
-    }
-    put_aside(wal_dir, &given)?;
-    // Removes what an interrupted import has written.
-    Wal::remove(wal_dir, options)?;
-    // In the new log, this member has voted for itself in the term of the last entry. It can't have voted for another member.
-    Ok(Wal::write_after(wal_dir, found.metadata, applied, options)?)
+/// Renames a file or folder durably.
+fn rename(from: &Path, to: &Path) -> Result<(), Error> {
+    fs::rename(from, to).map_err(failed(from))?;
+    sync_folder_of(to)
 }
 
 /// Moves the segments of the original log to the folder `given` beside them. The log's own folder may be a volume, which can't be
@@ -99,8 +179,7 @@ fn put_aside(wal_dir: &Path, given: &Path) -> Result<(), Error> {
         }
     }
     sync_folder_of(&part.join("any file"))?;
-    fs::rename(&part, given).map_err(failed(&part))?;
-    sync_folder_of(given)
+    rename(&part, given)
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
@@ -237,11 +316,16 @@ fn copy(database: &Path, target: &Path) -> Result<Position, Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use futures::executor::block_on;
     use quorate_format::bbolt::RowWriter;
 
     use super::*;
-    use crate::identity::Identity;
+
+    fn import(folder: &DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<(), Error> {
+        Import::prepare(folder, wal_dir, options)?.map_or(Ok(()), Import::complete)
+    }
 
     fn options() -> wal::Options {
         wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() }
@@ -313,8 +397,36 @@ mod tests {
         let folder = restore(&data_dir, &wal_dir, 1);
         assert!(matches!(import(&folder, &wal_dir, &options()), Err(Error::NewDatabase { .. })));
         assert!(folder.etcd_database().exists());
-        folder.remove_store().unwrap();
+        fs::rename(folder.store(), dir.path().join("moved")).unwrap();
         assert_eq!(imported(&folder, &wal_dir), 1);
+    }
+
+    #[test]
+    fn an_empty_database_that_etcd_has_left_does_not_outrank_the_store() {
+        let dir = tempfile::tempdir().unwrap();
+        let wal_dir = dir.path().join("wal");
+        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
+        imported(&folder, &wal_dir);
+        folder.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+        for has_pages in [false, true] {
+            let file = File::create(folder.etcd_database()).unwrap();
+            if has_pages {
+                RowWriter::create(file).unwrap().finish().unwrap();
+            }
+            assert_eq!(imported(&folder, &wal_dir), 1);
+        }
+    }
+
+    #[test]
+    fn a_prepared_import_leaves_the_files_of_etcd_in_their_places() {
+        let dir = tempfile::tempdir().unwrap();
+        let wal_dir = dir.path().join("wal");
+        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
+        let names = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect::<BTreeSet<_>>();
+        let all = || [&wal_dir, folder.member(), &folder.member().join("snap")].map(names);
+        let before = all();
+        drop(Import::prepare(&folder, &wal_dir, &options()).unwrap().unwrap());
+        assert_eq!(all(), before);
     }
 
     /// The other members of the etcd may have stopped later, with a write at the next index.

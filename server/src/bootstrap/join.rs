@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::peers::{self, Answer};
+use super::peers::{self, Answer, Peers};
 use super::static_list::{self, check_advertised, same_hosts};
 use super::{Error, Identified};
 use crate::config::url::texts;
@@ -28,7 +28,7 @@ pub async fn join(config: &Config, list: &str, dial: &Dial) -> Result<Identified
         named.iter().filter(|(name, _)| **name != config.name).flat_map(|(_, urls)| urls.clone()).collect();
     let deadline = Instant::now() + PATIENCE;
     loop {
-        match ask_once(list, dial, &named, &own_urls, &others).await {
+        match ask_once(list, Peers::new(config, dial), &named, &own_urls, &others).await {
             Err(error @ (Error::NoPeerAnswers(_) | Error::ListDiffers { .. })) if Instant::now() + AGAIN < deadline => {
                 tracing::warn!(%error, "cannot join yet; asking again");
                 tokio::time::sleep(AGAIN).await;
@@ -40,21 +40,22 @@ pub async fn join(config: &Config, list: &str, dial: &Dial) -> Result<Identified
 
 async fn ask_once(
     list: &str,
-    dial: &Dial,
+    peers: Peers<'_>,
     named: &BTreeMap<String, Vec<Url>>,
     own_urls: &[Url],
     others: &[Url],
 ) -> Result<Identified, Error> {
-    let mut answers = peers::ask(dial, others).await;
+    let mut answers = peers.ask(others).await;
     answers.retain(|answer| answer.cluster_id != 0 && !answer.members.is_empty());
     if let Some((first, rest)) = answers.split_first()
         && let Some(other) = rest.iter().find(|other| other.cluster_id != first.cluster_id)
     {
         return Err(Error::SeveralClusters(first.cluster_id, other.cluster_id));
     }
+    peers.refuse_etcd(&answers).await?;
     // A lagging member may not know this one yet, so one fitting answer is enough.
     let mut refusal = Error::NoPeerAnswers(list.to_owned());
-    for Answer { cluster_id, members } in answers {
+    for Answer { cluster_id, members, .. } in answers {
         match own_id(own_urls, named, &members).await {
             Ok(member_id) => {
                 let joined = Some(texts(others));

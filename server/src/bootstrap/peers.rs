@@ -1,14 +1,28 @@
-//! Asks running members about their cluster, by `GET /members` on their peer ports.
+//! Asks running members about their cluster, by the HTTP endpoints of their peer ports.
 
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use serde::Deserialize;
 
-use crate::config::Url;
+use super::Error;
+use crate::config::{Config, Url};
 use crate::dial::Dial;
 use crate::fetch;
-use crate::raft::CLUSTER_ID_HEADER;
+use crate::raft::{CLUSTER_ID_HEADER, Timing};
+
+/// Client for the other members, for a process that doesn't run as a member yet.
+#[derive(Clone, Copy)]
+pub struct Peers<'a> {
+    pub dial: &'a Dial,
+    /// Longest time for an answer.
+    pub limit: Duration,
+}
 
 /// The answer of one member.
 pub struct Answer {
+    pub url: Url,
     /// 0 if the answer has no cluster id.
     pub cluster_id: u64,
     pub members: Vec<Listed>,
@@ -27,31 +41,85 @@ pub struct Listed {
     pub is_learner: bool,
 }
 
-/// Asks all URLs at the same time. Leaves out members that don't answer.
-pub async fn ask(dial: &Dial, urls: &[Url]) -> Vec<Answer> {
-    let questions = urls.iter().map(|url| async move {
-        let answer = fetch::get(dial, url.as_str(), "/members").await?;
-        let cluster_id = answer.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
-        let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or_default();
-        let members = serde_json::from_slice(answer.body()).ok()?;
-        Some(Answer { cluster_id, members })
-    });
-    futures::future::join_all(questions).await.into_iter().flatten().collect()
+impl Listed {
+    /// Returns whether the members in `ids` are more than half of the voters.
+    pub fn are_quorum(members: &[Self], ids: &[u64]) -> bool {
+        let voters: Vec<&Self> = members.iter().filter(|member| !member.is_learner).collect();
+        2 * voters.iter().filter(|voter| ids.contains(&voter.id)).count() > voters.len()
+    }
 }
 
-/// Returns whether a member at one of the URLs can read. For that, its cluster needs a leader and a quorum.
-pub async fn can_read(dial: &Dial, urls: &[Url]) -> bool {
-    let questions = urls.iter().map(|url| fetch::get(dial, url.as_str(), "/downgrade/enabled"));
-    let answers = futures::future::join_all(questions).await;
-    answers.into_iter().flatten().any(|answer| answer.status().is_success())
+/// Parses stored peer URLs, and leaves out those that aren't valid.
+pub fn parse_urls<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
+    urls.into_iter().filter_map(|url| Url::parse(url).ok()).collect()
 }
 
-/// Asks the members for the cluster's client URLs.
-pub async fn client_urls(dial: &Dial, urls: &[Url]) -> Vec<String> {
-    let answers = ask(dial, urls).await;
-    let mut found: Vec<String> =
-        answers.into_iter().flat_map(|answer| answer.members).flat_map(|member| member.client_urls).collect();
-    found.sort();
-    found.dedup();
-    found
+impl<'a> Peers<'a> {
+    pub fn new(config: &Config, dial: &'a Dial) -> Self {
+        Self { dial, limit: Timing::new(config.heartbeat_interval, config.election_timeout).fetch }
+    }
+
+    /// Asks all URLs for their members at the same time. Leaves out those that don't answer.
+    pub async fn ask(self, urls: &[Url]) -> Vec<Answer> {
+        let questions = urls.iter().map(|url| async move {
+            let answer = fetch::get(self.dial, url.as_str(), "/members", self.limit).await?;
+            let cluster_id = answer.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
+            let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or_default();
+            let members = serde_json::from_slice(answer.body()).ok()?;
+            Some(Answer { url: url.clone(), cluster_id, members })
+        });
+        futures::future::join_all(questions).await.into_iter().flatten().collect()
+    }
+
+    /// Returns whether a member at one of the URLs can read. For that, its cluster needs a leader and a quorum.
+    pub async fn can_read(self, urls: &[Url]) -> bool {
+        let questions = urls.iter().map(|url| fetch::get(self.dial, url.as_str(), "/downgrade/enabled", self.limit));
+        let mut answers: FuturesUnordered<_> = questions.collect();
+        while let Some(answer) = answers.next().await {
+            if answer.is_some_and(|answer| answer.status().is_success()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns whether the member at `url` runs etcd, or `None` if it doesn't answer. Only etcd has the endpoint that probes its peer protocol.
+    pub async fn is_etcd(self, url: &Url) -> Option<bool> {
+        let answer = fetch::get(self.dial, url.as_str(), "/raft/probing", self.limit).await?;
+        let probe = serde_json::from_slice::<serde_json::Value>(answer.body());
+        Some(answer.status().is_success() && probe.is_ok_and(|probe| probe.get("OK").is_some()))
+    }
+
+    /// Returns an error if one of the members that have given these answers runs etcd.
+    pub async fn refuse_etcd(self, answers: impl IntoIterator<Item = &Answer>) -> Result<(), Error> {
+        let probes = answers.into_iter().map(|answer| async move {
+            (self.is_etcd(&answer.url).await == Some(true)).then(|| answer.url.to_string())
+        });
+        let found: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
+        if found.is_empty() { Ok(()) } else { Err(Error::PeersRunEtcd(found)) }
+    }
+
+    /// Asks the members for the cluster's client URLs.
+    pub async fn client_urls(self, urls: &[Url]) -> Vec<String> {
+        let answers = self.ask(urls).await;
+        let mut found: Vec<String> =
+            answers.into_iter().flat_map(|answer| answer.members).flat_map(|member| member.client_urls).collect();
+        found.sort();
+        found.dedup();
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn learners_and_half_of_the_voters_are_no_quorum() {
+        let members: Vec<Listed> =
+            serde_json::from_str(r#"[{"id":1},{"id":2},{"id":3},{"id":4,"isLearner":true}]"#).unwrap();
+        for (ids, expected) in [(vec![], false), (vec![1, 4], false), (vec![1, 2], true)] {
+            assert_eq!(Listed::are_quorum(&members, &ids), expected, "{ids:?}");
+        }
+    }
 }

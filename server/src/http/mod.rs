@@ -6,7 +6,7 @@
 //! - `admin` serves health, metrics and version. `kind` tells which requests are gRPC calls.
 //! - `opening` ends connections whose clients send no request.
 //! - `unread` (HTTP/2) and `linger` (HTTP/1.1) read the rest of a request that was answered early.
-//! - `waiting` answers for a member that the others have to replace first.
+//! - `waiting` answers for a member that can't start yet.
 //! - `timeout` parses the timeout that a client sets. `turns` lets other connections proceed while a large answer is sent.
 //! - `status` is the only table from our errors to gRPC codes and etcd's texts.
 

@@ -179,7 +179,8 @@ fn change_refusal(refusal: ChangeRefusal) -> Status {
             return Status::unknown("etcdserver: re-configuration failed due to not enough started members");
         }
         ChangeRefusal::Strict(StrictRefusal::Unhealthy) => return Status::unavailable("etcdserver: unhealthy cluster"),
-        // Only a member that asks for its own replacement can get these two refusals.
+        // Only a member that asks for its own replacement can get these refusals.
+        ChangeRefusal::Elsewhere => return Status::unavailable(refusal.to_string()),
         ChangeRefusal::Running => return Status::already_exists("the member is running"),
         ChangeRefusal::CommittedMissing { .. } => return Status::data_loss(refusal.to_string()),
     };

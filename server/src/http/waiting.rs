@@ -1,4 +1,4 @@
-//! Answers the clients and probes of a member that has lost data, until the other members have replaced it or it has rebuilt its store.
+//! Answers clients, probes and other members while a member can't start yet: it has lost data, or it has the data directory of etcd.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,18 +16,23 @@ use tonic::body::Body;
 use super::admin::{self, Admin};
 use super::kind::is_grpc;
 use super::listener::Listener;
-use super::unread;
+use super::{peer, unread};
+use crate::process_id::ProcessId;
 use crate::traffic::Totals;
 
 /// Most connections at a time. Each request is answered at once.
 const CONNECTIONS: usize = 1000;
 
-/// The repair that a member waits for. `/livez` succeeds, because a restart wouldn't help. `/readyz` names the reason.
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+/// What a member waits for. `/livez` succeeds, because a restart wouldn't help. `/readyz` names the reason.
 pub enum Waiting {
     /// The others replace this member. `reason` says what it has lost.
     Replacement { reason: String },
     /// This member applies its whole log to an empty store.
     Rebuild,
+    /// This member imports the data directory of etcd when a quorum of the members runs Quorate.
+    Import,
 }
 
 impl Waiting {
@@ -39,6 +44,7 @@ impl Waiting {
                 "etcdserver: this member waits until the others have replaced it, because it has lost data"
             }
             Self::Rebuild => "etcdserver: this member rebuilds its store from its log",
+            Self::Import => "etcdserver: this member waits until a quorum of the members runs Quorate",
         }
     }
 }
@@ -54,6 +60,7 @@ impl admin::Probe for Waiting {
                 format!("the member waits until the others have replaced it, because it has lost data: {reason}")
             }
             Self::Rebuild => "the member rebuilds its store from its log".to_owned(),
+            Self::Import => "the member waits until a quorum of the members runs Quorate".to_owned(),
         })
     }
 
@@ -89,14 +96,30 @@ pub async fn answer_during<'a, T>(
     admin: &Admin<Waiting>,
     access: admin::Access,
 ) -> T {
-    let stop = CancellationToken::new();
-    let connections = Arc::new(Semaphore::new(CONNECTIONS));
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
     let refusal = admin.probe.refusal();
     // For calls in JSON, and other paths.
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
     let router = admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access);
-    let serve = move |request: Request<Incoming>, _: &Totals| answer(request, &router, refusal);
+    serve_during(work, listeners, move |request, _: &Totals| answer(request, &router, refusal)).await
+}
+
+/// Returns the handler for the peer port. It answers with `process_id`, and refuses all else.
+pub fn answer_peers(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync {
+    const REFUSAL: &str = "this member takes no part in its cluster yet";
+    let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
+    let router = peer::process_route(process_id).fallback(refuse);
+    move |request, _| answer(request, &router, REFUSAL)
+}
+
+/// Passes the requests on the listeners to `serve` until `work` is done, and returns its output.
+pub async fn serve_during<'a, T>(
+    work: impl Future<Output = T>,
+    listeners: impl Iterator<Item = &'a Listener>,
+    serve: impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync + 'static,
+) -> T {
+    let stop = CancellationToken::new();
+    let connections = Arc::new(Semaphore::new(CONNECTIONS));
     let served = listeners
         .map(|listener| listener.serve_for_now(serve.clone(), connections.clone(), Arc::default, stop.clone()));
     let working = async {
@@ -108,11 +131,7 @@ pub async fn answer_during<'a, T>(
     output
 }
 
-fn answer(
-    request: Request<Incoming>,
-    router: &Router,
-    refusal: &str,
-) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+fn answer(request: Request<Incoming>, router: &Router, refusal: &str) -> Answer {
     if is_grpc(&request) {
         // Reads the rest of the request. Otherwise, HTTP/2 could reset the stream before the client has the answer.
         drop(unread::Read::new(request.into_body()));

@@ -95,6 +95,8 @@ pub(super) fn server(b: &mut Builder) -> Server {
         has_leader: b.gauge("etcd_server_has_leader", "1 when the member knows a leader"),
         is_leader: b.gauge("etcd_server_is_leader", "1 when the member is the leader"),
         is_learner: b.gauge("etcd_server_is_learner", "1 when the member is a learner"),
+        waiting_voters: b
+            .gauge("quorate_server_waiting_voters", "Members that were added as voters and have no vote yet"),
         leader_changes: b.counter("etcd_server_leader_changes_seen_total", "Leader changes seen"),
         proposals_committed: b.gauge("etcd_server_proposals_committed_total", "Index of the last committed proposal"),
         proposals_applied: b.gauge("etcd_server_proposals_applied_total", "Index of the last applied proposal"),

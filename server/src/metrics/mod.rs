@@ -53,6 +53,7 @@ pub struct Server {
     pub has_leader: Gauge,
     pub is_leader: Gauge,
     pub is_learner: Gauge,
+    pub waiting_voters: Gauge,
     pub leader_changes: Counter,
     /// The commit index. A gauge despite its name, as in etcd.
     pub proposals_committed: Gauge,

@@ -3,7 +3,7 @@
 const MAIN: &str = include_str!("../main.rs");
 
 /// All errors whose messages can be the reason of an end, each with its source. Other errors are only the cause of one of these.
-const ERRORS: [(&str, &str); 13] = [
+const ERRORS: [(&str, &str); 14] = [
     ("auth::Error", include_str!("../http/client/auth/jwt.rs")),
     ("bootstrap::Error", include_str!("../bootstrap/error.rs")),
     ("data_folder::Error", include_str!("../data_folder.rs")),
@@ -12,6 +12,7 @@ const ERRORS: [(&str, &str); 13] = [
     ("listener::Error", include_str!("../http/listener.rs")),
     ("node::Error", include_str!("error.rs")),
     ("raft::StartError", include_str!("../raft/start.rs")),
+    ("recovery::Error", include_str!("../recovery/error.rs")),
     ("security::Error", include_str!("security.rs")),
     ("srv::Error", include_str!("../bootstrap/srv.rs")),
     ("static_list::Error", include_str!("../bootstrap/static_list.rs")),

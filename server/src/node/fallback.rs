@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::security::{self, Security};
 use super::{Ended, Error};
-use crate::bootstrap::{self, discovery_url};
+use crate::bootstrap::{self, Peers, discovery_url};
 use crate::config::{Config, Discovery, Url};
 use crate::dial::Dial;
 use crate::http::listener;
@@ -105,7 +105,10 @@ fn peer_urls(members: &[String]) -> Vec<String> {
 async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -> Result<(), Error> {
     let security = Security::load(config)?;
     let peers: Vec<Url> = peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-    let Some(endpoints) = stop.run_until_cancelled(endpoints(&security.to_peers, &peers)).await else { return Ok(()) };
+    let Some(endpoints) = stop.run_until_cancelled(endpoints(Peers::new(config, &security.to_peers), &peers)).await
+    else {
+        return Ok(());
+    };
     let settings = grpc::Settings {
         connect: CONNECT,
         answer: ANSWER,
@@ -139,9 +142,9 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
 }
 
 /// Returns the members' client URLs. Waits until at least one member answers, because they may be starting.
-async fn endpoints(dial: &Dial, peers: &[Url]) -> Vec<String> {
+async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
     loop {
-        let found = bootstrap::client_urls(dial, peers).await;
+        let found = client.client_urls(peers).await;
         if !found.is_empty() {
             return found;
         }

@@ -10,6 +10,7 @@ use crate::http::admin;
 use crate::http::listener::{self, Listener};
 use crate::http::waiting::{self, Waiting};
 use crate::metrics::Metrics;
+use crate::process_id::ProcessId;
 
 /// Time for which a member that rebuilds its store lets callers wait. Most rebuilds are over by then, and `etcdctl` waits for five seconds.
 const SILENCE: Duration = Duration::from_secs(4);
@@ -68,18 +69,24 @@ impl Sockets {
         waiting::answer_during(work, listeners, &admin, access(config)).await
     }
 
-    /// Answers clients and probes if it takes long to rebuild the store from the log. Until then, their connections wait.
-    pub async fn answer_during_rebuild<T>(
+    /// Answers clients and probes if `work` takes long. Until then, their connections wait.
+    pub async fn answer_if_slow<T>(
         &self,
         config: &Config,
         metrics: &Arc<Metrics>,
-        rebuild: impl Future<Output = T>,
+        waiting: Waiting,
+        work: impl Future<Output = T>,
     ) -> T {
-        tokio::pin!(rebuild);
-        match tokio::time::timeout(SILENCE, &mut rebuild).await {
-            Ok(rebuilt) => rebuilt,
-            Err(_) => self.answer_during(config, metrics, Waiting::Rebuild, rebuild).await,
+        tokio::pin!(work);
+        match tokio::time::timeout(SILENCE, &mut work).await {
+            Ok(output) => output,
+            Err(_) => self.answer_during(config, metrics, waiting, work).await,
         }
+    }
+
+    /// Tells the other members which process listens here, until `work` is done.
+    pub async fn answer_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+        waiting::serve_during(work, self.peers.iter(), waiting::answer_peers(process_id)).await
     }
 }
 
@@ -106,7 +113,7 @@ mod tests {
             }
         };
         let (config, metrics) = (test_config::config(&[]), Arc::new(Metrics::new(false)));
-        let rebuilt = sockets.answer_during_rebuild(&config, &metrics, rebuild);
+        let rebuilt = sockets.answer_if_slow(&config, &metrics, Waiting::Rebuild, rebuild);
         tokio::time::timeout(Duration::from_secs(60), rebuilt).await.unwrap();
     }
 }

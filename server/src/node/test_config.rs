@@ -3,7 +3,7 @@
 use crate::config::{Command, Config, Sources};
 
 /// Returns the configuration of a member that is started with these arguments.
-pub(super) fn config(args: &[&str]) -> Config {
+pub(crate) fn config(args: &[&str]) -> Config {
     match read(args) {
         Command::Serve { config, .. } => *config,
         other => panic!("{other:?}"),

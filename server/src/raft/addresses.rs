@@ -75,7 +75,7 @@ pub struct Way {
     pub given: Vec<String>,
     pub addresses: Addresses,
     pub dial: Dial,
-    /// Longest time for connecting, for all addresses together.
+    /// Longest time for connecting to one address.
     pub patience: Duration,
 }
 
@@ -88,11 +88,10 @@ impl Way {
     /// Connects to the first address that answers.
     pub async fn connect(&self) -> io::Result<dial::Stream> {
         let urls = self.urls();
-        let each = self.patience / u32::try_from(urls.len()).unwrap_or(u32::MAX).max(1);
         let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the member has no peer URL");
         // Returns only the first address's error, because that address is the most likely one.
         for (at, url) in urls.iter().enumerate() {
-            match self.connect_to(url, each).await {
+            match self.connect_to(url).await {
                 Ok(stream) => {
                     self.addresses.note(self.target, Ok(()));
                     return Ok(stream);
@@ -105,9 +104,9 @@ impl Way {
         Err(failure)
     }
 
-    async fn connect_to(&self, url: &str, patience: Duration) -> io::Result<dial::Stream> {
+    async fn connect_to(&self, url: &str) -> io::Result<dial::Stream> {
         let address = Address::parse(url, false)?.or_port(DEFAULT_PEER_PORT);
-        match tokio::time::timeout(patience, self.dial.connect(&address)).await {
+        match tokio::time::timeout(self.patience, self.dial.connect(&address)).await {
             Ok(connected) => Ok(connected?),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")),
         }

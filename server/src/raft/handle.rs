@@ -15,7 +15,9 @@ use super::beats::Beats;
 use super::membership;
 use super::observer::Observer;
 use super::other_logs::OtherLogs;
+use super::promotion;
 use super::propose::Proposals;
+use super::quorum::Questions;
 use super::read::Reads;
 use super::reconfigure::{self, Members};
 use super::state_machine::StateMachine;
@@ -25,6 +27,7 @@ use super::transport::{Traffic, Transport};
 use super::types::{self, TypeConfig};
 use crate::identity::Identity;
 use crate::position::Position;
+use crate::process_id::ProcessId;
 use crate::store::{self, Store, apply, auth::ROOT};
 use crate::telemetry::traces;
 use crate::wal::Wal;
@@ -74,8 +77,8 @@ pub struct FatalReason {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remedy {
-    /// The other members have the lost data. A new member with this id replaces this one.
-    Replacement { id: u64 },
+    /// The other members have the lost data. A new member replaces this one.
+    Replacement,
     /// The next start repairs the data.
     Restart,
     /// An administrator has to decide.
@@ -105,6 +108,8 @@ pub(super) struct Core {
     pub heard: Arc<parking_lot::Mutex<Instant>>,
     pub other_logs: watch::Sender<OtherLogs>,
     pub handover: parking_lot::Mutex<Option<Handover>>,
+    pub questions: Questions,
+    pub was_forced: bool,
     pub applied: watch::Receiver<Position>,
     pub store: Store,
     pub wal: Wal,
@@ -205,6 +210,20 @@ impl Handle {
 
     pub fn identity(&self) -> Identity {
         self.0.core.identity
+    }
+
+    pub fn process_id(&self) -> ProcessId {
+        self.0.core.transport.process_id()
+    }
+
+    /// Returns the time limit for a request to another member on a new connection.
+    pub fn fetch_timeout(&self) -> Duration {
+        self.0.core.transport.timing().fetch
+    }
+
+    /// Returns the members that were added as voters and don't have their vote yet.
+    pub fn waiting_voters(&self) -> Vec<u64> {
+        promotion::waiting_voters(self.0.core.membership().membership()).collect()
     }
 
     /// Returns the leader's member id, or 0 if no leader is known.

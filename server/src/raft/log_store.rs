@@ -10,6 +10,7 @@ use openraft::{EntryPayload, OptionalSend};
 
 use super::membership;
 use super::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
+use crate::store::Store;
 use crate::threads;
 use crate::wal::{self, EntryKind, HardState, Wal, receipt};
 
@@ -20,11 +21,18 @@ const APPEND_LIMIT_BYTES: usize = 1 << 20;
 #[derive(Clone)]
 pub struct LogStore {
     wal: Wal,
+    /// Only for assertions.
+    store: Option<Store>,
 }
 
 impl LogStore {
     pub fn new(wal: Wal) -> Self {
-        Self { wal }
+        Self { wal, store: None }
+    }
+
+    /// Lets debug builds check that only entries are purged that `store` has flushed.
+    pub fn beside(self, store: Store) -> Self {
+        Self { store: Some(store), ..self }
     }
 
     /// Returns the entries with `first <= index < end`, in etcd's numbering. Returns at least one entry, and more only up to
@@ -102,6 +110,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // If this vote is already on disk, the only change is that the candidate has won. A crash may lose that: this member still
         // votes for no other candidate in this term. So there is no need to wait for a sync, and an election takes one sync less.
         let is_given = (before.term, before.vote) == (state.term, state.vote);
+        debug_assert!(
+            state.term > before.term || is_given || vote.committed,
+            "a member gives one vote in each term: {before:?}, then {state:?}"
+        );
         let (done, saved) = receipt();
         self.wal.save_state(state, done).await.map_err(io::Error::other)?;
         if is_given { Ok(()) } else { saved.await }
@@ -139,6 +151,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, through: LogId) -> io::Result<()> {
         let position = types::position(&through);
+        debug_assert!(
+            self.store.as_ref().is_none_or(|store| store.flushed().index >= position.index),
+            "log entries are deleted only after the store has flushed them, but {position} isn't flushed"
+        );
         self.wal
             .purge_through(position, move |result| {
                 // No caller waits for a purge. If it fails, the log has failed, which ends the process.

@@ -1,7 +1,7 @@
 //! Agreement on the order of log entries, by openraft. This module doesn't interpret keys.
 //!
 //! - Writes: `propose` passes a request to openraft if this member leads, or forwards it to the leader.
-//! - Reads: `read` confirms with a quorum which entries must be applied first (ReadIndex).
+//! - Reads: `read` finds out which entries must be applied first (ReadIndex), and `quorum` confirms that the leader still leads.
 //! - Storage: openraft writes entries to `wal` through `log_store`, and applies committed ones to `store` through
 //!   `state_machine`.
 //! - Messages: openraft calls the other members' `http/peer` through `network` and `transport`.
@@ -36,6 +36,7 @@ mod fork;
 mod forward;
 mod handle;
 mod hash;
+mod heartbeat;
 mod inquiry;
 mod log_store;
 mod membership;
@@ -46,6 +47,7 @@ mod other_logs;
 mod peer_test;
 mod promotion;
 mod propose;
+mod quorum;
 mod read;
 mod reconfigure;
 mod rejoin;
@@ -61,7 +63,7 @@ mod status;
 #[cfg(test)]
 mod storage_test;
 mod strict;
-mod ticks;
+mod timing;
 #[cfg(test)]
 mod transcript;
 mod transfer;
@@ -85,8 +87,9 @@ pub use snapshot_receive::{
 pub use start::{Error as StartError, Options, start};
 pub use status::{Member, Status};
 pub use strict::Refusal as StrictRefusal;
+pub use timing::Timing;
 pub use transport::{
-    ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, REMOVED_HEADER, TO_HEADER, Timing,
+    ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, PROCESS_HEADER, REMOVED_HEADER, TO_HEADER,
 };
 pub use twin::runs_already;
 pub use wire::MAX_MESSAGE_BYTES;

@@ -23,7 +23,6 @@ use super::snapshot::{Folder, Snapshot};
 use super::transport::{Traffic, Transport};
 use super::types::{self, LogId, Peer, TypeConfig, Vote};
 use super::{fork, snapshot_send, wire};
-use crate::wal::Wal;
 
 type C = TypeConfig;
 
@@ -33,9 +32,11 @@ const AGAIN: Duration = Duration::from_millis(100);
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
 /// Pause after the store couldn't be copied for a snapshot. Short, because the quorum may need the member that waits for it.
 const COPY_PAUSE: Duration = Duration::from_secs(1);
-/// Most append requests under way to one follower. With a higher limit, each request would only carry fewer entries:
-/// while two are under way, the next one collects new entries.
+/// Most append requests in flight to a follower nearby. With a higher limit, each request would only carry fewer entries: while some are in
+/// flight, the next one collects new entries.
 const APPENDS_IN_FLIGHT: usize = 4;
+/// Most append requests in flight at any distance.
+const APPENDS_IN_FLIGHT_MAX: usize = 512;
 
 impl RaftNetworkFactory<C> for Transport {
     type Network = Network;
@@ -59,6 +60,7 @@ pub struct Network {
     target: u64,
     peer_urls: Vec<String>,
     traffic: Traffic,
+    /// Time from which the next heartbeat is expected after one interval.
     last_heartbeat: Option<Instant>,
     /// Whether the last attempt to open an append stream failed.
     failed: bool,
@@ -90,7 +92,7 @@ impl Network {
                 tokio::time::sleep(AGAIN).await;
             }
         };
-        // The limit is for members whose answers to heartbeats always come too late.
+        // The limit is for members that can't answer heartbeats, although they could take a snapshot.
         let _ = tokio::time::timeout(SNAPSHOT_PAUSE, answers).await;
     }
 }
@@ -135,14 +137,26 @@ async fn within<T>(
 /// An append request under way: the term of its leader, the entry before its first one, and its last one.
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
+/// Returns how many append requests may be in flight on a link. One more for each millisecond, so that no write waits for the answer to an
+/// earlier one.
+fn window(round_trip: Duration) -> usize {
+    APPENDS_IN_FLIGHT.saturating_add(round_trip.as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
+}
+
 /// Returns the messages of an append stream. Notes each in `sent` before it goes out.
-fn send_requests<S>(input: S, sent: mpsc::Sender<InFlight>, log: Option<Wal>) -> impl Stream<Item = AppendRequest>
+fn send_requests<S>(
+    input: S,
+    sent: mpsc::Sender<InFlight>,
+    target: u64,
+    transport: Transport,
+) -> impl Stream<Item = AppendRequest>
 where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    futures::stream::unfold((input, sent, log, None), |(mut input, sent, log, last_sent)| async move {
-        // Waits for a free place before it takes the next request, so that the request has all entries that have
-        // arrived by then.
+    futures::stream::unfold((input, sent, transport, None), move |(mut input, sent, transport, last_sent)| async move {
+        // Waits until fewer requests than the window are in flight before it takes the next one, so that the request has all entries that
+        // have arrived by then.
+        drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window(transport.round_trip(target))).await.ok()?);
         let place = sent.clone().reserve_owned().await.ok()?;
         let request = tokio::select! {
             biased;
@@ -154,11 +168,11 @@ where
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         place.send((request.vote.leader_id.term, prev, last));
         // If the request continues the one before it, the member has that entry from this stream.
-        let sum = match (&log, prev.filter(|_| prev != last_sent)) {
+        let sum = match (transport.log(), prev.filter(|_| prev != last_sent)) {
             (Some(log), Some(prev)) => fork::sum_at(log, types::position(&prev)).await,
             _ => None,
         };
-        Some((AppendRequest { sum, ..wire::append_request(request) }, (input, sent, log, last)))
+        Some((AppendRequest { sum, ..wire::append_request(request) }, (input, sent, transport, last)))
     })
 }
 
@@ -239,15 +253,17 @@ impl RaftNetworkV2<C> for Network {
             message.sum = fork::last_sum(log).await;
         }
         let request = self.transport.request(self.target, message);
-        let begun = Instant::now();
-        let last = self.last_heartbeat.replace(begun);
-        let answered = within(option.hard_ttl(), self.client()?.append_once(request)).await;
+        let (begun, timing) = (Instant::now(), self.transport.timing());
+        let last = self.last_heartbeat.take();
+        let answered = within(option.hard_ttl(), self.known(self.client()?.append_once(request))).await;
+        // The next heartbeat waits for this answer. That delay is the link's, not this leader's.
+        self.last_heartbeat = Some(begun + begun.elapsed().saturating_sub(timing.heartbeat));
         self.transport.heard(self.target, answered.as_ref().err());
         if self.traffic == Traffic::Heartbeat {
             self.transport.beat(self.target, answered.is_ok().then(|| begun.elapsed()));
             // Not before the call: a slow log would delay a heartbeat that is late already.
             if let Some(last) = last {
-                log_if_late(self.target, begun - last, option.hard_ttl(), self.transport.timing().call);
+                log_if_late(self.target, begun - last, timing.heartbeat, timing.call);
             }
         }
         let response = answered?;
@@ -276,12 +292,12 @@ impl RaftNetworkV2<C> for Network {
                 tokio::time::sleep(AGAIN).await;
             }
             self.failed = true;
-            let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT);
-            let requests = send_requests(input, sent, self.transport.log().cloned());
+            let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
+            let requests = send_requests(input, sent, self.target, self.transport.clone());
             let request = self.transport.appends_request(self.target, requests);
             let mut client = self.client()?;
             // The member sends the response's headers at once. If it hangs, the connection's keep-alive ends the call.
-            let responses = client.append(request).await.map_err(rpc_error)?.into_inner();
+            let responses = self.known(client.append(request)).await.map_err(rpc_error)?.into_inner();
             self.failed = false;
             Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
         }
@@ -358,6 +374,11 @@ impl RaftNetworkV2<C> for Network {
 mod tests {
     use super::*;
     use crate::telemetry::capture;
+
+    #[test]
+    fn a_longer_link_has_more_appends_in_flight() {
+        assert_eq!([0, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 134, 512]);
+    }
 
     #[test]
     fn a_late_heartbeat_is_logged_as_in_etcd() {

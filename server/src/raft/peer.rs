@@ -12,6 +12,7 @@ use super::acknowledged::Acknowledged;
 use super::handle::{Core, Error, FatalReason, Handle, Remedy};
 use super::observer::{Direction, Transfer};
 use super::propose::Decision;
+use super::reconfigure::Change;
 use super::rejoin::CommittedLost;
 use super::types::{self, TypeConfig};
 use super::{fork, snapshot_receive, wire};
@@ -28,6 +29,8 @@ pub enum Refusal {
     Snapshot(#[from] snapshot_receive::Error),
     #[error("the member has been permanently removed from the cluster")]
     Removed,
+    #[error("the caller is not a member of the cluster")]
+    Unknown,
     /// Says what this member has lost.
     #[error("{0}")]
     DataLost(String),
@@ -104,7 +107,7 @@ impl Handle {
         // The store has a snapshot before the log continues after it.
         let Some(loss) = said.loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
         let reason = format!("{loss}: the folder was replaced by an older one, or the disk has lost writes");
-        self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement { id: rand::random() } });
+        self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
         Err(Refusal::DataLost(loss))
     }
 
@@ -151,10 +154,24 @@ impl Handle {
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Decision });
     }
 
-    /// Refuses a member that was removed. Accepts unknown members: this member may be the last to learn of a new one, and its vote may be
-    /// needed.
-    pub fn check_not_removed(&self, id: u64) -> Result<(), Refusal> {
-        if self.0.core.store.is_removed_member(id) { Err(Refusal::Removed) } else { Ok(()) }
+    /// Refuses a caller that isn't a member any more, or never was.
+    ///
+    /// Unknown members are accepted: this member may be the last to learn of a new one, and its vote may be needed. But after
+    /// `--force-new-cluster`, an unknown caller may have joined the former cluster. So that member refuses it while it leads and knows all
+    /// members.
+    pub fn check_member(&self, id: u64) -> Result<(), Refusal> {
+        if self.0.core.store.is_removed_member(id) {
+            return Err(Refusal::Removed);
+        }
+        if !self.0.core.was_forced {
+            return Ok(());
+        }
+        let own_id = self.0.core.identity.member_id;
+        // Unlike openraft, the status forgets a leadership that has lost its quorum.
+        let status = self.0.core.status.borrow();
+        let is_alone = matches!(&status.members[..], [only] if only.id == own_id);
+        let is_unknown = status.members.iter().all(|member| member.id != id);
+        if is_unknown && (status.leader == own_id || is_alone) { Err(Refusal::Unknown) } else { Ok(()) }
     }
 
     /// Refuses a vote to a member that has forgotten a term that it led. `term` is the one for which it requests votes.
@@ -184,8 +201,12 @@ impl Handle {
         }
     }
 
-    pub async fn change_member_for_peer(&self, message: peer::MemberChange) -> Result<(), Refusal> {
-        let change = wire::member_change_from_wire(message)?;
+    /// Changes the members. `nonce` identifies the process that asks.
+    pub async fn change_member_for_peer(&self, message: peer::MemberChange, nonce: Option<u64>) -> Result<(), Refusal> {
+        let mut change = wire::member_change_from_wire(message)?;
+        if let Change::Replace(replacement) = &mut change {
+            replacement.requester = nonce;
+        }
         Ok(self.change_members_here(change).await?)
     }
 

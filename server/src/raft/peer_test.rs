@@ -31,7 +31,8 @@ use super::peer::Refusal;
 use super::reconfigure::{Change, Rules};
 use super::snapshot::{Folder, Snapshot, SnapshotMeta};
 use super::state_machine::StateMachine;
-use super::transport::{Timing, Transport};
+use super::timing::Timing;
+use super::transport::Transport;
 use super::{Error, Handle, Identity, Member, Options, Status, membership_entry, start, types, wire};
 use crate::dial::Dial;
 use crate::disk::RealDisk;
@@ -90,6 +91,7 @@ impl Place {
             dial: Dial::default(),
             observer: Arc::new(Unobserved),
             rules: Rules { strict: true, max_learners: 1 },
+            was_forced: false,
         };
         start(options, wal, store, writer).await.unwrap()
     }
@@ -97,7 +99,7 @@ impl Place {
 
 /// Creates the connections of a member whose short calls have this much time.
 fn transport(call: Duration) -> Transport {
-    let timing = Timing { connect: LIMIT, call, snapshot_stall: LIMIT };
+    let timing = Timing { call, ..Timing::new(LIMIT, LIMIT) };
     Transport::new(Identity { cluster_id: 1, member_id: OWN }, timing, Dial::default(), Arc::new(Unobserved))
 }
 

@@ -10,10 +10,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use super::handle::{Core, Error};
-use super::inquiry;
-use super::reconfigure::Members;
+use super::reconfigure::{Change, Members};
 use super::removal::{self, ASK_AGAIN, Removal};
 use super::types::{Membership, StoredMembership};
+use super::{inquiry, quorum};
 use crate::wakeups;
 
 /// Pause between two checks.
@@ -30,6 +30,7 @@ pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls
         let mut has_had_leader = false;
         let mut other_cluster_logged = None;
         let mut silent_logged = None;
+        let mut waiting_logged = None;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(wakeups::next(CHECK_INTERVAL)) => {}
@@ -48,6 +49,9 @@ pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls
             if core.status.borrow().leader != core.identity.member_id {
                 continue;
             }
+            if waiting_logged.is_none_or(|at: Instant| at.elapsed() >= LOG_AGAIN) {
+                waiting_logged = members.log_waiting_voters().then(Instant::now);
+            }
             // A change that a client requested is under way. It finishes incomplete changes itself.
             let Ok(_one_at_a_time) = members.reconfiguring.try_lock() else { continue };
             match members.complete_changes(&is_stuck).await {
@@ -60,6 +64,20 @@ pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls
 }
 
 impl Members {
+    /// Logs each member that waits for its vote. Returns whether there is one.
+    fn log_waiting_voters(&self) -> bool {
+        let waiting: Vec<u64> = waiting_voters(self.core.membership().membership()).collect();
+        for id in &waiting {
+            let reason = if self.core.transport.answers(*id) { "it is catching up" } else { "it doesn't answer" };
+            tracing::warn!(
+                member_id = format!("{id:x}"),
+                reason,
+                "a member waits for its vote, and doesn't count for the quorum until then"
+            );
+        }
+        !waiting.is_empty()
+    }
+
     async fn complete_changes(&self, is_stuck: &watch::Receiver<bool>) -> Result<(), Error> {
         let membership = self.core.membership();
         if membership.membership().get_joint_config().len() > 1 {
@@ -69,7 +87,10 @@ impl Members {
         let is_ready = |id| self.has_caught_up(id) && self.core.transport.answers(id);
         match next_voter(membership.membership(), is_ready) {
             // It may have ended or lost its data since it caught up. With its vote, it would count as a voter that is away.
-            Some(id) if inquiry::has_kept_entries(&self.core.transport, id).await => {
+            Some(id)
+                if inquiry::has_kept_entries(&self.core.transport, id).await
+                    && self.keeps_quorum(&Change::Promote(id), &membership).await =>
+            {
                 tracing::info!(member_id = format!("{id:x}"), "a member has caught up and gets its vote");
                 self.write(ChangeMembers::AddVoterIds(BTreeSet::from([id])), &membership).await
             }
@@ -108,7 +129,8 @@ impl Core {
         let named = silent.iter().map(|id| format!("{id:x} at {}", self.transport.urls(*id).join(", ")));
         tracing::warn!(
             members = named.collect::<Vec<_>>().join("; "),
-            "there is no leader, because too many members don't answer; if they can't come back, see docs/recovery.md"
+            "there is no leader, because too many members don't answer; if they can't come back, restart the member with the newest log with \
+             --force-new-cluster: see docs/recovery.md"
         );
         true
     }
@@ -149,18 +171,19 @@ impl Core {
 
 /// Returns whether the voters have a quorum without the `silent` members. During a joint change, both sets of voters need one.
 fn has_quorum_without(silent: &[u64], members: &Membership) -> bool {
-    let is_enough = |voters: &BTreeSet<u64>| {
-        let missing = voters.iter().filter(|id| silent.contains(id)).count();
-        2 * missing < voters.len()
-    };
-    members.get_joint_config().iter().all(is_enough)
+    let answering = members.voter_ids().filter(|id| !silent.contains(id)).collect();
+    quorum::is_quorum(&answering, members.get_joint_config())
+}
+
+/// Returns the members that were added as voters and don't have their vote yet.
+pub fn waiting_voters(members: &Membership) -> impl Iterator<Item = u64> {
+    let is_voter = |id: u64| members.voter_ids().any(|voter| voter == id);
+    members.nodes().filter(move |(id, node)| node.wants_vote && !is_voter(**id)).map(|(id, _)| *id)
 }
 
 /// Returns a member that waits for its vote and is ready for it. Others may wait as well, but have never started.
 pub fn next_voter(members: &Membership, is_ready: impl Fn(u64) -> bool) -> Option<u64> {
-    let voters: BTreeSet<u64> = members.voter_ids().collect();
-    let mut waiting = members.nodes().filter(|(id, node)| node.wants_vote && !voters.contains(id));
-    waiting.find(|(id, _)| is_ready(**id)).map(|(id, _)| *id)
+    waiting_voters(members).find(|id| is_ready(*id))
 }
 
 #[cfg(test)]

@@ -4,12 +4,11 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
-use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::vote::leader_id_std::CommittedLeaderId;
@@ -30,9 +29,6 @@ use crate::store::auth::ROOT;
 /// Most committed entries that may wait to be applied. Above this limit, new requests are refused. etcd has the same
 /// protection against overload.
 const UNAPPLIED_LIMIT: u64 = 5000;
-/// Longest time for a quorum to confirm the leader. Afterwards the caller may ask again. etcd uses this interval for its read
-/// indexes.
-const CONFIRMATION_LIMIT: Duration = Duration::from_millis(500);
 
 /// Outcome of a request that was passed to openraft.
 pub(super) enum Decision {
@@ -79,19 +75,7 @@ impl Handle {
     /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged before
     /// this call. The returned position has the term in which this member leads.
     pub async fn confirm_leadership(&self) -> Result<Position, Error> {
-        // openraft reports an error for every question after it has ended, so this checks first.
-        if self.0.core.raft.metrics().borrow_watched().running_state.is_err() {
-            return Err(Error::Stopped);
-        }
-        let round = self.0.core.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        let confirmed = match tokio::time::timeout(CONFIRMATION_LIMIT, round).await {
-            Ok(Ok(linearizer)) => types::position(linearizer.read_log_id().log_id()),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => return Err(Error::NotLeader),
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
-                return Err(Error::Timeout);
-            }
-            Ok(Err(RaftError::Fatal(_))) => return Err(Error::Stopped),
-        };
+        let confirmed = self.0.core.confirm_leadership().await?;
         self.wait_applied(confirmed.index).await?;
         Ok(confirmed)
     }

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::ReadPolicy;
-use openraft::errors::{LinearizableReadError, RaftError};
 use quorate_proto::peer::ReadIndexRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::handle::{Core, Error};
 use super::status::Status;
 use super::transport::Traffic;
-use super::types;
 use crate::position::Position;
 
 /// Most reads that may wait for the next round.
 const QUEUE: usize = 64 << 10;
-/// Time after which a round without an answer starts again, as in etcd.
+/// Time after which a round without a leader starts again, and from which a failed round is logged, as in etcd.
 const RETRY: Duration = Duration::from_millis(500);
 
 type Answer = Result<(), Error>;
@@ -103,17 +100,26 @@ async fn confirm(core: &Core, is_stuck: watch::Receiver<bool>) -> Answer {
         Ok(Err(_)) => return Err(Error::Stopped),
         Err(_) => return Err(Error::NoLeader),
     };
-    let index = if leader == core.identity.member_id {
-        core.read_index().await?
-    } else {
-        let mut client = core.transport.client(leader, Traffic::Forward).map_err(|_| Error::NoLeader)?;
-        let call = client.read_index(core.transport.request(leader, ReadIndexRequest {}));
-        match tokio::time::timeout(RETRY, call).await {
-            Ok(Ok(response)) => response.into_inner().index,
-            Ok(Err(_)) | Err(_) => return Err(Error::Timeout),
-        }
+    let index = tokio::select! {
+        biased;
+        index = ask_for_index(core, leader) => index?,
+        // The next leader answers sooner than one that is silent.
+        _ = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => return Err(Error::LeaderFailed),
     };
     wait_applied(index, term, core.applied.clone(), status, is_stuck).await
+}
+
+async fn ask_for_index(core: &Core, leader: u64) -> Result<u64, Error> {
+    if leader == core.identity.member_id {
+        return core.read_index().await;
+    }
+    let mut client = core.transport.client(leader, Traffic::Forward).map_err(|_| Error::NoLeader)?;
+    let call = client.read_index(core.transport.request(leader, ReadIndexRequest {}));
+    // One round trip to the leader, and one from there to a quorum.
+    match tokio::time::timeout(2 * core.transport.timing().call, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner().index),
+        Ok(Err(_)) | Err(_) => Err(Error::Timeout),
+    }
 }
 
 /// Waits until this member has applied the index that the leader of `term` has returned. Fails when the term ends: a new leader returns the
@@ -137,13 +143,7 @@ impl Core {
     /// Returns an index that covers every acknowledged write, after a quorum has confirmed that this member still
     /// leads. Fails on other members.
     pub(super) async fn read_index(&self) -> Result<u64, Error> {
-        let round = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match tokio::time::timeout(RETRY, round).await {
-            Ok(Ok(linearizer)) => Ok(types::position(linearizer.read_log_id().log_id()).index),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => Err(Error::NotLeader),
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => Err(Error::Timeout),
-            Ok(Err(RaftError::Fatal(_))) => Err(Error::Stopped),
-        }
+        Ok(self.confirm_leadership().await?.index)
     }
 
     /// Confirms that this member leads, and waits until it has applied an entry of its own term. All entries of former leaders are then

@@ -17,10 +17,11 @@ use tonic::Status as GrpcStatus;
 
 use super::handle::{Core, Error, Handle, Inner};
 use super::strict::{self, View};
-use super::types::{Peer, StoredMembership, TypeConfig};
-use super::{announce, inquiry, wire};
+use super::types::{self, Peer, StoredMembership, TypeConfig};
+use super::{announce, inquiry};
 use crate::config::Url;
 use crate::position::Position;
+use crate::process_id::ProcessId;
 
 /// Pause before looking for the leader again.
 const AGAIN: Duration = Duration::from_millis(20);
@@ -49,6 +50,8 @@ pub struct Replacement {
     pub committed: Position,
     /// Whether the former member is running. It takes part until it learns that it was replaced.
     pub is_running: bool,
+    /// The nonce of the process that has asked. The leader sets it. `None` if the process is of release 90d04af5, which has no nonce.
+    pub requester: Option<u64>,
 }
 
 /// Reason why a change is refused.
@@ -73,6 +76,9 @@ pub enum Refusal {
     /// Another process runs as this member. One of them has a copy of the other's data folder.
     #[error("the member is running")]
     Running,
+    /// The process that asks may have a copy of the member's data directory.
+    #[error("the process that asks for the replacement doesn't answer at the member's peer URLs")]
+    Elsewhere,
     #[error("the leader lacks entries that the member knows to be committed: its log ends at entry {last}")]
     CommittedMissing { last: u64 },
     #[error(transparent)]
@@ -117,6 +123,10 @@ pub struct Facts<'a> {
     pub has_caught_up: bool,
     /// Whether the member to replace answers or is this one.
     pub is_answering: bool,
+    /// Whether the process that asks for a replacement answers at the peer URLs of the member to replace.
+    pub is_own_request: bool,
+    /// Whether a quorum of the members that vote after the change has answered just now. Members that wait for their vote don't count.
+    pub keeps_quorum: bool,
     /// Whether this leader has the last entry that the member to replace knows to be committed.
     pub has_committed: bool,
     /// Index of the last entry in this leader's log.
@@ -140,8 +150,7 @@ impl Handle {
                 None if self.is_leader() => self.change_members_here(change.clone()).await,
                 None => Err(Error::NotLeader),
                 Some((leader, mut client)) => {
-                    let message = wire::member_change(change.clone());
-                    match client.change_member(self.peer_request(leader, message)).await {
+                    match client.change_member(self.0.core.transport.change_request(leader, change.clone())).await {
                         Ok(_) => Ok(()),
                         Err(status) => Err(leaders_error(status)),
                     }
@@ -162,7 +171,8 @@ impl Handle {
     /// Changes the members. Works only on the leader.
     pub(super) async fn change_members_here(&self, change: Change) -> Result<(), Error> {
         let promotes = matches!(change, Change::Promote(_));
-        let changed = self.carry_out(change).await;
+        // On the heap, because its futures are nested too deeply for the compiler otherwise.
+        let changed = Box::pin(self.carry_out(change)).await;
         if promotes {
             let refusal = changed.as_ref().err().map(ToString::to_string);
             self.0.core.observer.promoted(refusal.as_deref());
@@ -248,6 +258,17 @@ impl Change {
             }
             Change::Add { .. } | Change::Update { .. } | Change::Replace(_) => false,
         }
+    }
+
+    /// Returns the members that vote after the change. `None` if they are the same as before.
+    pub fn voters_after(&self, membership: &StoredMembership) -> Option<BTreeSet<u64>> {
+        let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let is_changed = match self {
+            Change::Remove(id) | Change::Replace(Replacement { former_id: id, .. }) => voters.remove(id),
+            Change::Promote(id) => voters.insert(*id),
+            Change::Add { .. } | Change::Update { .. } => false,
+        };
+        is_changed.then_some(voters)
     }
 
     fn on(self, membership: &StoredMembership) -> ChangeMembers<u64, Peer> {
@@ -417,6 +438,11 @@ impl Facts<'_> {
         } else if self.is_answering {
             return Err(Refusal::Running);
         }
+        if !self.is_own_request {
+            return Err(Refusal::Elsewhere);
+        }
+        // No administrator has asked for this change, so the check doesn't depend on `--strict-reconfig-check`.
+        self.check_quorum()?;
         if self.has_committed { Ok(()) } else { Err(Refusal::CommittedMissing { last: self.last }) }
     }
 
@@ -425,12 +451,17 @@ impl Facts<'_> {
         match change {
             Change::Add { learner: true, .. } => view.check_healthy(),
             Change::Add { .. } => view.check_add_voter().and_then(|()| view.check_healthy()),
-            Change::Remove(id) if view.voters.contains(id) => view.check_remove_voter(*id),
+            Change::Remove(id) if view.voters.contains(id) => view.check_remove_voter(*id).and(self.check_quorum()),
             Change::Remove(_) | Change::Update { .. } => Ok(()),
-            Change::Promote(id) => view.check_promote(*id),
+            Change::Promote(id) => view.check_promote(*id).and(self.check_quorum()),
             // A replacement needs no larger quorum than before, and removes a member that endangers the data.
             Change::Replace(_) => Ok(()),
         }
+    }
+
+    /// Refuses a change that couldn't be committed. etcd's rules aren't enough, because they count members that wait for their vote.
+    fn check_quorum(&self) -> Result<(), strict::Refusal> {
+        if self.keeps_quorum { Ok(()) } else { Err(strict::Refusal::Unhealthy) }
     }
 }
 
@@ -442,6 +473,8 @@ impl Members {
             is_id_removed: false,
             has_caught_up: false,
             is_answering: false,
+            is_own_request: false,
+            keeps_quorum: false,
             has_committed: false,
             last: self.core.wal.last().index,
             view: self.view(membership),
@@ -452,7 +485,8 @@ impl Members {
                 facts.has_caught_up = self.has_caught_up(*id)
                     && (!self.rules.strict || inquiry::has_kept_entries(&self.core.transport, *id).await);
             }
-            Change::Replace(Replacement { former_id, id, committed, .. }) => {
+            Change::Replace(Replacement { former_id, id, committed, requester, .. }) => {
+                facts.is_own_request = self.is_own_request(*former_id, *requester).await;
                 facts.is_id_removed = self.core.store.is_removed_member(*id);
                 facts.is_answering =
                     *former_id == self.core.identity.member_id || self.core.transport.answers(*former_id);
@@ -460,7 +494,25 @@ impl Members {
             }
             Change::Remove(_) | Change::Update { .. } => {}
         }
+        // Comes last, so that the answers are as fresh as possible.
+        facts.keeps_quorum = self.keeps_quorum(change, membership).await;
         facts
+    }
+
+    /// Asks the members that vote after a change whether they follow this leader. Returns whether a quorum of them does.
+    pub(super) async fn keeps_quorum(&self, change: &Change, membership: &StoredMembership) -> bool {
+        let Some(voters) = change.voters_after(membership) else { return true };
+        let Ok((vote, _)) = self.core.own_vote().await else { return false };
+        // Only a leader may send its vote in a heartbeat.
+        types::elected(&vote) == Some(self.core.identity.member_id)
+            && self.core.is_followed_by_quorum(vote, &[voters]).await
+    }
+
+    /// Returns whether the process with the nonce `requester` is the one that this leader reaches as the member.
+    async fn is_own_request(&self, member_id: u64, requester: Option<u64>) -> bool {
+        let (transport, Some(nonce)) = (&self.core.transport, requester) else { return true };
+        let found = ProcessId::at(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;
+        found.iter().any(|process| process.nonce == nonce)
     }
 
     /// Returns whether this member has an entry that another member knows to be committed.

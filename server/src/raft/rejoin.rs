@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
-use super::observer::Observer;
+use super::observer::Unobserved;
 use super::reconfigure::{Change, Replacement};
-use super::transport::{Timing, Traffic, Transport};
-use super::wire;
+use super::timing::Timing;
+use super::transport::{Traffic, Transport};
 use crate::dial::Dial;
 use crate::identity::Identity;
+use crate::process_id::ProcessId;
 
 /// Reason why the other members refuse the replacement.
 #[derive(Debug, thiserror::Error)]
@@ -41,15 +42,11 @@ pub struct Asking {
 }
 
 impl Asking {
-    pub fn new(
-        cluster_id: u64,
-        replacement: Replacement,
-        timing: Timing,
-        dial: Dial,
-        observer: Arc<dyn Observer>,
-    ) -> Self {
-        let identity = Identity { cluster_id, member_id: replacement.former_id };
-        Self { transport: Transport::new(identity, timing, dial, observer), replacement }
+    /// `process_id` is what this process answers at the member's peer URLs while it asks.
+    pub fn new(process_id: ProcessId, replacement: Replacement, timing: Timing, dial: Dial) -> Self {
+        let identity = Identity { cluster_id: process_id.cluster_id, member_id: replacement.former_id };
+        let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
+        Self { transport: transport.with_process_id(process_id), replacement }
     }
 
     /// Sends the request to a member. After `Ok`, the new member belongs to the cluster.
@@ -57,10 +54,10 @@ impl Asking {
         let not_now = |reason: &dyn std::fmt::Display| Refused::NotNow(format!("{member_id:x}: {reason}"));
         let mut client =
             self.transport.client_at(member_id, peer_urls, Traffic::Forward).map_err(|error| not_now(&error))?;
-        let change = wire::member_change(Change::Replace(self.replacement));
+        let request = self.transport.change_request(member_id, Change::Replace(self.replacement));
         // A quorum has to commit the change, so this waits as long as for a client's change.
         let limit = 10 * self.transport.timing().call;
-        match tokio::time::timeout(limit, client.change_member(self.transport.request(member_id, change))).await {
+        match tokio::time::timeout(limit, client.change_member(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(refused(&status).unwrap_or_else(|| not_now(&status.message()))),
             Err(_) => Err(not_now(&"no answer in time")),

@@ -14,18 +14,20 @@ use super::beats::Beats;
 use super::candidacy;
 use super::contact::Contact;
 use super::handle::{Core, Handle, Health, Inner};
+use super::heartbeat;
 use super::log_store::LogStore;
 use super::observer::Observer;
 use super::other_logs::OtherLogs;
 use super::promotion;
 use super::propose::Proposals;
+use super::quorum::Questions;
 use super::read::{self, Reads};
 use super::reconfigure::{Members, Rules};
 use super::snapshot_cadence;
 use super::state_machine::{Forwarded, StateMachine};
 use super::status;
-use super::ticks;
-use super::transport::{Timing, Transport};
+use super::timing::Timing;
+use super::transport::Transport;
 use super::types::{self, Peer, TypeConfig};
 use crate::dial::Dial;
 use crate::identity::Identity;
@@ -52,6 +54,8 @@ pub struct Options {
     pub dial: Dial,
     pub observer: Arc<dyn Observer>,
     pub rules: Rules,
+    /// Whether `--force-new-cluster` has ever made this member the only one.
+    pub was_forced: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +72,7 @@ pub enum Error {
 
 pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> Result<Handle, Error> {
     let identity = options.identity;
-    let mut log = LogStore::new(wal.clone());
+    let mut log = LogStore::new(wal.clone()).beside(store.clone());
     let forwarded = Arc::new(Forwarded::default());
     let replayed = replay(&options, &wal, &log, store.clone(), writer, forwarded.clone()).await;
     let machine = replayed.map_err(Error::Replay)?;
@@ -96,6 +100,8 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         heard,
         other_logs: watch::Sender::new(OtherLogs::new(Instant::now(), options.election, others.keys().copied())),
         handover: parking_lot::Mutex::default(),
+        questions: Questions::default(),
+        was_forced: options.was_forced,
         applied,
         store,
         wal,
@@ -116,10 +122,11 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
     read::serve(&inner.core, is_stuck.clone(), waiting_reads);
     promotion::start(&inner.members, is_stuck, options.first_urls);
     handle_reminders(&inner);
-    let Options { heartbeat, election, pre_vote, .. } = options;
-    candidacy::start(Arc::downgrade(&inner.core), candidacy::Timing { heartbeat, election, pre_vote });
+    let Options { election, pre_vote, .. } = options;
+    let timing = candidacy::Timing { heartbeat: options.heartbeat, election, pre_vote };
+    candidacy::start(Arc::downgrade(&inner.core), timing);
     snapshot_cadence::start(&inner.core, options.snapshot_count);
-    ticks::start(&inner.core);
+    heartbeat::start(&inner.core, options.heartbeat);
     candidacy::ask_others(&inner.core, others, led_before, pre_vote);
     Ok(Handle(inner))
 }
@@ -157,7 +164,7 @@ async fn replay(
 fn open_transport(options: &Options, wal: &Wal, beats: Arc<Beats>) -> Transport {
     let transport = Transport::new(
         options.identity,
-        Timing { connect: options.election, call: options.election, snapshot_stall: Duration::from_secs(60) },
+        Timing::new(options.heartbeat, options.election),
         options.dial.clone(),
         options.observer.clone(),
     );
@@ -204,10 +211,12 @@ fn config(options: &Options) -> Result<Config, Error> {
     let lease_ms = options.election.as_millis() as u64 * 9 / 10;
     let config = Config {
         cluster_name: format!("{:x}", options.identity.cluster_id),
-        heartbeat_interval: options.heartbeat.as_millis() as u64,
+        // The time limit for the answer to a heartbeat. It must be below the election timeouts.
+        heartbeat_interval: lease_ms.saturating_sub(2),
         election_timeout_min: lease_ms.saturating_sub(1),
         election_timeout_max: lease_ms,
-        // `candidacy` starts the elections.
+        // `candidacy` starts the elections, and `heartbeat` the heartbeats.
+        enable_tick: false,
         enable_elect: false,
         // If a quorum doesn't answer a leader, it stops sending heartbeats for a while. Then its remaining followers can elect a new
         // leader together with the other members.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, Unreachable};
 use parking_lot::Mutex;
-use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::{self, peer_client::PeerClient};
 use quorate_tls::address::Address;
 use quorate_tls::grpc;
 use tokio::sync::watch;
@@ -21,11 +21,14 @@ use super::acknowledged::{Acknowledged, Acknowledgements, Led};
 use super::addresses::{Addresses, Way};
 use super::beats::Beats;
 use super::observer::{Direction, Observer, Transfer, Unobserved};
+use super::reconfigure::Change;
 use super::status::Status;
+use super::timing::Timing;
 use super::types::TypeConfig;
 use super::wire;
 use crate::dial::{self, Dial};
 use crate::identity::Identity;
+use crate::process_id::ProcessId;
 use crate::traffic::{Meter, Metered};
 use crate::wal::Wal;
 
@@ -39,8 +42,6 @@ pub const NO_MEMBER: u64 = 0;
 
 /// Time for a member to install a snapshot and to get the log entries after it, as in etcd.
 const AFTER_SNAPSHOT: Duration = Duration::from_secs(30);
-/// Time for which a reachable member that doesn't answer counts as active, because it may be waiting for its disk. As in etcd.
-const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
 pub const FROM_HEADER: &str = "x-server-from";
@@ -49,11 +50,14 @@ pub const TO_HEADER: &str = "x-raft-to";
 pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
 /// Header of refusals: the caller was removed from the cluster.
 pub const REMOVED_HEADER: &str = "x-quorate-removed";
+/// Header of membership changes: the nonce of the caller's [`ProcessId`].
+pub const PROCESS_HEADER: &str = "x-quorate-process";
 
 /// Connections to the other members. Each member has one channel per kind of traffic, which is opened on first use.
 #[derive(Clone)]
 pub struct Transport {
     identity: Identity,
+    process_id: ProcessId,
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     /// Members that answer heartbeats. The others are offline or were never called.
@@ -82,6 +86,8 @@ pub struct Transport {
 struct Active {
     since: Instant,
     last_answer: Instant,
+    /// Estimate of the network's part of a heartbeat's latency.
+    round_trip: Duration,
 }
 
 /// Snapshots that are being sent to other members.
@@ -114,16 +120,6 @@ impl Drop for SendingSnapshot {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-pub struct Timing {
-    /// Longest time for connecting to a member.
-    pub connect: Duration,
-    /// Longest time for a vote request and for other short calls. It equals the election timeout.
-    pub call: Duration,
-    /// Longest time without progress before a snapshot transfer is ended.
-    pub snapshot_stall: Duration,
-}
-
 /// Kinds of traffic. Each has its own connections, so that a full append stream can't delay heartbeats or snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Traffic {
@@ -137,6 +133,7 @@ impl Transport {
     pub fn new(identity: Identity, timing: Timing, dial: Dial, observer: Arc<dyn Observer>) -> Self {
         Self {
             identity,
+            process_id: ProcessId::new(identity),
             timing,
             channels: Arc::default(),
             active: Arc::default(),
@@ -159,6 +156,10 @@ impl Transport {
         Self { beats: Some(beats), ..self }
     }
 
+    pub fn with_process_id(self, process_id: ProcessId) -> Self {
+        Self { process_id, ..self }
+    }
+
     pub fn with_log(self, log: Wal) -> Self {
         Self { log: Some(log), ..self }
     }
@@ -170,6 +171,10 @@ impl Transport {
     /// Returns the id of this member.
     pub fn own_id(&self) -> u64 {
         self.identity.member_id
+    }
+
+    pub fn process_id(&self) -> ProcessId {
+        self.process_id
     }
 
     pub fn dial(&self) -> &Dial {
@@ -239,9 +244,8 @@ impl Transport {
         // Members notice a dead one earlier than clients do, and buffer more. If a machine loses power and soon returns, only the reset
         // after a ping tells this member that appends under way have no answer. Until then, it sends no others.
         Ok(grpc::endpoint(&address)
-            .connect_timeout(self.timing.connect)
             .http2_keep_alive_interval(self.timing.connect)
-            .keep_alive_timeout(Duration::from_secs(5))
+            .keep_alive_timeout(self.timing.silence)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(16 << 20)
@@ -292,7 +296,7 @@ impl Transport {
                 false
             }
             Entry::Vacant(entry) => {
-                entry.insert(Active { since: now, last_answer: now });
+                entry.insert(Active { since: now, last_answer: now, round_trip: Duration::ZERO });
                 self.observer.active(target, true);
                 true
             }
@@ -302,8 +306,9 @@ impl Transport {
     /// Records a failed call. Returns true if the member counts as away since this call.
     fn note_failure(&self, target: u64, error: &RPCError<C>) -> bool {
         let mut active = self.active.lock();
-        let is_away =
-            |member: &Active| matches!(error, RPCError::Unreachable(_)) || member.last_answer.elapsed() >= MAX_SILENCE;
+        let is_away = |member: &Active| {
+            matches!(error, RPCError::Unreachable(_)) || member.last_answer.elapsed() >= self.timing.silence
+        };
         let ends = active.get(&target).is_some_and(is_away);
         if ends {
             active.remove(&target);
@@ -428,6 +433,14 @@ impl Transport {
         self.reminding_request(target, appends, Some(self.acknowledged.of(target)))
     }
 
+    /// Creates the request for a membership change. It names this process, so that the leader can check that a replacement is the member's
+    /// own request.
+    pub fn change_request(&self, target: u64, change: Change) -> tonic::Request<peer::MemberChange> {
+        let mut request = self.request(target, wire::member_change(change));
+        request.metadata_mut().insert(PROCESS_HEADER, self.process_id.nonce.into());
+        request
+    }
+
     fn reminding_request<T>(&self, target: u64, message: T, remembered: Option<Acknowledged>) -> tonic::Request<T> {
         let mut request = self.request(target, message);
         if let Some(value) = remembered.and_then(|remembered| remembered.to_header().parse().ok()) {
@@ -449,6 +462,15 @@ impl Transport {
             Some(took) => self.observer.round_trip(target, took),
             None => self.observer.heartbeat_failed(),
         }
+        if let Some((member, took)) = self.active.lock().get_mut(&target).zip(took) {
+            // Falls at once and rises slowly, because a busy CPU delays single answers.
+            member.round_trip = took.min(2 * member.round_trip + Duration::from_micros(500));
+        }
+    }
+
+    /// Returns the round trip time of the network to a member. Zero if the member doesn't answer.
+    pub fn round_trip(&self, target: u64) -> Duration {
+        self.active.lock().get(&target).map(|member| member.round_trip).unwrap_or_default()
     }
 
     /// Returns the ids of the other members.

@@ -5,22 +5,17 @@ use std::sync::Arc;
 use tonic::Code;
 
 use super::inquiry;
-use super::observer::Observer;
-use super::transport::{Timing, Traffic, Transport};
+use super::observer::Unobserved;
+use super::timing::Timing;
+use super::transport::{Traffic, Transport};
 use crate::dial::Dial;
 use crate::identity::Identity;
 
 /// Returns whether a process answers as this member at the member's own addresses. To be called before this process listens
 /// there.
-pub async fn runs_already(
-    identity: Identity,
-    peer_urls: &[String],
-    timing: Timing,
-    dial: Dial,
-    observer: Arc<dyn Observer>,
-) -> bool {
+pub async fn runs_already(identity: Identity, peer_urls: &[String], timing: Timing, dial: Dial) -> bool {
     let member_id = identity.member_id;
-    let transport = Transport::new(identity, timing, dial, observer);
+    let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
     let Ok(client) = transport.client_at(member_id, peer_urls, Traffic::Forward) else { return false };
     // Only a process with this member's id reads the request. It then refuses it because it is empty.
     inquiry::ask_nothing(&transport, member_id, client)

@@ -131,7 +131,7 @@ pub fn member_change(change: Change) -> peer::MemberChange {
             Change::Remove(id) => Wire::Remove(id),
             Change::Update { id, peer_urls } => Wire::Update(peer::Member { id, peer_urls, wants_vote: false }),
             Change::Promote(id) => Wire::Promote(id),
-            Change::Replace(Replacement { former_id, id, committed: Position { term, index }, is_running }) => {
+            Change::Replace(Replacement { former_id, id, committed: Position { term, index }, is_running, .. }) => {
                 let committed = (index > 0).then_some(peer::LogId { term, index });
                 Wire::Replace(peer::Replacement { former_id, id, committed, is_running })
             }
@@ -148,7 +148,8 @@ pub fn member_change_from_wire(message: peer::MemberChange) -> Result<Change, Er
         Wire::Promote(id) => Change::Promote(id),
         Wire::Replace(peer::Replacement { former_id, id, committed, is_running }) => {
             let peer::LogId { term, index } = committed.unwrap_or_default();
-            Change::Replace(Replacement { former_id, id, committed: Position::new(term, index), is_running })
+            let committed = Position::new(term, index);
+            Change::Replace(Replacement { former_id, id, committed, is_running, requester: None })
         }
     })
 }

@@ -55,6 +55,11 @@ impl Wal {
         salvage::salvage(dir, owner, start, options)
     }
 
+    /// Returns whether [`salvage`](Self::salvage) has ever replaced the segments in this folder.
+    pub fn was_salvaged(dir: &Path, options: &Options) -> bool {
+        options.disk.exists(&dir.join(salvage::DAMAGED))
+    }
+
     /// Returns what [`salvage`](Self::salvage) would continue with. Changes nothing.
     pub fn readable(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<Readable, Error> {
         salvage::readable(dir, owner, start, options)

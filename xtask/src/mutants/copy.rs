@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::place::Place;
 use crate::run::{self, Failure};
+use crate::test::CHECKED;
 use crate::{build, sources};
 
 /// Builds the simulator with other `texts` for some files, which are named relative to the checkout. Returns the program's path.
@@ -15,7 +16,7 @@ pub fn build(place: &Place, texts: &BTreeMap<PathBuf, String>) -> Result<PathBuf
     let copy = Place { checkout: folder.join("source"), cache: place.cache.clone(), target: folder.join("target") };
     update(&place.checkout, &copy.checkout, texts)?;
     let arguments = ["build", "--release", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];
-    let messages = run::output(run::cargo(&copy, &arguments))?;
+    let messages = run::output(run::cargo(&copy, &[&arguments[..], &CHECKED].concat()))?;
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 

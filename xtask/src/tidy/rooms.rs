@@ -27,6 +27,8 @@ const SERVER: Crate = Crate {
         ("jobs", &["raft", "store", "config"]),
         // Prepares a data folder before the other modules start. The folder may come from etcd.
         ("bootstrap", &["raft", "wal", "store", "config"]),
+        // Decides what a member does about lost or damaged data.
+        ("recovery", &["bootstrap", "raft", "wal", "store", "config"]),
         // Runs in front of members but is not a member itself.
         ("proxy", &["http", "config"]),
         // A separate service that stores its data in a cluster and connects to it like the proxy.

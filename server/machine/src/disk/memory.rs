@@ -79,6 +79,7 @@ struct Content {
     durable: Vec<u8>,
     /// Writes since the last sync: offset and bytes.
     unsynced: Vec<(usize, Vec<u8>)>,
+    is_unreadable: bool,
 }
 
 /// Unit that survives a crash completely or not at all.
@@ -139,7 +140,13 @@ impl MemoryDisk {
 
     /// Replaces the content of a file durably, to simulate damage.
     pub fn overwrite(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {
-        *self.file(path)?.content.lock() = Content { bytes: bytes.clone(), durable: bytes, unsynced: Vec::new() };
+        *self.file(path)?.content.lock() = Content { bytes: bytes.clone(), durable: bytes, ..Content::default() };
+        Ok(())
+    }
+
+    /// Decides whether reads of a file fail with an I/O error.
+    pub fn set_unreadable(&self, path: &Path, is_unreadable: bool) -> io::Result<()> {
+        self.file(path)?.content.lock().is_unreadable = is_unreadable;
         Ok(())
     }
 
@@ -262,7 +269,7 @@ impl Content {
     fn crashed(&self, survives: &mut dyn FnMut() -> bool) -> Self {
         let mut bytes = self.durable.clone();
         put_sectors(&mut bytes, &self.unsynced, survives);
-        Self { durable: bytes.clone(), bytes, unsynced: Vec::new() }
+        Self { durable: bytes.clone(), bytes, ..Content::default() }
     }
 }
 
@@ -400,6 +407,9 @@ impl File for MemoryFile {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let content = self.content.lock();
+        if content.is_unreadable {
+            return Err(rustix::io::Errno::IO.into());
+        }
         let rest = content.bytes.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
         buffer[..count].copy_from_slice(&rest[..count]);

@@ -31,6 +31,15 @@ pub trait Disk: Send + Sync + 'static {
     /// `NotFound`.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Returns whether a file or folder exists. False if that can't be found out.
+    fn exists(&self, path: &Path) -> bool {
+        let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { return false };
+        self.list(dir).is_ok_and(|names| names.iter().any(|found| name == found.as_str()))
+    }
+    /// Returns whether a path is a symbolic link, even one that leads nowhere.
+    fn is_link(&self, _path: &Path) -> bool {
+        false
+    }
     /// Returns the time since a file or folder was changed. Zero if that isn't recorded.
     fn age(&self, _path: &Path) -> io::Result<Duration> {
         Ok(Duration::ZERO)

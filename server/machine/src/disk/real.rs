@@ -71,6 +71,18 @@ impl Disk for RealDisk {
         fs::File::open(dir)?.sync_all()
     }
 
+    fn exists(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    fn is_link(&self, path: &Path) -> bool {
+        path.is_symlink()
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
     fn age(&self, path: &Path) -> io::Result<Duration> {
         // A clock that was set back gives no age.
         Ok(fs::metadata(path)?.modified()?.elapsed().unwrap_or_default())

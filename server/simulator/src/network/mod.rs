@@ -87,6 +87,11 @@ impl Network {
         self.0.lock().set_link(from, to, link);
     }
 
+    /// Sets the time that everything needs from one machine to another, in addition to the usual one. No repair changes it.
+    pub fn set_latency(&self, from: Id, to: Id, latency: Duration) {
+        self.0.lock().latencies.insert((from, to), latency);
+    }
+
     /// Repairs all links.
     pub fn heal(&self) {
         self.0.lock().heal();
@@ -147,6 +152,7 @@ impl Network {
 }
 
 /// A machine's connection to the network.
+#[derive(Clone)]
 pub struct Interface {
     pub network: Network,
     pub own: Id,

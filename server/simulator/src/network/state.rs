@@ -34,6 +34,7 @@ pub(super) struct State {
     pub(super) hosts: BTreeMap<Id, Option<mpsc::Sender<Socket>>>,
     /// State of the links from one machine to another, if it isn't the default.
     links: BTreeMap<(Id, Id), Link>,
+    pub(super) latencies: BTreeMap<(Id, Id), Duration>,
     /// Packets on their way, by time of arrival and number.
     flights: BTreeMap<(Time, u64), Flight>,
     /// Packets that have reached a cut or a machine without power, by number.
@@ -131,6 +132,7 @@ impl State {
             random,
             hosts: BTreeMap::new(),
             links: BTreeMap::new(),
+            latencies: BTreeMap::new(),
             flights: BTreeMap::new(),
             held: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -199,7 +201,8 @@ impl State {
 
     pub(super) fn send(&mut self, from: Id, to: Id, freight: Freight) {
         let Link { delay, lost_percent, .. } = self.link(from, to);
-        let mut at = kernel::now() + self.random.time(FASTEST, SLOWEST) + delay;
+        let latency = self.latencies.get(&(from, to)).copied().unwrap_or_default();
+        let mut at = kernel::now() + self.random.time(FASTEST, SLOWEST) + latency + delay;
         if lost_percent > 0 {
             let losses = (0..LOSSES).take_while(|_| self.random.chance(lost_percent)).count() as u32;
             at += REPEAT * (2_u32.pow(losses) - 1);

@@ -58,14 +58,18 @@ impl Service {
     }
 }
 
-/// Returns the errors for `endpoint status`: a missing leader, a full disk, and alarms.
+/// Returns the errors for `endpoint status`: a missing leader, a missing vote, a full disk, and alarms.
 fn troubles(member: &Member, leader: u64) -> Vec<String> {
     let mut troubles = Vec::new();
     if leader == 0 {
         troubles.push("etcdserver: no leader".to_owned());
     }
+    let own_id = member.raft().identity().member_id;
+    if member.raft().waiting_voters().contains(&own_id) {
+        troubles.push(format!("memberID:{own_id} waits for its vote, and doesn't count for the quorum until then"));
+    }
     if member.raft().has_full_disk() {
-        troubles.push(format!("memberID:{} no space left on the disk", member.raft().identity().member_id));
+        troubles.push(format!("memberID:{own_id} no space left on the disk"));
     }
     for alarm in member.store().alarms() {
         let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);

@@ -20,6 +20,7 @@ pub fn scrape(member: &Member, traffic: &Arc<Totals>) -> impl Fn(&Metrics) + Sen
         metrics.server.has_leader.set(i64::from(status.leader != 0));
         metrics.server.is_leader.set(i64::from(status.leader == own));
         metrics.server.is_learner.set(i64::from(status.is_learner));
+        metrics.server.waiting_voters.set(signed(member.raft().waiting_voters().len() as u64));
         set_counter(&metrics.server.leader_changes, member.raft().leader_changes());
         metrics.server.proposals_committed.set(signed(member.raft().committed()));
         metrics.server.proposals_applied.set(signed(member.raft().applied()));

@@ -1,9 +1,9 @@
 //! Requests that other members forward to the leader for their clients: proposals, read indexes and membership changes.
 
 use quorate_proto::peer;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
-use crate::raft::{self, ACKNOWLEDGED_HEADER, Handle, REMOVED_HEADER, Refusal, SnapshotError};
+use crate::raft::{self, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, REMOVED_HEADER, Refusal, SnapshotError};
 
 pub async fn propose(raft: &Handle, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, Status> {
     raft.propose_for_peer(request).await.map_err(status)
@@ -15,8 +15,9 @@ pub async fn read_index(raft: &Handle) -> Result<peer::ReadIndexResponse, Status
 
 /// Changes the membership. A refusal has the status that etcd sends to clients, because the calling member passes it on
 /// unchanged.
-pub async fn change_member(raft: &Handle, request: peer::MemberChange) -> Result<peer::MemberChanged, Status> {
-    match raft.change_member_for_peer(request).await {
+pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) -> Result<peer::MemberChanged, Status> {
+    let nonce = request.metadata().get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    match raft.change_member_for_peer(request.into_inner(), nonce).await {
         Ok(()) => Ok(peer::MemberChanged {}),
         Err(Refusal::Raft(error)) => Err(crate::http::status::raft(error)),
         Err(refusal) => Err(status(refusal)),
@@ -31,7 +32,9 @@ pub fn status(refusal: Refusal) -> Status {
         Refusal::Snapshot(SnapshotError::Damaged(_)) => Code::DataLoss,
         Refusal::Snapshot(_) => Code::Aborted,
         Refusal::Raft(raft::Error::NotLeader) => Code::FailedPrecondition,
-        Refusal::DataLost(_) | Refusal::Removed | Refusal::TermForgotten(_) => Code::FailedPrecondition,
+        Refusal::DataLost(_) | Refusal::Removed | Refusal::Unknown | Refusal::TermForgotten(_) => {
+            Code::FailedPrecondition
+        }
         Refusal::Raft(_) => Code::Unavailable,
     };
     let mut status = Status::new(code, crate::last_words::chain(&refusal));

@@ -15,4 +15,4 @@ mod vote;
 
 pub use connection::Connection;
 pub use service::Service;
-pub use services::{Services, services};
+pub use services::{Services, process_route, services};

@@ -5,7 +5,9 @@ use std::pin::Pin;
 
 use futures::Stream;
 use quorate_proto::peer;
+use quorate_proto::peer::member_change::Change;
 use quorate_proto::peer::peer_server::Peer;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{append, forward, hash, identity, lease, snapshot, vote};
@@ -21,6 +23,17 @@ pub struct Service {
     pub snapshot_dir: PathBuf,
 }
 
+impl Service {
+    /// Checks that a call comes from a present member of this cluster and is meant for this member. Returns the caller's id.
+    fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
+        // Comes first, as in etcd: a removed member may not know which member listens here now.
+        if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {
+            self.raft.check_member(from).map_err(forward::status)?;
+        }
+        identity::check(headers, self.raft.identity())
+    }
+}
+
 #[tonic::async_trait]
 impl Peer for Service {
     type InstallSnapshotStream = snapshot::Answers;
@@ -30,7 +43,7 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<peer::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         append::check_acknowledged(&self.raft, request.metadata())?;
         Ok(Response::new(append::stream(&self.raft, request.into_inner())))
     }
@@ -39,23 +52,25 @@ impl Peer for Service {
         &self,
         request: Request<peer::AppendRequest>,
     ) -> Result<Response<peer::AppendResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         append::once(&self.raft, request.into_inner()).await.map(Response::new)
     }
 
     async fn vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
-        vote::vote(&self.raft, request).await.map(Response::new)
+        let from = self.admit(request.metadata())?;
+        vote::vote(&self.raft, from, request).await.map(Response::new)
     }
 
     async fn pre_vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
-        vote::pre_vote(&self.raft, request).await.map(Response::new)
+        let from = self.admit(request.metadata())?;
+        vote::pre_vote(&self.raft, from, request).await.map(Response::new)
     }
 
     async fn transfer_leader(
         &self,
         request: Request<peer::TransferLeaderRequest>,
     ) -> Result<Response<peer::TransferLeaderResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         vote::take_leadership(&self.raft, request.into_inner()).await.map(Response::new)
     }
 
@@ -63,17 +78,17 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<peer::SnapshotChunk>>,
     ) -> Result<Response<snapshot::Answers>, Status> {
-        let from = identity::check(request.metadata(), self.raft.identity())?;
+        let from = self.admit(request.metadata())?;
         snapshot::install(self.raft.clone(), from, &self.snapshot_dir, request.into_inner()).await.map(Response::new)
     }
 
     async fn hash_kv(&self, request: Request<peer::HashKvRequest>) -> Result<Response<peer::HashKvResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         hash::hash_kv(&self.raft, &self.store, request.into_inner()).await.map(Response::new)
     }
 
     async fn propose(&self, request: Request<peer::ProposeRequest>) -> Result<Response<peer::ProposeResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         forward::propose(&self.raft, request.into_inner()).await.map(Response::new)
     }
 
@@ -81,7 +96,7 @@ impl Peer for Service {
         &self,
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         forward::read_index(&self.raft).await.map(Response::new)
     }
 
@@ -89,15 +104,19 @@ impl Peer for Service {
         &self,
         request: Request<peer::MemberChange>,
     ) -> Result<Response<peer::MemberChanged>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
-        forward::change_member(&self.raft, request.into_inner()).await.map(Response::new)
+        let from = identity::check(request.metadata(), self.raft.identity())?;
+        // A member repeats the request for its own replacement if the answer was lost. By then, it may be removed.
+        if !matches!(&request.get_ref().change, Some(Change::Replace(replacement)) if replacement.former_id == from) {
+            self.admit(request.metadata())?;
+        }
+        forward::change_member(&self.raft, request).await.map(Response::new)
     }
 
     async fn lease_keep_alive(
         &self,
         request: Request<peer::LeaseKeepAliveRequest>,
     ) -> Result<Response<peer::LeaseKeepAliveResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         lease::keep_alive(&self.lessor, request.into_inner()).await.map(Response::new)
     }
 
@@ -105,7 +124,7 @@ impl Peer for Service {
         &self,
         request: Request<peer::LeaseTimeToLiveRequest>,
     ) -> Result<Response<peer::LeaseTimeToLiveResponse>, Status> {
-        identity::check(request.metadata(), self.raft.identity())?;
+        self.admit(request.metadata())?;
         lease::time_to_live(&self.lessor, request.into_inner()).await.map(Response::new)
     }
 }

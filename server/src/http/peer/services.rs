@@ -3,7 +3,8 @@
 
 use std::convert::Infallible;
 
-use axum::Router;
+use axum::routing::get;
+use axum::{Json, Router};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -14,6 +15,7 @@ use tower::Service as _;
 use super::{Connection, Service, downgrade, hash, members};
 use crate::http::admin;
 use crate::http::client::Member;
+use crate::process_id::{self, ProcessId};
 use crate::raft::{Handle, MAX_MESSAGE_BYTES};
 
 /// Services of the peer port. Cheap to clone.
@@ -31,8 +33,13 @@ pub fn services(service: Service, member: Member, version: Router) -> Services {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let http = members::routes(member.clone()).merge(hash::routes(member.clone()));
-    let http = http.merge(downgrade::routes(member)).merge(version);
+    let http = http.merge(downgrade::routes(member)).merge(version).merge(process_route(raft.process_id()));
     Services { raft, peer, http: http.fallback(admin::not_found) }
+}
+
+/// Returns the route by which the other members recognise this process.
+pub fn process_route(process_id: ProcessId) -> Router {
+    Router::new().route(process_id::PATH, get(move || std::future::ready(Json(process_id))))
 }
 
 impl Services {

@@ -84,7 +84,7 @@ pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
         }
         Verdict::Differ(_) => (
             "more than half of the members agree with each other, so this member has to be replaced",
-            Remedy::Replacement { id: rand::random() },
+            Remedy::Replacement,
         ),
         Verdict::NoMajority => (
             "no more than half of the members agree, so find out whose data is right, and replace the other members",

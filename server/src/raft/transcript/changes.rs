@@ -9,8 +9,8 @@ use super::{Scene, duration, number, timed};
 use crate::raft::promotion::{self, next_voter};
 use crate::raft::reconfigure::{Change, Facts, Rules, Step, has_nearly_all};
 use crate::raft::removal::{self, Removal};
-use crate::raft::strict;
 use crate::raft::types::{Membership, Peer, StoredMembership};
+use crate::raft::{quorum, strict};
 
 const LEADER: u64 = 1;
 const ELECTION: Duration = Duration::from_secs(1);
@@ -126,6 +126,10 @@ impl Changes {
             is_id_removed: self.removed.contains(&id),
             has_caught_up: self.has_caught_up(id),
             is_answering: self.answering.contains_key(&id),
+            is_own_request: true,
+            keeps_quorum: change.voters_after(&membership).is_none_or(|voters| {
+                quorum::is_quorum(&self.answering.keys().copied().chain([LEADER]).collect(), &[voters])
+            }),
             has_committed: true,
             last: LAST,
             view,

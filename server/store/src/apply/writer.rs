@@ -58,7 +58,7 @@ impl Writer {
         let turn = self.shared.turn_to_write()?;
         let mut state = self.shared.write();
         check_order(state.applied, &batch)?;
-        let compacted_before = state.compacted;
+        let (compacted_before, revision_before) = (state.compacted, state.revision);
         let mut begins_term = false;
         let mut execution = Execution::new(&mut state);
         let mut outcomes = Vec::with_capacity(batch.len());
@@ -103,6 +103,10 @@ impl Writer {
         };
         execution.write_fact(meta::SUM, Some(meta::encode_sum(sum)));
         let Execution { batch, frames, done, .. } = execution;
+        debug_assert!(
+            frames.iter().map(|frame| frame.revision).eq(revision_before + 1..=state.revision),
+            "each new revision is published once and completely"
+        );
         state.backend.write(batch).inspect_err(|error| self.shared.restart_if_full(error))?;
         self.shared.publish(&state);
         let compacts = state.compacted != compacted_before;

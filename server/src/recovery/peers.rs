@@ -1,22 +1,20 @@
 //! Keeps a record of the other members' addresses, for a start at which neither the log nor the store has them.
 
-use std::path::PathBuf;
-
 use tokio::sync::watch;
 
 use crate::background;
-use crate::data_folder::note_peers;
+use crate::data_folder::DataFolder;
 use crate::raft::Status;
 
-/// Records the other members' peer URLs in the data folder whenever they change. `member` is its subfolder.
-pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, member: PathBuf) {
+/// Records the other members' peer URLs in the data folder whenever they change.
+pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, folder: DataFolder) {
     loop {
         let members = changes.borrow_and_update().members.clone();
         // A member that has just joined knows no members yet.
         if !members.is_empty() {
             let others = members.into_iter().filter(|other| other.id != own_id);
-            let (peer_urls, member) = (others.flat_map(|other| other.peer_urls).collect::<Vec<_>>(), member.clone());
-            if let Err(error) = background::run("peers", move || note_peers(&member, &peer_urls)).await {
+            let (peer_urls, folder) = (others.flat_map(|other| other.peer_urls).collect::<Vec<_>>(), folder.clone());
+            if let Err(error) = background::run("peers", move || folder.note_peers(&peer_urls)).await {
                 tracing::warn!(%error, "failed to run the thread that records the addresses of the other members");
             }
         }
@@ -29,7 +27,6 @@ pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, mem
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_folder::DataFolder;
     use crate::raft::Member;
 
     #[tokio::test]
@@ -47,7 +44,7 @@ mod tests {
             let members = ids.into_iter().map(member).collect();
             let (raft, changes) = watch::channel(Status { members, ..Status::default() });
             drop(raft);
-            record_peers(1, changes, folder.member().to_owned()).await;
+            record_peers(1, changes, folder.clone()).await;
             assert_eq!(folder.peers(), expected);
         }
     }

@@ -1,28 +1,34 @@
-//! Lets openraft's timer run only while this member sends heartbeats.
+//! The leader's heartbeat timer.
 //!
-//! The timer wakes the process five times per heartbeat, more often than all other timers together. Its only other purpose is to start
-//! elections, and `candidacy` does that.
+//! openraft has one setting for the time between two heartbeats and for the time limit of an answer. A round trip may be longer than
+//! `--heartbeat-interval`, so openraft's setting is the time limit, and this timer replaces openraft's.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 
 use super::handle::Core;
 use super::types::TypeConfig;
+use crate::wakeups;
 
-/// Starts a task that switches the timer on and off until Raft ends.
-pub fn start(core: &Arc<Core>) {
+/// Starts a task that triggers a heartbeat after each `interval` while this member leads, until Raft ends.
+pub fn start(core: &Arc<Core>, interval: Duration) {
     let (mut metrics, core) = (core.raft.server_metrics(), Arc::downgrade(core));
     tokio::spawn(async move {
         loop {
-            let is_needed = sends_heartbeats(&metrics.borrow_and_update());
+            while !sends_heartbeats(&metrics.borrow_and_update()) {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
             let Some(core) = core.upgrade() else { return };
-            core.raft.runtime_config().tick(is_needed);
-            drop(core);
-            if metrics.changed().await.is_err() {
+            if core.raft.trigger().heartbeat().await.is_err() {
                 return;
             }
+            drop(core);
+            tokio::time::sleep(wakeups::next(interval)).await;
         }
     });
 }

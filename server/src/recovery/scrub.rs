@@ -24,14 +24,16 @@ pub type ReadLog = Arc<dyn Fn(u64, usize) -> Result<Option<u64>, LogDamage> + Se
 /// Reason why a part of the log can't be read.
 #[derive(Debug, Clone)]
 pub struct LogDamage {
+    /// Index at which the part begins.
+    pub first: u64,
     pub reason: String,
     /// Whether the disk only failed to read the file. Such an error may pass.
     pub may_pass: bool,
 }
 
-/// Checks all data every day until the log is damaged. Returns a description of that damage. The store records its own damage. `copy` is the path
+/// Checks all data every day until the log is damaged. Returns that damage. The store records its own damage. `copy` is the path
 /// for a temporary copy of the store.
-pub async fn scrub(store: &Store, copy: &Path, read_log: &ReadLog) -> String {
+pub async fn scrub(store: &Store, copy: &Path, read_log: &ReadLog) -> LogDamage {
     loop {
         sleep(PAUSE).await;
         if let Err(damage) = scrub_log(read_log, PACE).await {
@@ -41,19 +43,24 @@ pub async fn scrub(store: &Store, copy: &Path, read_log: &ReadLog) -> String {
     }
 }
 
-async fn scrub_log(read_log: &ReadLog, pace: Duration) -> Result<(), String> {
+async fn scrub_log(read_log: &ReadLog, pace: Duration) -> Result<(), LogDamage> {
     let (mut next, mut failures) = (Some(0), 0);
     while let Some(first) = next {
-        let read = read_log.clone();
-        // If the thread can't run, the next check tries again.
-        match background::run("scrub", move || read(first, PART_BYTES)).await.unwrap_or(Ok(None)) {
+        match read_log_at(read_log, first).await {
             Ok(following) => (next, failures) = (following, 0),
-            Err(damage) if !damage.may_pass || failures + 1 == READS_MAX => return Err(damage.reason),
+            Err(damage) if !damage.may_pass || failures + 1 == READS_MAX => return Err(damage),
             Err(_) => failures += 1,
         }
         sleep(pace).await;
     }
     Ok(())
+}
+
+/// Reads the part of the log that begins at `first`. Returns the index at which to continue.
+pub async fn read_log_at(read_log: &ReadLog, first: u64) -> Result<Option<u64>, LogDamage> {
+    let read = read_log.clone();
+    // If the thread can't run, the next check tries again.
+    background::run("scrub", move || read(first, PART_BYTES)).await.unwrap_or(Ok(None))
 }
 
 async fn scrub_store(store: &Store, copy: &Path) {
@@ -92,7 +99,9 @@ mod tests {
                 seen.push(first);
                 let failed = seen.iter().filter(|read| **read == 3).count();
                 match first {
-                    3 if failed <= failures as usize => Err(LogDamage { reason: "damaged".to_owned(), may_pass }),
+                    3 if failed <= failures as usize => {
+                        Err(LogDamage { first, reason: "damaged".to_owned(), may_pass })
+                    }
                     _ => Ok((first < 5).then_some(first + 1)),
                 }
             });

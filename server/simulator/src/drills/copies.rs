@@ -1,0 +1,40 @@
+//! An administrator starts a copy of a member's data directory on another machine. The copy is damaged, as one of a running member may be.
+
+use std::time::Duration;
+
+use crate::disk::Lost;
+use crate::member::Death;
+use crate::world::World;
+
+/// The original must stay a member, even if it is down for a while.
+pub fn start_copy(world: &mut World) -> Result<(), String> {
+    let (_, followers) = world.cast()?;
+    let Some(original) = followers.first().copied() else { return Ok(()) };
+    let (host, random) = (world.administrator.next_id(), world.fate.random.split());
+    let mut copy = world.machine(original)?.copy_to(host, random);
+    // The copy may have the original's command line too.
+    copy.flags.advertised = world.fate.random.chance(50).then_some(original);
+    copy.flags.forces_new_cluster = copy.flags.advertised.is_none() && world.fate.random.chance(40);
+    let lost = if world.fate.random.chance(50) { Lost::Log } else { Lost::Segment };
+    copy.disk.lose(lost).map_err(|error| error.to_string())?;
+    let (id, flags) = (copy.id, copy.flags);
+    world.log_fault(format_args!(
+        "machine {host} starts a copy of member {original} that lacks its {lost:?}: {flags:?}"
+    ));
+    world.members.insert(host, copy);
+    world.restart(host)?;
+    let pause = world.fate.random.time(Duration::ZERO, 2 * world.flags.election);
+    world.run_for(pause)?;
+
+    world.log_fault(format_args!("member {original} is down for maintenance"));
+    world.end_process(original, Death::Killed);
+    world.run_for(world.elections(6))?;
+    if !world.known_members().iter().any(|member| member.id == id) {
+        return Err(format!("a copy has had member {original} removed"));
+    }
+    world.restart(original)?;
+    world.demand_service("beside a copy")?;
+    world.end_process(host, Death::PowerLoss);
+    world.members.remove(&host);
+    world.finish_drill()
+}

@@ -1,0 +1,53 @@
+//! An administrator forces a new cluster on a member that is only cut off. The others continue until the links return.
+
+use bytes::Bytes;
+
+use crate::Id;
+use crate::member::Death;
+use crate::operation::{Operation, Outcome};
+use crate::process::Parts;
+use crate::world::World;
+
+/// The recovered member must keep its own history and serve, and the members that it has removed must end.
+pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
+    let (leader, mut others) = world.cast()?;
+    others.push(leader);
+    let forced = others.swap_remove(world.fate.random.below(others.len() as u64) as usize);
+    world.separate(&[forced], &others);
+    world.end_process(forced, Death::Killed);
+    // Each election gives the other side a term that the forced member doesn't know.
+    for _ in 0..world.fate.random.below(4) {
+        others.iter().try_for_each(|host| world.demand_service_at(*host, "beside a member that is cut off"))?;
+        let leader = world.known_leader().unwrap_or(leader);
+        world.end_process(leader, Death::Killed);
+        world.restart(leader)?;
+    }
+    world.log_fault(format_args!("member {forced} starts with --force-new-cluster"));
+    let member = world.machine(forced)?;
+    (member.flags.forces_new_cluster, member.is_apart) = (true, true);
+    world.restart(forced)?;
+    world.demand("the forced member doesn't start", |world| world.own_parts(forced).is_some())?;
+    // The links may return before the member has elected itself.
+    if world.fate.random.chance(50) {
+        world.demand_service_at(forced, "after --force-new-cluster")?;
+    }
+    let before = values(world, forced)?;
+    world.log_fault(format_args!("the links return"));
+    world.network.heal();
+    let have_ended =
+        |world: &World| others.iter().all(|host| world.members.get(host).is_some_and(|member| member.is_removed));
+    world.demand("a removed member still runs", have_ended)?;
+    if values(world, forced)? != before {
+        return Err(format!("member {forced} has taken writes from the members that it has removed"));
+    }
+    world.demand_service_at(forced, "after the links have returned")
+}
+
+/// Returns the values of all keys in the store of a member.
+fn values(world: &mut World, host: Id) -> Result<Vec<(Bytes, Bytes)>, String> {
+    let get = async |parts: Parts| Operation::Get { key: None, is_serializable: true }.perform(&parts).await;
+    match world.call(host, world.elections(1), get)?.map(|answer| answer.map(|answer| answer.outcome)) {
+        Some(Ok(Outcome::Found(pairs))) => Ok(pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()),
+        other => Err(format!("member {host} can't be read: {other:?}")),
+    }
+}

@@ -1,0 +1,34 @@
+//! An administrator changes the members while a new voter still waits for its data, and as many old voters are down as the cluster can spare.
+
+use std::time::Duration;
+
+use quorate_server::raft::Change;
+
+use crate::Id;
+use crate::member::Death;
+use crate::world::World;
+
+/// Each change may be refused. But when the new member has its data, the cluster must work without the members that are down.
+pub fn change_beside_waiting_voter(world: &mut World) -> Result<(), String> {
+    let new = world.add_voter()?;
+    world.add_member(new, &[])?;
+    // The member counts as started and answers heartbeats, but can't write its log.
+    world.machine(new)?.disk.stall();
+    world.run_for(world.elections(7))?;
+    let (leader, mut followers) = world.cast()?;
+    let down: Vec<Id> = followers.drain(..world.voters().spare() as usize).collect();
+    for host in &down {
+        world.log_fault(format_args!("member {host} is down"));
+        world.end_process(*host, Death::Killed);
+    }
+    let pause = world.fate.random.time(Duration::ZERO, 2 * world.flags.election);
+    world.run_for(pause)?;
+    let unwanted = if world.fate.random.chance(70) { followers.first().copied().unwrap_or(leader) } else { leader };
+    let id = world.machine(unwanted)?.id;
+    world.change(leader, Change::Remove(id))?;
+    world.mend_disk(new);
+    world.demand_service_at(new, "after a change beside a member that was catching up")?;
+    down.iter().try_for_each(|host| world.restart(*host))?;
+    world.run_for(world.elections(4))?;
+    world.finish_drill()
+}

@@ -1,0 +1,171 @@
+//! Simulations that follow one script from their beginning to their end, instead of storms and calms. Each one is about a kind of fault that
+//! lasts longer than a storm, or that an administrator causes. Most run on a network that is always slow ([`distance`]), with the timing flags
+//! for it. So a script measures its time in election timeouts.
+
+mod copies;
+mod distance;
+mod forced;
+mod membership;
+mod storage;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_server::raft::Change;
+
+use crate::Id;
+use crate::member::{Member, machine_of};
+use crate::operation::{KEYS, Operation};
+use crate::process::Parts;
+use crate::world::World;
+
+/// Time between two looks at a condition.
+const LOOK: Duration = Duration::from_millis(20);
+/// Number of election timeouts in which a cluster with a quorum must work again. Elections may fail several times, because the votes are split.
+const RECOVERY: u32 = 12;
+
+type Script = fn(&mut World) -> Result<(), String>;
+
+/// Each script with its name in reports.
+const SCRIPTS: [(&str, Script); 6] = [
+    ("faults at a distance", distance::survive_faults),
+    ("faults at a distance", distance::survive_faults),
+    ("storage faults of all members", storage::strike_all_members),
+    ("forced recoveries in partitions", forced::recover_in_partition),
+    ("copied data directories", copies::start_copy),
+    ("changes while a member catches up", membership::change_beside_waiting_voter),
+];
+
+impl World {
+    /// Starts a cluster, and takes it through one of the scripts.
+    pub fn drill(&mut self) -> Result<(), String> {
+        self.choose_distance();
+        self.found()?;
+        self.begin_requests();
+        self.demand_service("at the start")?;
+        let Some((name, script)) = self.fate.random.pick(&SCRIPTS) else { return Ok(()) };
+        self.log_fault(format_args!("a drill begins: {name}"));
+        script(self)?;
+        self.fate.count(name);
+        Ok(())
+    }
+
+    /// Ends a script whose cluster has one history: all members must become equal.
+    fn finish_drill(&mut self) -> Result<(), String> {
+        self.demand_service("at the end")?;
+        self.silence();
+        // Requests that have no answer end after five seconds and two election timeouts.
+        self.run_for(Duration::from_secs(5) + self.elections(4))?;
+        self.check_end()
+    }
+
+    /// Returns the length of some election timeouts.
+    fn elections(&self, count: u32) -> Duration {
+        self.flags.election * count
+    }
+
+    fn run_for(&mut self, time: Duration) -> Result<(), String> {
+        self.run_until(self.now + time)
+    }
+
+    /// Runs until a condition holds. Returns false if it doesn't within `limit`.
+    fn run_while_not(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) -> Result<bool, String> {
+        let end = self.now + limit;
+        while !holds(self) {
+            if self.now >= end {
+                return Ok(false);
+            }
+            self.run_for(LOOK)?;
+        }
+        Ok(true)
+    }
+
+    /// Runs until a condition holds. Returns `failure` as a finding if it doesn't within the time for a recovery.
+    fn demand(&mut self, failure: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
+        if self.run_while_not(self.elections(RECOVERY), holds)? { Ok(()) } else { Err(failure.to_owned()) }
+    }
+
+    /// Runs `work` in the process on a machine, and returns its result. `None` if no member runs there, or if `limit` passes first.
+    fn call<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &mut self,
+        host: Id,
+        limit: Duration,
+        work: impl FnOnce(Parts) -> F,
+    ) -> Result<Option<T>, String> {
+        let Some(member) = self.members.get_mut(&host) else { return Ok(None) };
+        let Some(work) = member.own_parts().map(work) else { return Ok(None) };
+        let result = Arc::new(Mutex::new(None));
+        let filled = result.clone();
+        member.spawn(async move {
+            let output = work.await;
+            *filled.lock() = Some(output);
+        });
+        self.run_while_not(limit, |_| result.lock().is_some())?;
+        Ok(result.lock().take())
+    }
+
+    /// Returns whether a put and then a linearizable read succeed at a member, each at the first attempt.
+    fn serves(&mut self, host: Id) -> Result<bool, String> {
+        let put = Operation::Put { key: KEYS[0].clone(), value: Bytes::from(format!("{host}-{:?}", self.now)) };
+        let get = Operation::Get { key: None, is_serializable: false };
+        let both = async move |parts: Parts| put.perform(&parts).await.is_ok() && get.perform(&parts).await.is_ok();
+        Ok(self.call(host, self.elections(3), both)? == Some(true))
+    }
+
+    /// Demands that a member serves within the time for a recovery. `when` is for the finding.
+    fn demand_service_at(&mut self, host: Id, when: &str) -> Result<(), String> {
+        let end = self.now + self.elections(RECOVERY);
+        while !self.serves(host)? {
+            if self.now >= end {
+                return Err(format!("member {host} serves no write and read {when}"));
+            }
+            self.run_for(self.flags.heartbeat)?;
+        }
+        Ok(())
+    }
+
+    /// Demands that each member serves whose process runs.
+    fn demand_service(&mut self, when: &str) -> Result<(), String> {
+        let runs = |host: &Id| self.members.get(host).is_some_and(|member| member.runs() && !member.is_apart);
+        let hosts: Vec<Id> = self.used_machines().into_iter().filter(runs).collect();
+        hosts.into_iter().try_for_each(|host| self.demand_service_at(host, when))
+    }
+
+    /// Returns the machine of the leader, and those of the other voters in a random order.
+    fn cast(&mut self) -> Result<(Id, Vec<Id>), String> {
+        self.demand("the cluster has no leader", |world| world.known_leader().is_some())?;
+        let leader = self.known_leader().unwrap_or_default();
+        let mut followers: Vec<Id> = self.voters().machines().into_iter().filter(|id| *id != leader).collect();
+        let turn = self.fate.random.below(followers.len().max(1) as u64);
+        followers.rotate_left(turn as usize);
+        Ok((leader, followers))
+    }
+
+    /// Asks the member on a machine for a change of the members. Returns whether it was made in time.
+    fn change(&mut self, host: Id, change: Change) -> Result<bool, String> {
+        self.log_fault(format_args!("member {host} is asked: {change:?}"));
+        let work = async move |parts: Parts| parts.raft.change_members(change).await.is_ok();
+        Ok(self.call(host, self.elections(RECOVERY), work)? == Some(true))
+    }
+
+    /// Adds a voter to the cluster, and returns the number of its machine, which has no member yet.
+    fn add_voter(&mut self) -> Result<Id, String> {
+        let id = self.administrator.next_id();
+        // The strict check wants the members to be connected for five seconds.
+        for _ in 0..RECOVERY {
+            let (leader, _) = self.cast()?;
+            self.change(leader, Change::Add { id, peer_urls: vec![crate::network::url(id)], learner: false })?;
+            if self.known_members().iter().any(|member| machine_of(member.id) == id) {
+                return Ok(id);
+            }
+            self.run_for(self.elections(1))?;
+        }
+        Err("a healthy cluster takes no new member".to_owned())
+    }
+
+    fn machine(&mut self, host: Id) -> Result<&mut Member, String> {
+        self.members.get_mut(&host).ok_or_else(|| format!("there is no machine {host}"))
+    }
+}

@@ -1,0 +1,114 @@
+//! The cluster to which a data directory of etcd belongs. Quorate and etcd can't be members of one cluster, so a converted member would
+//! never serve beside members that run etcd, and etcd couldn't start on its directory any more.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_format::bbolt;
+use tokio::time::Instant;
+
+use super::peers::{Answer, Listed, Peers, parse_urls};
+use super::{Error, static_list};
+use crate::config::{Config, Url};
+use crate::dial::Dial;
+use crate::identity::Identity;
+use crate::own_address;
+use crate::process_id::ProcessId;
+use crate::store::Bucket;
+use crate::wal::{self, Wal};
+
+const AGAIN: Duration = Duration::from_millis(200);
+/// Shortest time between two log lines about waiting.
+const TELL_AGAIN: Duration = Duration::from_secs(30);
+
+pub struct EtcdCluster {
+    pub identity: Identity,
+    pub members: Vec<Listed>,
+}
+
+/// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
+pub async fn refuse_beside_etcd(config: &Config, dial: &Dial) -> Result<(), Error> {
+    let database = config.snap_path().join("db");
+    if !database.exists() || config.member_path().join("store").exists() {
+        return Ok(());
+    }
+    // The import reports a log or a database that can't be read.
+    let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
+    let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.node_id };
+    let cluster = EtcdCluster { identity, members: members_in(&database).unwrap_or_default() };
+    let own = cluster.members.iter().filter(|member| member.id == identity.member_id);
+    let own = parse_urls(own.flat_map(|member| &member.peer_urls));
+    let listens_at = async |url: &Url| own_address::listens_at(url, &config.listen_peer_urls).await;
+    // A copy at other addresses becomes a cluster of its own.
+    if config.force_new_cluster && !own_address::is_called_here(config, &own, listens_at).await {
+        return Ok(());
+    }
+    let peers = Peers::new(config, dial);
+    peers.refuse_etcd(&cluster.ask(config, peers).await).await
+}
+
+/// Returns the members in a database of etcd.
+pub fn members_in(database: &Path) -> Result<Vec<Listed>, bbolt::Error> {
+    let reader = bbolt::Reader::open(database)?;
+    let mut members = Vec::new();
+    if let Some(bucket) = reader.bucket(Bucket::Members.name().as_bytes())? {
+        let mut rows = bucket.rows();
+        while let Some(row) = rows.next()? {
+            // The import reports an invalid row.
+            members.extend(serde_json::from_slice::<Listed>(&row.value));
+        }
+    }
+    Ok(members)
+}
+
+impl EtcdCluster {
+    /// Waits until a quorum of the voters runs Quorate, or is ready to import its data as this member is. Returns an error as soon as a member
+    /// answers as etcd.
+    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
+        let (peers, mut told) = (Peers::new(config, dial), None::<Instant>);
+        loop {
+            let answers = self.ask(config, peers).await;
+            peers.refuse_etcd(&answers).await?;
+            let asked = self.members.iter().map(async |member| {
+                let is_own = member.id == self.identity.member_id;
+                (is_own || self.runs_quorate(member, &answers, peers).await).then_some(member.id)
+            });
+            let ready: Vec<u64> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+            if Listed::are_quorum(&self.members, &ready) {
+                return Ok(());
+            }
+            if told.is_none_or(|told| told.elapsed() > TELL_AGAIN) {
+                told = Some(Instant::now());
+                let missing = self.members.iter().filter(|member| !ready.contains(&member.id));
+                tracing::warn!(
+                    peer_urls = ?missing.flat_map(|member| &member.peer_urls).collect::<Vec<_>>(),
+                    "waiting to import the data directory of etcd until a quorum of the members runs Quorate; until then, etcd can start on it \
+                     again. If the others are lost for good, start this member with --force-new-cluster"
+                );
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Returns the answers of the other members of this cluster. The database of etcd 3.4 may have an outdated list, so the flags count too.
+    async fn ask(&self, config: &Config, peers: Peers<'_>) -> Vec<Answer> {
+        let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
+        let mut urls = parse_urls(others.flat_map(|member| &member.peer_urls));
+        urls.extend(static_list::others(config));
+        urls.sort();
+        urls.dedup();
+        let mut answers = peers.ask(&urls).await;
+        answers.retain(|answer| answer.cluster_id == self.identity.cluster_id);
+        answers
+    }
+
+    async fn runs_quorate(&self, member: &Listed, answers: &[Answer], peers: Peers<'_>) -> bool {
+        let urls = parse_urls(&member.peer_urls);
+        // A running member of release 90d04af5 has no process id.
+        if let Some(answer) = answers.iter().find(|answer| urls.contains(&answer.url)) {
+            return peers.is_etcd(&answer.url).await == Some(false);
+        }
+        let found = ProcessId::at(peers.dial, &member.peer_urls, peers.limit).await;
+        found.iter().any(|process| process.cluster_id == self.identity.cluster_id)
+    }
+}

@@ -1,0 +1,53 @@
+//! The real machine, as `recovery` uses it.
+
+use std::sync::Arc;
+
+use super::observers::WalTimes;
+use super::sockets::Sockets;
+use crate::config::{Config, Gate, Url};
+use crate::disk::RealDisk;
+use crate::full_disk::Patience;
+use crate::http::waiting::Waiting;
+use crate::metrics::Metrics;
+use crate::process_id::ProcessId;
+use crate::{open_files, own_address, recovery, store, wal};
+
+pub struct Host<'a> {
+    pub config: &'a Config,
+    pub metrics: &'a Arc<Metrics>,
+    pub patience: &'a Patience,
+    /// `None` after the start, when the member's services have the sockets.
+    pub sockets: Option<&'a Sockets>,
+}
+
+impl recovery::Host for Host<'_> {
+    fn wal_options(&self) -> wal::Options {
+        wal::Options {
+            observer: Arc::new(WalTimes(self.metrics.clone())),
+            disk: Arc::new(RealDisk { skips_syncs: self.config.unsafe_no_fsync }),
+            patience: self.patience.clone(),
+            ..wal::Options::default()
+        }
+    }
+
+    fn store_options(&self) -> store::Options {
+        store::Options {
+            max_open_files: open_files::Shares::of_process().store,
+            compaction_batch_rows: self.config.compaction_batch_limit,
+            compaction_pause: self.config.compaction_sleep_interval,
+            patience: self.patience.clone(),
+            compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
+            ..store::Options::default()
+        }
+    }
+
+    async fn listens_at(&self, url: &Url) -> bool {
+        own_address::listens_at(url, &self.config.listen_peer_urls).await
+    }
+
+    async fn answer_during<T>(&self, reason: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+        let Some(sockets) = self.sockets else { return work.await };
+        let work = sockets.answer_during(self.config, self.metrics, Waiting::Replacement { reason }, work);
+        sockets.answer_peers_during(process_id, work).await
+    }
+}

@@ -1,0 +1,93 @@
+//! Makes the parts of a member from its configuration. The simulator uses the same functions.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::config::{Config, Gate};
+use crate::data_folder::DataFolder;
+use crate::dial::Dial;
+use crate::full_disk::{Look, Patience};
+use crate::http::client;
+use crate::http::client::auth::{self, Authority};
+use crate::identity::Identity;
+use crate::store::Store;
+use crate::{jobs, raft, recovery};
+
+pub fn raft_options(
+    config: &Config,
+    identity: Identity,
+    folder: &DataFolder,
+    dial: Dial,
+    observer: Arc<dyn raft::Observer>,
+) -> raft::Options {
+    raft::Options {
+        identity,
+        heartbeat: config.heartbeat_interval,
+        election: config.election_timeout,
+        pre_vote: config.pre_vote,
+        snapshot_count: config.snapshot_count,
+        catchup_entries: config.snapshot_catchup_entries,
+        // Only whole segments can be removed, so purging after every entry would be wasted work.
+        purge_batch: 1024,
+        max_request_bytes: config.max_request_bytes,
+        snapshot_dir: config.member_path(),
+        first_urls: folder.peers().unwrap_or_default(),
+        dial,
+        observer,
+        rules: raft::Rules { strict: config.strict_reconfig_check, max_learners: config.max_learners },
+        was_forced: folder.was_ever_forced(),
+    }
+}
+
+/// Returns the member as the services for clients use it.
+pub fn client_member(
+    config: &Config,
+    raft: &raft::Handle,
+    store: &Store,
+    folder: &DataFolder,
+) -> Result<client::Member, auth::Error> {
+    let authority = Authority::new(&auth::Settings::of(config))?;
+    let limits = client::Limits::of(config);
+    Ok(client::Member::new(raft.clone(), store.clone(), authority, limits, folder.member().to_owned()))
+}
+
+/// Returns a future that runs all background jobs of a member. `look` checks the free space.
+pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
+    config: &Config,
+    member: &client::Member,
+    folder: &DataFolder,
+    dial: &Dial,
+    look: L,
+    patience: &Patience,
+) -> impl Future<Output = ()> + Send + use<L> {
+    let (raft, store) = (member.raft().clone(), member.store().clone());
+    let version = jobs::settle_cluster_version(raft.clone(), store.clone(), dial.clone());
+    let downgrade = jobs::end_downgrade(raft.clone(), store.clone(), dial.clone(), config.downgrade_check_time);
+    let compaction = jobs::compact_periodically(raft.clone(), store.clone(), config.auto_compaction);
+    let space = jobs::watch_disks(raft.clone(), store.clone(), look, patience.clone());
+    let events = jobs::forget_old_events(store.clone());
+    let rows = jobs::flush_when_quiet(raft.clone(), store.clone());
+    let peers = recovery::record_peers(raft.identity().member_id, raft.changes(), folder.clone());
+    let members = jobs::Members { raft, store };
+    let corruption = jobs::compare_periodically(members.clone(), config.corrupt_check_time);
+    let sums = jobs::compare_where_sums_differ(members.clone());
+    let checks_compactions = config.feature_gates.enabled(Gate::CompactHashCheck);
+    let compactions = jobs::compare_compactions(members, checks_compactions.then_some(config.compact_hash_check_time));
+    let member = member.clone();
+    async move {
+        let tokens = member.authority().sweep(member.store());
+        futures::join!(
+            version,
+            downgrade,
+            compaction,
+            corruption,
+            compactions,
+            sums,
+            space,
+            events,
+            rows,
+            peers,
+            tokens
+        );
+    }
+}

@@ -1,0 +1,107 @@
+//! Reasons why a member can't start with its data.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::{bootstrap, data_folder, full_disk, raft, store, wal};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Folder(#[from] data_folder::Error),
+    #[error(transparent)]
+    Bootstrap(#[from] bootstrap::Error),
+    #[error("the log of this member can't be used")]
+    Wal(#[source] wal::Error),
+    #[error(
+        "the log of this member can't be used, because it is damaged or incomplete: remove the member from the cluster and add it again with an \
+         empty data folder. If it is the only member, restore a snapshot, or continue with what its store and its log still have by \
+         --force-new-cluster"
+    )]
+    LogDamaged(#[source] wal::Error),
+    #[error(
+        "the store of this member can't be used; if its files are damaged, remove the member from the cluster and add it \
+         again with an empty data folder. For a single member, try `etcdutl repair`, or restore a snapshot"
+    )]
+    Store(#[source] store::Error),
+    #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]
+    DiskFull(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error(
+        "{} belongs to a member that has run before, but {} contains no log: a part of the data folder is gone. Mount its volume or put the \
+         log back, or remove the member from the cluster and add it again with an empty data folder. If it is the only member, \
+         --force-new-cluster continues with its store, which may lack the last writes",
+        member.display(), wal.display()
+    )]
+    LogMissing { member: PathBuf, wal: PathBuf },
+    #[error(
+        "the log ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost the end of the log. A \
+         single member may have lost its last writes: restore a snapshot, or continue with the data in the store by --force-new-cluster",
+        folder.display()
+    )]
+    LogBehindStore { folder: PathBuf, last: u64, applied: u64 },
+    #[error(
+        "the store in {} ends at entry {applied}, and the log begins at entry {first}: the store is missing or too old for this log. Put the \
+         store back, remove the member and add a new one, or restore a snapshot",
+        folder.display()
+    )]
+    StoreTooOld { folder: PathBuf, applied: u64, first: u64 },
+    /// The reason of a loss that an earlier process has recorded.
+    #[error("{0}")]
+    Recorded(String),
+    #[error(
+        "nothing that can be read has the addresses of the other members: if there are any, start this member with --initial-cluster, and they \
+         replace it ({0})"
+    )]
+    OthersUnknown(String),
+    #[error("{}", stopped_by_policy(.0))]
+    Policy(String),
+    #[error("{lost} ({said})")]
+    OthersLost { lost: raft::CommittedLost, said: String },
+    #[error(
+        "member {member_id:x} is running already, and {} is a copy of its data folder: add this one as a new member, with an empty folder{}",
+        data_dir.display(),
+        if at.is_empty() { String::new() } else { format!(". The other one answers at {}", at.join(", ")) }
+    )]
+    FolderCopied { member_id: u64, data_dir: PathBuf, at: Vec<String> },
+    #[error(
+        "the others call member {member_id:x} at {}, where this process doesn't listen, so {} is a copy of its data directory. It is damaged \
+         or incomplete ({reason}). To run it as a cluster of its own, start it with --force-new-cluster",
+        at.join(", "),
+        data_dir.display()
+    )]
+    DamagedCopy { member_id: u64, data_dir: PathBuf, at: Vec<String>, reason: String },
+    #[error("--force-new-cluster is refused: {0}")]
+    ForceRefused(&'static str),
+    /// Has the ids and addresses of the members that run.
+    #[error(
+        "--force-new-cluster is refused: the other members have a quorum without this one, and would end ({0}). Start this member without the \
+         flag. To continue with its data alone, stop the others first"
+    )]
+    ClusterRuns(String),
+    #[error("failed to write the new membership to the log")]
+    Force(#[source] io::Error),
+    #[error("failed to continue the log after the last entry that the store has applied")]
+    FollowStore(#[source] io::Error),
+    #[error("the stored list of members is invalid")]
+    Membership(#[from] raft::MembershipError),
+}
+
+/// Returns the message of a member that isn't replaced because of its flag.
+pub fn stopped_by_policy(reason: &str) -> String {
+    format!(
+        "this member has lost a part of its data, and --on-data-loss is stop. Put the data back, or start the member with \
+         --on-data-loss=replace, so that the others replace it ({reason})"
+    )
+}
+
+impl From<store::Error> for Error {
+    fn from(error: store::Error) -> Self {
+        if error.is_out_of_space() { Self::DiskFull(error.into()) } else { Self::Store(error) }
+    }
+}
+
+impl From<wal::Error> for Error {
+    fn from(error: wal::Error) -> Self {
+        if full_disk::is_cause_of(&error) { Self::DiskFull(error.into()) } else { Self::Wal(error) }
+    }
+}

@@ -1,0 +1,253 @@
+//! Opens a member's log and store. If they have a fault, finds out what the member still has and knows.
+
+use std::error::Error as _;
+use std::io::ErrorKind;
+
+use bytes::Bytes;
+
+use super::decision::{Fault, Others};
+use super::{Error, Host, Recovery, agreement};
+use crate::bootstrap::static_list;
+use crate::config::url::texts;
+use crate::data_folder::Loss;
+use crate::identity::Identity;
+use crate::position::Position;
+use crate::store::{self, Store, Writer};
+use crate::wal::{self, EntryKind, Readable, Wal};
+use crate::{last_words, raft, threads};
+
+/// Bytes of entries to read at once.
+const CHUNK_BYTES: usize = 8 << 20;
+
+/// Content of a data directory.
+pub enum Found {
+    Nothing,
+    Whole(Box<Whole>),
+    Faulty(Box<Finding>),
+}
+
+pub struct Whole {
+    pub identity: Identity,
+    pub wal: Wal,
+    pub store: Store,
+    pub writer: Writer,
+}
+
+/// A fault of the data. The log and the store are closed again.
+pub struct Finding {
+    pub fault: Fault,
+    /// The fault with advice, for a member that isn't replaced.
+    pub error: Error,
+    pub wal_is_complete: bool,
+    /// `None` if there are no other members, or if this member's id is lost.
+    pub remains: Option<Remains>,
+}
+
+/// What a member of a cluster still has and knows.
+#[derive(Debug, Clone)]
+pub struct Remains {
+    pub identity: Identity,
+    /// The last entry that is known to be committed.
+    pub committed: Position,
+    /// The last entry that can be read, in the log or in the store.
+    pub last: Position,
+    /// Peer URLs of the other members. Empty if nothing that can be read has them.
+    pub peer_urls: Vec<String>,
+}
+
+impl Finding {
+    /// Returns the fault without the advice.
+    pub fn reason(&self) -> String {
+        self.error.source().map_or_else(|| self.error.to_string(), last_words::chain)
+    }
+
+    pub fn others(&self) -> Others {
+        match &self.remains {
+            None => Others::Absent,
+            Some(remains) if remains.peer_urls.is_empty() => Others::Unknown,
+            Some(_) => Others::Known,
+        }
+    }
+}
+
+impl Remains {
+    /// Returns the record that the member with the id `successor` replaces this one.
+    pub fn to_loss(&self, reason: String, successor: u64) -> Loss {
+        let Self { identity: Identity { cluster_id, member_id }, committed, last, peer_urls } = self.clone();
+        let (is_readable, is_final) = (false, true);
+        Loss {
+            reason,
+            cluster_id,
+            former_id: member_id,
+            id: successor,
+            is_readable,
+            is_final,
+            committed,
+            last,
+            peer_urls,
+        }
+    }
+}
+
+impl<H: Host> Recovery<'_, H> {
+    /// Returns the loss that an earlier process has recorded, if there is one.
+    pub(super) fn recorded(&self) -> Result<Option<Finding>, Error> {
+        let Some(loss) = self.folder.loss()? else { return Ok(None) };
+        let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
+        self.folder.note_successor(former_id, id)?;
+        // Release 90d04af5 also recorded the faults that a start finds, although they can pass. A salvaged log hides its fault.
+        if !is_final && !is_readable && !Wal::was_salvaged(&self.config.wal_path(), &self.host.wal_options()) {
+            self.folder.forget_loss()?;
+            return Ok(None);
+        }
+        let peer_urls = if peer_urls.is_empty() { texts(&static_list::others(self.config)) } else { peer_urls };
+        let remains = Remains { identity: Identity { cluster_id, member_id: former_id }, committed, last, peer_urls };
+        let error = Error::Recorded(reason);
+        Ok(Some(Finding { fault: Fault::Recorded, error, wal_is_complete: false, remains: Some(remains) }))
+    }
+
+    pub(super) async fn inspect(&self) -> Result<Found, Error> {
+        let (dir, options) = (self.config.wal_path(), self.host.wal_options());
+        if !Wal::exists(&dir, &options)? {
+            return self.inspect_without_wal().await;
+        }
+        let (wal, recovered) = match self.host.open_wal(&dir) {
+            Ok(opened) => opened,
+            Err(error) if error.is_loss() || error.is_unreadable() => {
+                // Release 0.1 didn't record the ids.
+                if self.folder.identity()?.is_none()
+                    && let Some(owner) = Wal::owner(&dir, &options)
+                {
+                    self.folder.mark_begun(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
+                }
+                let fault = if error.is_loss() { Fault::WalDamaged } else { Fault::WalUnreadable };
+                let store = self.open_store().await.ok();
+                return self
+                    .faulty(fault, Error::LogDamaged(error), None, store.as_ref().map(|(store, _)| store))
+                    .await;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
+        self.folder.mark_begun(identity)?;
+        let (store, writer) = match self.open_store().await {
+            Ok(opened) => opened,
+            Err(error) if error.is_loss() => {
+                return self.faulty(Fault::StoreDamaged, error.into(), Some(wal), None).await;
+            }
+            Err(error) if error.is_unreadable() => {
+                return self.faulty(Fault::StoreUnreadable, error.into(), Some(wal), None).await;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let (fault, error) = match agreement::ensure(&wal, &store, &self.config.data_dir).await {
+            Ok(()) => return Ok(Found::Whole(Box::new(Whole { identity, wal, store, writer }))),
+            Err(error @ Error::LogBehindStore { .. }) => (Fault::WalDamaged, error),
+            Err(error @ Error::StoreTooOld { .. }) => (Fault::StoreDamaged, error),
+            Err(error) => return Err(error),
+        };
+        self.faulty(fault, error, Some(wal), Some(&store)).await
+    }
+
+    async fn inspect_without_wal(&self) -> Result<Found, Error> {
+        // A new member gets its store after its log. So this store is another member's, or this member's log is lost. The log had its
+        // votes and acknowledgements.
+        if !self.folder.has_store() && !self.folder.has_begun() {
+            return Ok(Found::Nothing);
+        }
+        let (disk, dir) = (self.folder.disk(), self.config.wal_path());
+        let fault = match disk.list(&dir) {
+            _ if self.config.wal_dir.is_some() || disk.is_link(&dir) => Fault::WalVolumeMissing,
+            Err(error) if error.kind() == ErrorKind::NotFound => Fault::WalMissing,
+            _ => Fault::WalEmpty,
+        };
+        let error = Error::LogMissing { member: self.folder.member().to_owned(), wal: dir };
+        if fault == Fault::WalVolumeMissing && !self.config.force_new_cluster {
+            // The member only exits. Opening the store would write to it.
+            return self.faulty(fault, error, None, None).await;
+        }
+        let store = match self.open_store().await {
+            Err(error) if !error.is_loss() && !error.is_unreadable() => return Err(error.into()),
+            opened => opened.ok(),
+        };
+        self.faulty(fault, error, None, store.as_ref().map(|(store, _)| store)).await
+    }
+
+    pub(super) async fn open_store(&self) -> Result<(Store, Writer), store::Error> {
+        let (dir, options) = (self.folder.store(), self.host.store_options());
+        let opened = threads::spawn_blocking(move || Store::open(&dir, options)).await;
+        opened.map_err(|error| store::Error::Folder(error.to_string()))?
+    }
+
+    /// Describes a fault, and closes the log. `wal` and `store` are `None` if they can't be opened.
+    async fn faulty(
+        &self,
+        fault: Fault,
+        error: Error,
+        wal: Option<Wal>,
+        store: Option<&Store>,
+    ) -> Result<Found, Error> {
+        let remains = self.remains(wal.as_ref(), store);
+        let wal_is_complete = wal.as_ref().is_some_and(|wal| wal.purged().index == 0);
+        if let Some(wal) = wal {
+            wal.close().await?;
+        }
+        Ok(Found::Faulty(Box::new(Finding { fault, error, wal_is_complete, remains: remains? })))
+    }
+
+    fn remains(&self, wal: Option<&Wal>, store: Option<&Store>) -> Result<Option<Remains>, Error> {
+        let Some(identity) = self.folder.identity()? else { return Ok(None) };
+        let applied = store.map(Store::applied).unwrap_or_default();
+        let Readable { last, members: changed } = match wal {
+            Some(wal) => Readable { last: wal.last(), members: None },
+            None => {
+                let owner = wal::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id };
+                // The beginning of a log that can't be opened may be readable. An error means that nothing in it can follow the store.
+                Wal::readable(&self.config.wal_path(), owner, applied, &self.host.wal_options()).unwrap_or_default()
+            }
+        };
+        let members = match changed {
+            Some(data) => raft::members_of(&data)?,
+            None => newest_members(wal, store)?,
+        };
+        let others = members.iter().filter(|member| member.id != identity.member_id);
+        let others = Some(others.flat_map(|member| member.peer_urls.clone()).collect()).filter(|_| !members.is_empty());
+        // After `--force-new-cluster`, the data may lack the change by which this member became the only one.
+        let recorded = self.folder.peers().filter(|_| others.is_none() || self.folder.was_forced());
+        let peer_urls = match recorded.or(others) {
+            Some(peer_urls) if peer_urls.is_empty() => return Ok(None),
+            Some(peer_urls) => peer_urls,
+            None => texts(&static_list::others(self.config)),
+        };
+        let in_log = wal.and_then(|wal| {
+            let index = wal.state()?.commit;
+            Some(Position::new(wal.term_of(index)?, index))
+        });
+        let committed = applied.max(in_log.unwrap_or_default());
+        Ok(Some(Remains { identity, committed, last: last.max(applied), peer_urls }))
+    }
+}
+
+/// Returns the last membership in the log. Falls back to the store's, and then to an empty list.
+pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<raft::Member>, Error> {
+    let mut newest = store.and_then(Store::membership).map(|(_, data)| data);
+    let applied = store.map(Store::applied).unwrap_or_default();
+    if let Some(wal) = wal {
+        newest = last_in_log(wal, applied.index + 1)?.or(newest);
+    }
+    Ok(newest.map_or(Ok(Vec::new()), |data| raft::members_of(&data))?)
+}
+
+fn last_in_log(wal: &Wal, first: u64) -> Result<Option<Bytes>, Error> {
+    let (mut next, last) = (wal.first_index().max(first), wal.last().index);
+    let mut newest = None;
+    while next <= last {
+        let entries = wal.read(next..last + 1, CHUNK_BYTES)?;
+        let Some(end) = entries.last() else { break };
+        next = end.position.index + 1;
+        let changes =
+            entries.into_iter().filter(|entry| matches!(entry.kind, EntryKind::ConfChange | EntryKind::ConfChangeV2));
+        newest = changes.last().map(|entry| entry.data).or(newest);
+    }
+    Ok(newest)
+}

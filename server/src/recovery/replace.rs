@@ -1,0 +1,189 @@
+//! Has the other members replace a member that has lost data by a new one.
+//!
+//! The member takes no part in the cluster until then, because it may have forgotten what it acknowledged and for whom it voted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::inspect::Remains;
+use super::start::Opened;
+use super::{Error, Host, Recovery, former};
+use crate::bootstrap::{self, Peers, static_list};
+use crate::config::Url;
+use crate::data_folder::Loss;
+use crate::identity::Identity;
+use crate::process_id::ProcessId;
+use crate::raft::{Asking, CommittedLost, Refused, Replacement};
+use crate::wal::Wal;
+use crate::{last_words, own_address};
+
+const AGAIN: Duration = Duration::from_millis(200);
+/// Shortest time between two log lines about waiting.
+const TELL_AGAIN: Duration = Duration::from_secs(30);
+/// Addition to the advice for a member that waits although it was started with the flag.
+const IGNORED: &str = ". An earlier start of this member has carried out the flag: start it once without the flag, and then with it again";
+/// Number of election timeouts after which this member believes the others when they say that it is running. They need one to notice that
+/// its previous process has ended.
+const RUNNING_ELECTIONS: u32 = 10;
+
+/// What a process remembers between its requests for a replacement.
+pub struct Request {
+    process_id: ProcessId,
+    first: Option<Instant>,
+    told: Option<Instant>,
+}
+
+impl Request {
+    /// `process_id` is what this process answers at its peer URLs.
+    pub fn new(process_id: ProcessId) -> Self {
+        Self { process_id, first: None, told: None }
+    }
+}
+
+pub enum Outcome {
+    /// The new member belongs to the cluster.
+    Replaced(Loss),
+    /// An administrator has removed the member.
+    Removed,
+    NotYet,
+}
+
+impl<H: Host> Recovery<'_, H> {
+    /// Asks each of the other members once for the replacement. `reason` says what this member has lost.
+    pub(super) async fn ask(&self, request: &mut Request, reason: String, remains: &Remains) -> Result<Outcome, Error> {
+        let (urls, members) = (self.other_urls(&remains.peer_urls), self.members(remains).await);
+        let member_id = remains.identity.member_id;
+        if let Some(at) = members.get(&member_id)
+            && !self.is_called_here(at).await
+            && !ProcessId::at(self.dial, at, self.timing().fetch).await.contains(&request.process_id)
+        {
+            return Err(Error::DamagedCopy {
+                member_id,
+                data_dir: self.config.data_dir.clone(),
+                at: at.clone(),
+                reason,
+            });
+        }
+        let loss = remains.to_loss(reason, self.successor(remains)?);
+        let first = *request.first.get_or_insert_with(|| {
+            log_loss(&loss);
+            Instant::now()
+        });
+        // After the request, the former id is gone, and only a new member can start here.
+        let reasons = match self.folder.check_writable(&self.config.wal_path()) {
+            Ok(()) => match self.ask_members(request.process_id, &loss, members, first.elapsed()).await? {
+                Ok(true) => return Ok(Outcome::Replaced(loss)),
+                Ok(false) => return Ok(Outcome::Removed),
+                Err(reasons) => reasons,
+            },
+            Err(error) => last_words::chain(&error),
+        };
+        if request.told.is_none_or(|told| told.elapsed() > TELL_AGAIN) {
+            request.told = Some(Instant::now());
+            tracing::warn!(
+                peer_urls = ?urls.iter().map(Url::as_str).collect::<Vec<_>>(),
+                reasons,
+                "waiting for the other members to elect a leader, which will replace this member by a new one. If too many members are lost for \
+                 good, start the one with the newest data with --force-new-cluster: docs/recovery.md says how to find it{}",
+                if self.config.force_new_cluster { IGNORED } else { "" }
+            );
+        }
+        Ok(Outcome::NotYet)
+    }
+
+    /// Returns true if the member is replaced, false if it was removed, or the reasons why it has to ask again. It has been asking for `waited`.
+    async fn ask_members(
+        &self,
+        process_id: ProcessId,
+        loss: &Loss,
+        members: BTreeMap<u64, Vec<String>>,
+        waited: Duration,
+    ) -> Result<Result<bool, String>, Error> {
+        let Loss { former_id, id, committed, .. } = *loss;
+        let replacement = Replacement { former_id, id, committed, is_running: false, requester: None };
+        let asking = Asking::new(process_id, replacement, self.timing(), self.dial.clone());
+        let mut reasons = Vec::new();
+        for (member_id, peer_urls) in members.into_iter().filter(|(other, _)| ![former_id, id].contains(other)) {
+            match asking.ask(member_id, &peer_urls).await {
+                Ok(()) => return Ok(Ok(true)),
+                Err(Refused::Removed) => return Ok(Ok(false)),
+                Err(Refused::CommittedMissing(said)) => {
+                    return Err(Error::OthersLost { lost: CommittedLost(committed.index), said });
+                }
+                Err(Refused::Running) if waited > RUNNING_ELECTIONS * self.config.election_timeout => {
+                    let data_dir = self.config.data_dir.clone();
+                    return Err(Error::FolderCopied { member_id: former_id, data_dir, at: Vec::new() });
+                }
+                Err(reason) => reasons.push(reason.to_string()),
+            }
+        }
+        Ok(Err(if reasons.is_empty() { "no other member answers".to_owned() } else { reasons.join("; ") }))
+    }
+
+    /// Waits until the others have a leader, for at least `shortest` and at most `longest`.
+    pub(super) async fn wait_for_leader(&self, remains: &Remains, shortest: Duration, longest: Duration) {
+        let (peers, urls) = (Peers::new(self.config, self.dial), self.other_urls(&remains.peer_urls));
+        let elected = async {
+            tokio::time::sleep(shortest.max(AGAIN)).await;
+            while !peers.can_read(&urls).await {
+                tokio::time::sleep(AGAIN).await;
+            }
+        };
+        // The caller looks at the data and asks again in either case.
+        let _ = tokio::time::timeout(longest, elected).await;
+    }
+
+    /// Turns the data directory into that of the new member, which has no data.
+    pub(super) async fn renew(&self, loss: &Loss) -> Result<Opened, Error> {
+        // Until it is removed, the record makes an interrupted start repeat all of this.
+        self.folder.note_loss(loss)?;
+        let dir = self.config.wal_path();
+        if let Err(error) = former::set_aside(self.folder, loss.former_id, &dir) {
+            tracing::warn!(%error, "cannot keep the old data of this member, which was replaced");
+        }
+        self.folder.clear_store()?;
+        Wal::remove(&dir, &self.host.wal_options())?;
+        let opened = self.create(Identity { cluster_id: loss.cluster_id, member_id: loss.id }, &[]).await?;
+        self.folder.forget_loss()?;
+        tracing::info!(
+            local_member_id = format!("{:x}", loss.id),
+            "this member was replaced by a new one, to which the others send all data"
+        );
+        Ok(opened)
+    }
+
+    /// Returns the id and peer URLs of the cluster's members, according to those that answer.
+    pub(super) async fn members(&self, remains: &Remains) -> BTreeMap<u64, Vec<String>> {
+        let answers = Peers::new(self.config, self.dial).ask(&self.other_urls(&remains.peer_urls)).await;
+        let ours = answers.into_iter().filter(|answer| answer.cluster_id == remains.identity.cluster_id);
+        ours.flat_map(|answer| answer.members).map(|member| (member.id, member.peer_urls)).collect()
+    }
+
+    /// Returns the other members' URLs: those that are `known` from the data directory, and those in the configuration.
+    pub(super) fn other_urls(&self, known: &[String]) -> Vec<Url> {
+        let known =
+            bootstrap::parse_urls(known).into_iter().filter(|url| !self.config.advertise_peer_urls.contains(url));
+        let mut urls: Vec<Url> = known.chain(static_list::others(self.config)).collect();
+        urls.sort();
+        urls.dedup();
+        urls
+    }
+
+    pub(super) async fn is_called_here(&self, peer_urls: &[String]) -> bool {
+        let urls = bootstrap::parse_urls(peer_urls);
+        own_address::is_called_here(self.config, &urls, async |url| self.host.listens_at(url).await).await
+    }
+}
+
+fn log_loss(loss: &Loss) {
+    tracing::error!(
+        reason = loss.reason,
+        former_member_id = format!("{:x}", loss.former_id),
+        local_member_id = format!("{:x}", loss.id),
+        last_log_term = loss.last.term,
+        last_log_index = loss.last.index,
+        "this member has lost a part of its data: it takes no part until the others have replaced it by a new member"
+    );
+}

@@ -1,0 +1,60 @@
+//! `--force-new-cluster` on a member whose log is damaged, incomplete or missing: continues with the store, and with the entries after it that can
+//! still be read.
+
+use super::inspect::{Finding, Remains, newest_members};
+use super::{Error, Host, Recovery};
+use crate::bootstrap::{self, Peers};
+use crate::identity::Identity;
+use crate::store::Store;
+use crate::wal::{self, Wal};
+
+impl<H: Host> Recovery<'_, H> {
+    /// Replaces the log by one that can be opened.
+    pub(super) async fn salvage(&self, finding: &Finding) -> Result<(), Error> {
+        // Closed at the end, so that the next look can open the store again.
+        let (store, _writer) = self.open_store().await?;
+        let Identity { cluster_id, member_id } = match self.folder.identity()? {
+            Some(identity) => identity,
+            None => self.identity_alone(&store).await?,
+        };
+        if let Some(remains) = &finding.remains {
+            self.ensure_not_counted_on(remains).await?;
+            // If this start is interrupted, the next one must not take part in the old cluster with what is left.
+            self.folder.note_loss(&remains.to_loss(finding.reason(), self.successor(remains)?))?;
+        }
+        let (start, owner) = (store.applied(), wal::Metadata { node_id: member_id, cluster_id });
+        match Wal::salvage(&self.config.wal_path(), owner, start, &self.host.wal_options()) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Error::ForceRefused("this member has no data that can be read. Restore a snapshot")),
+            Err(wal::Error::Purged { first_index: first, .. }) => {
+                Err(Error::StoreTooOld { folder: self.config.data_dir.clone(), applied: start.index, first })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the ids of this member in a new cluster of its own, because those in its former cluster are lost. Without them, the other members
+    /// can't say whether they still count on this one, so no other member may run.
+    async fn identity_alone(&self, store: &Store) -> Result<Identity, Error> {
+        let members = newest_members(None, Some(store))?;
+        let mut peer_urls: Vec<String> = members.into_iter().flat_map(|member| member.peer_urls).collect();
+        peer_urls.extend(self.folder.peers().unwrap_or_default());
+        if !Peers::new(self.config, self.dial).ask(&self.other_urls(&peer_urls)).await.is_empty() {
+            return Err(Error::ForceRefused(
+                "the ids of this member are lost, and other members of its cluster run. Remove it, and add it again with an empty data folder",
+            ));
+        }
+        Ok(bootstrap::static_list::alone(self.config).map_err(bootstrap::Error::from)?)
+    }
+
+    /// Returns an error if other members run and still call this process as a member. It has forgotten its votes, so the others could elect a
+    /// leader that lacks acknowledged writes.
+    pub(super) async fn ensure_not_counted_on(&self, remains: &Remains) -> Result<(), Error> {
+        match self.members(remains).await.get(&remains.identity.member_id) {
+            Some(peer_urls) if self.is_called_here(peer_urls).await => Err(Error::ForceRefused(
+                "this member has lost data, and other members of its cluster run. Start it without the flag, and they replace it",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
