@@ -19,12 +19,12 @@ use crate::percentile::percentile;
 /// Time between two writes, over all clients.
 const PACE: Duration = Duration::from_millis(10);
 /// Time limit of a write, from when it is due. Clients of etcd usually wait this long.
-const DEADLINE: Duration = Duration::from_secs(5);
+pub const DEADLINE: Duration = Duration::from_secs(5);
 const CLIENTS: usize = 4;
 /// Pause of a client after all members have refused its write. Without it, retries would add load.
 const REST: Duration = Duration::from_millis(200);
 const KEYS: usize = 1000;
-const VALUE_BYTES: usize = 100;
+pub const VALUE_BYTES: usize = 100;
 /// Number of successful writes before the fault, and the time limit for them.
 const WARM: usize = 300;
 const WARM_LIMIT: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ fn longest_gap(times: impl Iterator<Item = Duration>, span: &Range<Duration>) ->
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-fn millis(time: Duration) -> f64 {
+pub fn millis(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 

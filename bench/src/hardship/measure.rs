@@ -8,44 +8,72 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::machines::Machines;
 
-use super::faults;
+use super::distance::{self, ROUND_TRIPS_MS, Seen};
 use super::load::{Figures, Load};
 use super::rows::{ROWS, Row};
 use super::table::{Rounds, cells, table};
+use super::{distance_table, faults};
 use crate::publish::publish;
 use crate::rows::FLAVOURS;
 
-/// Causes failures of disks, machines and networks in upstream's clusters and in ours, and prints how clients are
-/// affected.
+/// Causes failures of disks, machines and networks in upstream's clusters and in ours, puts their members far apart,
+/// and prints how clients are affected.
 #[derive(Args)]
 pub struct Arguments {
-    /// Number of rounds. The table shows medians.
+    /// Number of rounds. The table of faults shows medians, and that of distances all rounds together.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Measures only faults whose name contains this text.
+    /// Measures only rows whose name contains this text. "between" selects the distances.
     #[arg(long, default_value = "")]
     only: String,
-    /// Also writes the table to this file.
+    /// Also writes the tables to this file.
     #[arg(long)]
     output: Option<PathBuf>,
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
+    let tables = [measure_faults(arguments).await?, measure_distances(arguments).await?];
+    let tables: Vec<String> = tables.into_iter().flatten().collect();
+    publish(&tables.join("\n"), arguments.output.as_deref())
+}
+
+/// Returns the order of the servers for a row in a round, as indexes into [`FLAVOURS`].
+fn order(round: usize, row: usize) -> [usize; 2] {
+    let first = (round + row) % 2;
+    [first, 1 - first]
+}
+
+/// Returns the table of distances, or `None` if none is selected.
+async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Error> {
+    let selected = ROUND_TRIPS_MS.into_iter().filter(|ms| distance::name(*ms).contains(&arguments.only));
+    let mut rows: Vec<(u64, [Seen; 2])> = selected.map(|ms| (ms, Default::default())).collect();
+    for round in 0..arguments.rounds {
+        for (at, (round_trip_ms, all)) in rows.iter_mut().enumerate() {
+            for server in order(round, at) {
+                let seen = distance::run(*round_trip_ms, FLAVOURS[server]).await?;
+                let (name, cells) = (distance::name(*round_trip_ms), distance_table::cells(&seen));
+                eprintln!("round {}: {name}: {}: {cells}", round + 1, FLAVOURS[server]);
+                all[server].add(seen);
+            }
+        }
+    }
+    Ok((!rows.is_empty()).then(|| distance_table::table(&rows)))
+}
+
+/// Returns the table of faults, or `None` if none is selected.
+async fn measure_faults(arguments: &Arguments) -> Result<Option<String>, Error> {
     let rows: Vec<Row> = ROWS.into_iter().filter(|row| row.name.contains(&arguments.only)).collect();
     let mut seen: Vec<(&str, [Rounds; 2])> = rows.iter().map(|row| (row.name, Default::default())).collect();
     for round in 0..arguments.rounds {
         for (at, (row, (_, rounds))) in rows.iter().zip(&mut seen).enumerate() {
-            let mut order = [0, 1];
-            order.rotate_left((round + at) % 2);
-            for server in order {
+            for server in order(round, at) {
                 let figures = run(row, FLAVOURS[server]).await?;
                 eprintln!("round {}: {}: {}: {}", round + 1, row.name, FLAVOURS[server], cells(figures));
                 rounds[server].push(figures);
             }
         }
     }
-    let table = table(&seen);
-    publish(&table, arguments.output.as_deref())
+    Ok((!seen.is_empty()).then(|| table(&seen)))
 }
 
 /// Measures a fault on a new cluster. Returns `None` if the cluster had no leader.

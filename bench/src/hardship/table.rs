@@ -8,10 +8,10 @@ use crate::median::median;
 /// Differences that count as equal, because two runs of the same server differ as much. A time is worse only if it exceeds both its bound
 /// in ms and the ratio.
 const SAME_GAP_MS: f64 = 100.0;
-const SAME_P99_MS: f64 = 20.0;
+pub const SAME_LATENCY_MS: f64 = 20.0;
 const SAME_RATIO: f64 = 1.25;
 /// Difference of the successful writes in percentage points.
-const SAME_SHARE: f64 = 0.5;
+pub const SAME_SHARE: f64 = 0.5;
 
 /// Figures of one fault and one server, with one value per round. A value is `None` if no member became the leader.
 pub type Rounds = Vec<Option<Figures>>;
@@ -34,15 +34,23 @@ fn worse(upstream: Option<Figures>, ours: Option<Figures>) -> Vec<&'static str> 
         (Some(upstream), Some(ours)) => (upstream, ours),
         _ => return Vec::new(),
     };
-    let is_longer = |ours: f64, upstream: f64, same_ms| ours > (upstream * SAME_RATIO).max(upstream + same_ms);
     [
         (is_longer(ours.gap_ms, upstream.gap_ms, SAME_GAP_MS), "longest gap"),
         (ours.succeeded < upstream.succeeded - SAME_SHARE, "succeeded"),
-        (is_longer(ours.p99_ms, upstream.p99_ms, SAME_P99_MS), "p99"),
+        (is_longer(ours.p99_ms, upstream.p99_ms, SAME_LATENCY_MS), "p99"),
     ]
     .into_iter()
     .filter_map(|(is_worse, name)| is_worse.then_some(name))
     .collect()
+}
+
+pub fn is_longer(ours_ms: f64, upstream_ms: f64, same_ms: f64) -> bool {
+    ours_ms > (upstream_ms * SAME_RATIO).max(upstream_ms + same_ms)
+}
+
+/// Returns the last cell of a row. `worse` names the figures in which our server is worse.
+pub fn verdict(worse: &str) -> String {
+    if worse.is_empty() { "yes".to_owned() } else { format!("no: {worse}") }
 }
 
 /// Formats the table. Each row has the fault's name, and the figures of upstream's server and of ours.
@@ -53,8 +61,7 @@ pub fn table(rows: &[(&str, [Rounds; 2])]) -> String {
     );
     for (name, [upstream, ours]) in rows {
         let (upstream, ours) = (medians(upstream), medians(ours));
-        let worse = worse(upstream, ours);
-        let verdict = if worse.is_empty() { "yes".to_owned() } else { format!("no: {}", worse.join(", ")) };
+        let verdict = verdict(&worse(upstream, ours).join(", "));
         for (server, figures, verdict) in [("upstream", upstream, ""), ("quorate", ours, verdict.as_str())] {
             // Writing to a `String` can't fail.
             let _ = writeln!(text, "| {name} | {server} | {} | {verdict} |", cells(figures));

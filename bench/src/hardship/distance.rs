@@ -1,0 +1,115 @@
+//! Measures elections, writes and reads in a cluster whose members are far apart. The clients are near their members.
+
+use std::time::Duration;
+
+use etcd_client::Client;
+use futures::future::join_all;
+use quorate_e2e::Error;
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::load::{DEADLINE, VALUE_BYTES, millis};
+
+/// Round trips between all members: zones of a region or nearby regions, a continent, and two continents.
+pub const ROUND_TRIPS_MS: [u64; 3] = [30, 130, 300];
+/// The calls that are measured, in the order of the table.
+pub const SERIES: [(Call, Role); 4] = [
+    (Call::Write, Role::Leader),
+    (Call::Write, Role::Follower),
+    (Call::Read, Role::Leader),
+    (Call::Read, Role::Follower),
+];
+/// Time without calls at the beginning. Only heartbeats keep the leader in office then, for two election timeouts.
+const IDLE: Duration = Duration::from_secs(2);
+/// Number of calls in each series, and the time between two of them.
+const CALLS: u32 = 400;
+const PACE: Duration = Duration::from_millis(20);
+const KEY: &str = "distance";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Call {
+    Write,
+    /// A linearizable read.
+    Read,
+}
+
+/// Role that a member had before the links became slow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Leader,
+    Follower,
+}
+
+/// Measurements of one server at one distance.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Seen {
+    /// Number of terms that have begun.
+    pub elections: u64,
+    /// Latency of each call of each of the [`SERIES`], from when it was due. `None` if the call failed.
+    pub latencies_ms: [Vec<Option<f64>>; 4],
+}
+
+impl Seen {
+    /// Adds the measurements of another round.
+    pub fn add(&mut self, Seen { elections, latencies_ms }: Seen) {
+        self.elections += elections;
+        self.latencies_ms.iter_mut().zip(latencies_ms).for_each(|(all, more)| all.extend(more));
+    }
+}
+
+/// Returns the name of a row, by which `--only` selects it.
+pub fn name(round_trip_ms: u64) -> String {
+    format!("{round_trip_ms} ms between members")
+}
+
+/// Measures a new cluster of three with default flags.
+pub async fn run(round_trip_ms: u64, flavour: Flavour) -> Result<Seen, Error> {
+    let mut cluster = Cluster::builder(flavour, 3).prepare()?;
+    let links = cluster.link_all().await?;
+    cluster.launch_all().await?;
+    let at = cluster.leader().await?;
+    let (mut leader, mut follower) =
+        (cluster.members()[at].client().await?, cluster.members()[(at + 1) % 3].client().await?);
+    for client in [&mut leader, &mut follower] {
+        client.put(KEY, vec![b'x'; VALUE_BYTES], None).await.map_err(Error::client("the first write"))?;
+    }
+    let first_term = term(&cluster).await?;
+    links.iter().for_each(|link| link.delay(Duration::from_millis(round_trip_ms / 2)));
+    sleep(IDLE).await;
+
+    let begun = Instant::now();
+    let [a, b, c, d] = [0, 1, 2, 3].map(|at| {
+        let (call, role) = SERIES[at];
+        let client = if role == Role::Leader { &leader } else { &follower };
+        // The series take turns, so that their calls don't arrive together.
+        series(client, call, begun + PACE / 4 * at as u32)
+    });
+    let latencies_ms = tokio::join!(a, b, c, d).into();
+    Ok(Seen { elections: term(&cluster).await? - first_term, latencies_ms })
+}
+
+/// Returns the latest term that any member knows.
+async fn term(cluster: &Cluster) -> Result<u64, Error> {
+    let mut term = 0;
+    for member in cluster.members() {
+        term = term.max(member.status().await?.raft_term());
+    }
+    Ok(term)
+}
+
+/// Makes each call when it is due, even if earlier ones haven't finished. Doesn't repeat a call that fails.
+async fn series(client: &Client, call: Call, first: Instant) -> Vec<Option<f64>> {
+    join_all((0..CALLS).map(|number| async move {
+        let (mut client, due) = (client.clone(), first + PACE * number);
+        sleep_until(due).await;
+        let succeeds = async {
+            match call {
+                Call::Write => client.put(KEY, vec![b'x'; VALUE_BYTES], None).await.is_ok(),
+                Call::Read => client.get(KEY, None).await.is_ok(),
+            }
+        };
+        (timeout_at(due + DEADLINE, succeeds).await == Ok(true)).then(|| millis(due.elapsed()))
+    }))
+    .await
+}

@@ -1,0 +1,114 @@
+//! Table that compares both servers at each distance. Its figures cover the calls of all rounds together.
+
+use std::fmt::Write as _;
+
+use super::distance::{Call, Role, SERIES, Seen, name};
+use super::load::{DEADLINE, millis};
+use super::table::{SAME_LATENCY_MS, SAME_SHARE, is_longer, verdict};
+use crate::percentile::percentile;
+
+const CALLS: [Call; 2] = [Call::Write, Call::Read];
+const PERCENTS: [usize; 2] = [50, 99];
+
+/// Returns the percentage of successful calls of a kind.
+fn succeeded(seen: &Seen, call: Call) -> f64 {
+    let series = SERIES.iter().zip(&seen.latencies_ms).filter(|((kind, _), _)| *kind == call);
+    let calls: Vec<&Option<f64>> = series.flat_map(|(_, latencies)| latencies).collect();
+    100.0 * calls.iter().filter(|latency| latency.is_some()).count() as f64 / calls.len() as f64
+}
+
+/// Returns a percentile of the latencies of a series. A failed call counts with its full time limit.
+fn latency_ms(seen: &Seen, series: usize, percent: usize) -> f64 {
+    let latencies = seen.latencies_ms[series].iter().map(|latency| latency.unwrap_or(millis(DEADLINE)));
+    percentile(&latencies.collect::<Vec<_>>(), percent)
+}
+
+fn noun(call: Call) -> &'static str {
+    match call {
+        Call::Write => "write",
+        Call::Read => "read",
+    }
+}
+
+fn title((call, role): (Call, Role)) -> String {
+    let place = match role {
+        Role::Leader => "the leader",
+        Role::Follower => "a follower",
+    };
+    format!("{} at {place}", noun(call))
+}
+
+/// Returns the names of the figures in which our server is worse.
+fn worse(upstream: &Seen, ours: &Seen) -> Vec<String> {
+    let mut worse = Vec::new();
+    if ours.elections > upstream.elections {
+        worse.push("elections".to_owned());
+    }
+    for call in CALLS {
+        if succeeded(ours, call) < succeeded(upstream, call) - SAME_SHARE {
+            worse.push(format!("{}s that succeeded", noun(call)));
+        }
+    }
+    for (at, series) in SERIES.into_iter().enumerate() {
+        for percent in PERCENTS {
+            if is_longer(latency_ms(ours, at, percent), latency_ms(upstream, at, percent), SAME_LATENCY_MS) {
+                worse.push(format!("p{percent} of a {}", title(series)));
+            }
+        }
+    }
+    worse
+}
+
+/// Formats the table. Each row has a round trip in ms, and the measurements of upstream's server and of ours.
+pub fn table(rows: &[(u64, [Seen; 2])]) -> String {
+    let latencies = SERIES.map(|series| format!("{}, p50 / p99 ms", title(series))).join(" | ");
+    let mut text = format!(
+        "| round trip | server | elections | writes that succeeded | reads that succeeded | {latencies} | quorate at least as good |\n\
+         |---|---|---:|---:|---:|---:|---:|---:|---:|---|\n"
+    );
+    for (round_trip_ms, [upstream, ours]) in rows {
+        let verdict = verdict(&worse(upstream, ours).join(", "));
+        for (server, seen, verdict) in [("upstream", upstream, ""), ("quorate", ours, verdict.as_str())] {
+            // Writing to a `String` can't fail.
+            let _ = writeln!(text, "| {} | {server} | {} | {verdict} |", name(*round_trip_ms), cells(seen));
+        }
+    }
+    text
+}
+
+pub fn cells(seen: &Seen) -> String {
+    let mut cells = vec![seen.elections.to_string()];
+    cells.extend(CALLS.map(|call| format!("{:.1} %", succeeded(seen, call))));
+    for series in 0..SERIES.len() {
+        cells.push(PERCENTS.map(|percent| format!("{:.0}", latency_ms(seen, series, percent))).join(" / "));
+    }
+    cells.join(" | ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn steady(latencies_ms: [f64; 4]) -> Seen {
+        Seen { elections: 0, latencies_ms: latencies_ms.map(|latency| vec![Some(latency); 50]) }
+    }
+
+    #[test]
+    fn each_figure_can_make_ours_worse() {
+        let upstream = steady([130.0, 260.0, 130.0, 260.0]);
+        assert!(worse(&upstream, &steady([160.0, 130.0, 130.0, 260.0])).is_empty());
+        assert_eq!(worse(&upstream, &Seen { elections: 1, ..upstream.clone() }), ["elections"]);
+        let slow = steady([130.0, 390.0, 130.0, 260.0]);
+        assert_eq!(worse(&upstream, &slow), ["p50 of a write at a follower", "p99 of a write at a follower"]);
+        let mut failing = upstream.clone();
+        failing.latencies_ms[2][0] = None;
+        assert_eq!(worse(&upstream, &failing), ["reads that succeeded", "p99 of a read at the leader"]);
+    }
+
+    #[test]
+    fn an_election_or_a_failure_in_one_round_shows_in_the_table() {
+        let mut seen = steady([30.0, 60.0, 30.0, 60.0]);
+        seen.add(Seen { elections: 2, latencies_ms: [vec![None; 25], vec![], vec![], vec![]] });
+        assert_eq!(cells(&seen), "2 | 80.0 % | 100.0 % | 30 / 5000 | 60 / 60 | 30 / 30 | 60 / 60");
+    }
+}
