@@ -195,7 +195,7 @@ async fn alerts_report_the_share_of_failed_calls() {
 
 #[tokio::test]
 async fn alerts_report_a_slow_network_and_the_calls_that_wait_for_it() {
-    // If a heartbeat takes longer than the interval, the leader gives it up and doesn't count its round trip.
+    // The flags suit the round trip of 240 ms, so that no election raises other alerts.
     let mut cluster = of(3).flag("--heartbeat-interval=400").flag("--election-timeout=4000").prepare().unwrap();
     let mut links = Vec::new();
     let mut initial = Vec::new();
