@@ -43,7 +43,7 @@ fn order(round: usize, row: usize) -> [usize; 2] {
     [first, 1 - first]
 }
 
-/// Returns the table of distances, or `None` if none is selected.
+/// Returns the table of distances, or `None` if no row of it is selected.
 async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Error> {
     let selected = ROUND_TRIPS_MS.into_iter().filter(|ms| distance::name(*ms).contains(&arguments.only));
     let mut rows: Vec<(u64, [Seen; 2])> = selected.map(|ms| (ms, Default::default())).collect();
@@ -60,7 +60,7 @@ async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Erro
     Ok((!rows.is_empty()).then(|| distance_table::table(&rows)))
 }
 
-/// Returns the table of faults, or `None` if none is selected.
+/// Returns the table of faults, or `None` if no row of it is selected.
 async fn measure_faults(arguments: &Arguments) -> Result<Option<String>, Error> {
     let rows: Vec<Row> = ROWS.into_iter().filter(|row| row.name.contains(&arguments.only)).collect();
     let mut seen: Vec<(&str, [Rounds; 2])> = rows.iter().map(|row| (row.name, Default::default())).collect();
