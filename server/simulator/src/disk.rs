@@ -69,8 +69,6 @@ pub struct Disk {
     /// Time when the queued commands are written.
     done: Option<Time>,
     space: Space,
-    /// Whether the log's commands wait, although the disk has space.
-    is_stalled: bool,
     /// Shortest and longest time for one batch of commands.
     fastest: Duration,
     slowest: Duration,
@@ -109,7 +107,6 @@ impl Disk {
             writer: LogWriter::default(),
             done: None,
             space: Space::Enough,
-            is_stalled: false,
             fastest: Self::FASTEST,
             slowest: Self::HEALTHY,
             healed: Some(Time::ZERO),
@@ -148,14 +145,10 @@ impl Disk {
 
     /// Returns the time when the disk has finished what it writes. Begins with what the log has queued.
     pub fn due(&mut self) -> Option<Time> {
-        if self.is_writing() && self.can_write() && self.done.is_none() {
+        if self.is_writing() && !self.is_full() && self.done.is_none() {
             self.done = Some(kernel::now() + self.random.time(self.fastest, self.slowest));
         }
-        self.done.filter(|_| self.can_write())
-    }
-
-    fn can_write(&self) -> bool {
-        !self.is_full() && !self.is_stalled
+        self.done.filter(|_| !self.is_full())
     }
 
     /// Returns whether the log has something that isn't written yet.
@@ -165,7 +158,7 @@ impl Disk {
 
     /// Finishes what the disk writes if that is due.
     pub fn work(&mut self) {
-        if self.can_write() && self.done.take_if(|done| *done <= kernel::now()).is_some() {
+        if !self.is_full() && self.done.take_if(|done| *done <= kernel::now()).is_some() {
             self.write_log();
         }
     }
@@ -190,11 +183,6 @@ impl Disk {
         (self.fastest, self.slowest) = (pace, pace + Self::HEALTHY);
     }
 
-    /// Lets the log write nothing until the disk is healed.
-    pub fn stall(&mut self) {
-        self.is_stalled = true;
-    }
-
     /// Begins an outage. No process may run.
     pub fn begin_outage(&mut self, outage: Outage) -> io::Result<()> {
         self.healed = None;
@@ -202,13 +190,17 @@ impl Disk {
             return self.set_unreadable(outage, true);
         }
         self.files.rename(Path::new(LOG), Path::new(UNMOUNTED))?;
-        self.files.create_dir(Path::new(LOG))
+        self.files.create_dir(Path::new(LOG))?;
+        self.files.sync_dir(Path::new(MEMBER))
     }
 
     pub fn end_outage(&mut self, outage: Outage) -> io::Result<()> {
         self.heal();
         match outage {
-            Outage::LogUnmounted => self.files.rename(Path::new(UNMOUNTED), Path::new(LOG)),
+            Outage::LogUnmounted => {
+                self.files.rename(Path::new(UNMOUNTED), Path::new(LOG))?;
+                self.files.sync_dir(Path::new(MEMBER))
+            }
             Outage::LogUnreadable | Outage::AllUnreadable => self.set_unreadable(outage, false),
         }
     }
@@ -250,7 +242,6 @@ impl Disk {
         self.databases.fail_next_copy(false);
         self.files.end_after(None);
         self.set_space(Space::Enough);
-        self.is_stalled = false;
         self.set_pace(Self::HEALTHY);
         self.healed.get_or_insert(kernel::now());
     }
@@ -318,7 +309,9 @@ impl Disk {
         let log = Path::new(LOG);
         let newest = self.files.list(log)?.into_iter().filter(|name| name.ends_with(SEGMENT)).max();
         newest.map_or(Ok(()), |name| self.files.remove_file(&log.join(name)))?;
-        self.files.sync_dir(log)
+        self.files.sync_dir(log)?;
+        // An empty directory would look like a mount point, for which a member waits longer than a calm lasts.
+        if self.files.crash(|| false).list(log)?.is_empty() { self.lose(Lost::Log) } else { Ok(()) }
     }
 
     /// Copies everything that is durable.

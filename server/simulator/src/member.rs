@@ -237,6 +237,11 @@ impl Member {
         self.own_parts().filter(|_| !self.is_apart)
     }
 
+    /// Works like [`parts`](Self::parts), also while the member closes its data. Clients may still get answers then.
+    pub fn checked_parts(&self) -> Option<Parts> {
+        self.process.as_ref().filter(|_| !self.is_paused && !self.is_apart)?.progress.borrow().parts.clone()
+    }
+
     /// Works like [`parts`](Self::parts), also for a member that has a history of its own.
     pub fn own_parts(&self) -> Option<Parts> {
         let progress = self.process.as_ref().filter(|_| !self.is_paused)?.progress.borrow();

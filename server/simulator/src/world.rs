@@ -210,7 +210,7 @@ impl World {
     fn run_member(&mut self, id: Id) -> Result<(), String> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let ended = member.run();
-        let parts = member.parts();
+        let parts = member.checked_parts();
         self.retell(id);
         if let Some(panic) = said::take_panic() {
             return Err(panic);

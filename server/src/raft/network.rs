@@ -35,6 +35,8 @@ const COPY_PAUSE: Duration = Duration::from_secs(1);
 /// Most append requests in flight to a follower nearby. With a higher limit, each request would only carry fewer entries: while some are in
 /// flight, the next one collects new entries.
 const APPENDS_IN_FLIGHT: usize = 4;
+/// Longest round trip to a follower nearby. Busy members take that long on any network.
+const NEARBY: Duration = Duration::from_millis(10);
 /// Most append requests in flight at any distance.
 const APPENDS_IN_FLIGHT_MAX: usize = 512;
 
@@ -137,10 +139,10 @@ async fn within<T>(
 /// An append request under way: the term of its leader, the entry before its first one, and its last one.
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
-/// Returns how many append requests may be in flight on a link. One more for each millisecond, so that no write waits for the answer to an
-/// earlier one.
+/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`NEARBY`], so that no write waits
+/// for the answer to an earlier one.
 fn window(round_trip: Duration) -> usize {
-    APPENDS_IN_FLIGHT.saturating_add(round_trip.as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
+    APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(NEARBY).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
 }
 
 /// Returns the messages of an append stream. Notes each in `sent` before it goes out.
@@ -377,7 +379,7 @@ mod tests {
 
     #[test]
     fn a_longer_link_has_more_appends_in_flight() {
-        assert_eq!([0, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 134, 512]);
+        assert_eq!([10, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 124, 512]);
     }
 
     #[test]

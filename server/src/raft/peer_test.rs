@@ -178,10 +178,10 @@ async fn a_member_counts_as_removed_only_after_its_removal() {
         .change_members(Change::Add { id: NEW, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true })
         .await
         .unwrap();
-    member.check_not_removed(NEW).unwrap();
+    member.check_member(NEW).unwrap();
     member.change_members(Change::Remove(NEW)).await.unwrap();
-    assert!(matches!(member.check_not_removed(NEW), Err(Refusal::Removed)));
-    member.check_not_removed(UNHEARD_OF).unwrap();
+    assert!(matches!(member.check_member(NEW), Err(Refusal::Removed)));
+    member.check_member(UNHEARD_OF).unwrap();
     member.shutdown().await;
 }
 

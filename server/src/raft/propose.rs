@@ -233,7 +233,7 @@ impl Proposals {
             match outcome {
                 Some(outcome) => return outcome.map_err(Error::Refused),
                 // No log has the request. So this tries again with the next leader, or with the same one when it is ready.
-                None => self.pause(&mut status).await,
+                None => self.pause(&mut status).await?,
             }
         }
     }
@@ -297,11 +297,10 @@ impl Proposals {
     }
 
     /// Waits for a change of leader, but only briefly, because the same leader may be ready by then.
-    async fn pause(&self, status: &mut tokio::sync::watch::Receiver<super::Status>) {
+    async fn pause(&self, status: &mut tokio::sync::watch::Receiver<super::Status>) -> Result<(), Error> {
         const AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
         status.mark_unchanged();
-        // The caller tries again in either case.
-        let _ = tokio::time::timeout(AGAIN, status.changed()).await;
+        tokio::time::timeout(AGAIN, status.changed()).await.unwrap_or(Ok(())).map_err(|_| Error::Stopped)
     }
 }
 

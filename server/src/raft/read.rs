@@ -79,7 +79,10 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
                         core.observer.read_barrier_failed(false);
                         let mut status = core.status.clone();
                         status.mark_unchanged();
-                        let _ = tokio::time::timeout(Duration::from_millis(20), status.changed()).await;
+                        if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), status.changed()).await {
+                            // Raft has ended.
+                            return;
+                        }
                         continue;
                     }
                 };
@@ -104,7 +107,9 @@ async fn confirm(core: &Core, is_stuck: watch::Receiver<bool>) -> Answer {
         biased;
         index = ask_for_index(core, leader) => index?,
         // The next leader answers sooner than one that is silent.
-        _ = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => return Err(Error::LeaderFailed),
+        changed = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => {
+            return Err(changed.map_or(Error::Stopped, |_| Error::LeaderFailed));
+        }
     };
     wait_applied(index, term, core.applied.clone(), status, is_stuck).await
 }

@@ -86,8 +86,8 @@ pub struct Transport {
 struct Active {
     since: Instant,
     last_answer: Instant,
-    /// Estimate of the network's part of a heartbeat's latency.
-    round_trip: Duration,
+    /// Latencies of the last two heartbeats.
+    round_trips: [Duration; 2],
 }
 
 /// Snapshots that are being sent to other members.
@@ -296,7 +296,7 @@ impl Transport {
                 false
             }
             Entry::Vacant(entry) => {
-                entry.insert(Active { since: now, last_answer: now, round_trip: Duration::ZERO });
+                entry.insert(Active { since: now, last_answer: now, round_trips: [Duration::ZERO; 2] });
                 self.observer.active(target, true);
                 true
             }
@@ -463,14 +463,14 @@ impl Transport {
             None => self.observer.heartbeat_failed(),
         }
         if let Some((member, took)) = self.active.lock().get_mut(&target).zip(took) {
-            // Falls at once and rises slowly, because a busy CPU delays single answers.
-            member.round_trip = took.min(2 * member.round_trip + Duration::from_micros(500));
+            member.round_trips = [member.round_trips[1], took];
         }
     }
 
     /// Returns the round trip time of the network to a member. Zero if the member doesn't answer.
     pub fn round_trip(&self, target: u64) -> Duration {
-        self.active.lock().get(&target).map(|member| member.round_trip).unwrap_or_default()
+        // The shorter one, because a busy CPU delays single answers.
+        self.active.lock().get(&target).and_then(|member| member.round_trips.into_iter().min()).unwrap_or_default()
     }
 
     /// Returns the ids of the other members.

@@ -15,9 +15,9 @@ pub enum Fault {
     WalDamaged,
     /// The disk returns I/O errors.
     WalUnreadable,
-    /// The log's directory is gone.
+    /// The log's directory is gone, or has only other files than segments.
     WalMissing,
-    /// The log's directory has no segments. It may be a mount point.
+    /// The log's directory is empty. It may be a mount point.
     WalEmpty,
     /// `--wal-dir` or a symbolic link leads to no log. A new log would be on the wrong disk if the volume isn't mounted.
     WalVolumeMissing,

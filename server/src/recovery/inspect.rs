@@ -1,7 +1,6 @@
 //! Opens a member's log and store. If they have a fault, finds out what the member still has and knows.
 
 use std::error::Error as _;
-use std::io::ErrorKind;
 
 use bytes::Bytes;
 
@@ -9,7 +8,7 @@ use super::decision::{Fault, Others};
 use super::{Error, Host, Recovery, agreement};
 use crate::bootstrap::static_list;
 use crate::config::url::texts;
-use crate::data_folder::Loss;
+use crate::data_folder::{self, Loss};
 use crate::identity::Identity;
 use crate::position::Position;
 use crate::store::{self, Store, Writer};
@@ -156,9 +155,9 @@ impl<H: Host> Recovery<'_, H> {
             return Ok(Found::Nothing);
         }
         let (disk, dir) = (self.folder.disk(), self.config.wal_path());
-        let fault = match disk.list(&dir) {
+        let fault = match data_folder::contents(disk, &dir) {
             _ if self.config.wal_dir.is_some() || disk.is_link(&dir) => Fault::WalVolumeMissing,
-            Err(error) if error.kind() == ErrorKind::NotFound => Fault::WalMissing,
+            Ok(names) if !names.is_empty() || !disk.exists(&dir) => Fault::WalMissing,
             _ => Fault::WalEmpty,
         };
         let error = Error::LogMissing { member: self.folder.member().to_owned(), wal: dir };

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_server::raft::Change;
 
 use crate::Id;
+use crate::fate::{MS, SECOND};
 use crate::member::Death;
 use crate::world::World;
 
@@ -12,9 +13,13 @@ use crate::world::World;
 pub fn change_beside_waiting_voter(world: &mut World) -> Result<(), String> {
     let new = world.add_voter()?;
     world.add_member(new, &[])?;
-    // The member counts as started and answers heartbeats, but can't write its log.
-    world.machine(new)?.disk.stall();
-    world.run_for(world.elections(7))?;
+    // The member has opened its store by then, and has no snapshot yet.
+    world.run_for(6 * MS)?;
+    // The member answers heartbeats for long enough to count as healthy, but can't install its snapshot.
+    let (steady, stalled) = (6 * SECOND + world.elections(2), 6 * SECOND + world.elections(8));
+    let installs = world.now + stalled;
+    world.machine(new)?.hardware.stalled_until = installs;
+    world.run_for(steady)?;
     let (leader, mut followers) = world.cast()?;
     let down: Vec<Id> = followers.drain(..world.voters().spare() as usize).collect();
     for host in &down {
@@ -26,7 +31,7 @@ pub fn change_beside_waiting_voter(world: &mut World) -> Result<(), String> {
     let unwanted = if world.fate.random.chance(70) { followers.first().copied().unwrap_or(leader) } else { leader };
     let id = world.machine(unwanted)?.id;
     world.change(leader, Change::Remove(id))?;
-    world.mend_disk(new);
+    world.run_until(installs)?;
     world.demand_service_at(new, "after a change beside a member that was catching up")?;
     down.iter().try_for_each(|host| world.restart(*host))?;
     world.run_for(world.elections(4))?;

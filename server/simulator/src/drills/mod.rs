@@ -29,10 +29,11 @@ const RECOVERY: u32 = 12;
 type Script = fn(&mut World) -> Result<(), String>;
 
 /// Each script with its name in reports.
-const SCRIPTS: [(&str, Script); 6] = [
+const SCRIPTS: [(&str, Script); 7] = [
     ("faults at a distance", distance::survive_faults),
     ("faults at a distance", distance::survive_faults),
     ("storage faults of all members", storage::strike_all_members),
+    ("storage faults that last", storage::strike_one_member_for_good),
     ("forced recoveries in partitions", forced::recover_in_partition),
     ("copied data directories", copies::start_copy),
     ("changes while a member catches up", membership::change_beside_waiting_voter),

@@ -1,4 +1,4 @@
-//! One storage fault strikes all members at once, as on shared storage, and passes. Afterwards every byte is intact.
+//! Storage faults that can pass.
 
 use std::time::Duration;
 
@@ -9,6 +9,24 @@ use crate::world::World;
 /// Time within which no member may give up its data for a fault that can pass. The server waits a little longer, by a clock that may be fast.
 const GRACE: Duration = Duration::from_secs(50);
 
+/// A fault of one member doesn't pass, so the others must replace it in the end.
+pub fn strike_one_member_for_good(world: &mut World) -> Result<(), String> {
+    let (host, _) = world.cast()?;
+    let outage = if world.fate.random.chance(50) { Outage::LogUnreadable } else { Outage::LogUnmounted };
+    world.log_fault(format_args!("member {host} restarts, and meets {outage:?} for good"));
+    world.end_process(host, Death::Killed);
+    world.machine(host)?.disk.begin_outage(outage).map_err(|error| error.to_string())?;
+    world.restart(host)?;
+    // Requests would only make the wait expensive.
+    world.silence();
+    world.run_for(GRACE)?;
+    world.machine(host)?.note_damage();
+    world.run_for(GRACE / 3)?;
+    world.demand_service_at(host, "a minute after its storage has failed")?;
+    world.finish_drill()
+}
+
+/// One fault strikes all members at once, as on shared storage, and passes. Afterwards every byte is intact.
 pub fn strike_all_members(world: &mut World) -> Result<(), String> {
     let (hosts, random) = (world.used_machines(), &mut world.fate.random);
     let outage = random

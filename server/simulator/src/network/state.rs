@@ -57,13 +57,16 @@ pub(super) enum Freight {
     /// Request for a connection.
     Call(Answer),
     Answer(Answer, Option<Socket>),
+    /// `side` is the receiving end of the connection. Both ends may be on one machine.
     Bytes {
         connection: u64,
+        side: usize,
         bytes: Bytes,
     },
     /// Tells that no more bytes follow. If `is_reset` is set, the sender doesn't read any more either.
     End {
         connection: u64,
+        side: usize,
         is_reset: bool,
     },
 }
@@ -116,13 +119,6 @@ impl End {
             reader: None,
             writer: None,
         }
-    }
-}
-
-impl Connection {
-    fn end_at(&mut self, host: Id) -> &mut End {
-        let side = usize::from(self.ends[0].host != host);
-        &mut self.ends[side]
     }
 }
 
@@ -207,10 +203,10 @@ impl State {
             let losses = (0..LOSSES).take_while(|_| self.random.chance(lost_percent)).count() as u32;
             at += REPEAT * (2_u32.pow(losses) - 1);
         }
-        if let Freight::Bytes { connection, .. } | Freight::End { connection, .. } = &freight
+        if let Freight::Bytes { connection, side, .. } | Freight::End { connection, side, .. } = &freight
             && let Some(connection) = self.connections.get_mut(connection)
         {
-            let end = connection.end_at(to);
+            let end = &mut connection.ends[*side];
             at = at.max(end.last_arrival);
             end.last_arrival = at;
         }
@@ -223,8 +219,8 @@ impl State {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         connection.is_torn = true;
         let [one, other] = [connection.ends[0].host, connection.ends[1].host];
-        for (from, to) in [(one, other), (other, one)] {
-            self.send(from, to, Freight::End { connection: number, is_reset: true });
+        for (from, to, side) in [(one, other, 1), (other, one, 0)] {
+            self.send(from, to, Freight::End { connection: number, side, is_reset: true });
         }
     }
 
@@ -259,20 +255,20 @@ impl State {
         match freight {
             Freight::Call(answer) => Landed::Call { from, to, answer },
             Freight::Answer(answer, accepted) => Landed::Answer(answer, accepted),
-            Freight::Bytes { connection, bytes } => {
+            Freight::Bytes { connection, side, bytes } => {
                 bytes.hash(&mut self.delivered);
-                match self.open_end(connection, to) {
+                match self.open_end(connection, side) {
                     Some(end) => {
                         end.arrived.push_back(bytes);
                         Landed::Woken([end.reader.take(), None])
                     }
                     None => {
-                        self.send(to, from, Freight::End { connection, is_reset: true });
+                        self.send(to, from, Freight::End { connection, side: 1 - side, is_reset: true });
                         Landed::Woken([None, None])
                     }
                 }
             }
-            Freight::End { connection, is_reset } => match self.open_end(connection, to) {
+            Freight::End { connection, side, is_reset } => match self.open_end(connection, side) {
                 Some(end) => {
                     end.has_all = true;
                     end.is_broken |= is_reset;
@@ -283,8 +279,8 @@ impl State {
         }
     }
 
-    fn open_end(&mut self, connection: u64, host: Id) -> Option<&mut End> {
-        self.connections.get_mut(&connection).map(|connection| connection.end_at(host)).filter(|end| end.is_open)
+    fn open_end(&mut self, connection: u64, side: usize) -> Option<&mut End> {
+        self.connections.get_mut(&connection).map(|connection| &mut connection.ends[side]).filter(|end| end.is_open)
     }
 
     /// Adds a connection and returns its number.
@@ -346,7 +342,11 @@ impl State {
         }
         ends[1 - side].unread_bytes += count;
         let (from, to) = (ends[side].host, ends[1 - side].host);
-        self.send(from, to, Freight::Bytes { connection, bytes: Bytes::copy_from_slice(&bytes[..count]) });
+        self.send(
+            from,
+            to,
+            Freight::Bytes { connection, side: 1 - side, bytes: Bytes::copy_from_slice(&bytes[..count]) },
+        );
         Poll::Ready(Ok(count))
     }
 
@@ -354,7 +354,7 @@ impl State {
     pub(super) fn finish(&mut self, connection: u64, side: usize) {
         if let Some(Connection { ends, .. }) = self.connections.get(&connection) {
             let (from, to) = (ends[side].host, ends[1 - side].host);
-            self.send(from, to, Freight::End { connection, is_reset: false });
+            self.send(from, to, Freight::End { connection, side: 1 - side, is_reset: false });
         }
     }
 
@@ -368,7 +368,7 @@ impl State {
         }
         // A machine without power says nothing.
         if self.hosts.contains_key(&from) {
-            self.send(from, to, Freight::End { connection, is_reset: true });
+            self.send(from, to, Freight::End { connection, side: 1 - side, is_reset: true });
         }
         None
     }
