@@ -76,7 +76,7 @@ async fn rest_until_a_lease_expires(member: &Member) {
             }
         }
     };
-    assert_eq!(tokio::time::timeout(LIMIT, expiry).await.expect("the lease expires"), EventType::Delete);
+    assert_eq!(tokio::time::timeout(LIMIT, expiry).await.unwrap(), EventType::Delete);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

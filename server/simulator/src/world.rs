@@ -243,7 +243,8 @@ impl World {
         let has_relapsed = self.relapse.is_of(id);
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         if member.take_surrender() {
-            if member.is_sound() && !(has_relapsed || member.has_successor() || member.is_apart) {
+            let is_intact = member.is_sound() && !member.may_have_lost_all() && !has_relapsed;
+            if is_intact && !member.has_successor() && !member.is_apart {
                 return Err("it gives up its data, although that is intact".to_owned());
             }
             member.give_up();

@@ -68,7 +68,7 @@ impl<H: Host> Recovery<'_, H> {
             let members = lists.find(|members| members.iter().any(|member| member.id == identity.member_id))?;
             Some(Running { id: other.id, urls, members })
         };
-        let asked = members.iter().filter(|member| member.id != identity.member_id).map(|other| ask(other));
+        let asked = members.iter().filter(|member| member.id != identity.member_id).map(ask);
         let running: Vec<Running> = futures::future::join_all(asked).await.into_iter().flatten().collect();
         let ids: Vec<u64> = running.iter().map(|other| other.id).collect();
         let urls: Vec<Url> = running.iter().flat_map(|other| other.urls.clone()).collect();

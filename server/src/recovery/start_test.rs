@@ -35,7 +35,8 @@ async fn with_recovery<T>(
     let (metrics, patience) = (Arc::new(Metrics::new(false)), Patience::new());
     let host = Host { config: &config, metrics: &metrics, patience: &patience, sockets: None };
     let recovery = Recovery { config: &config, folder, dial: &Dial::default(), host: &host };
-    tokio::time::timeout(Duration::from_secs(60), work(&recovery)).await.expect("the start ends")
+    // On the heap, because a test with several starts would overflow its stack.
+    tokio::time::timeout(Duration::from_secs(60), Box::pin(work(&recovery))).await.expect("the start ends")
 }
 
 async fn start(folder: &DataFolder, data_dir: &Path, flags: &str) -> Opened {
@@ -119,7 +120,7 @@ async fn count_on(identity: Identity, listener: UnixListener) {
             request.push(stream.read_u8().await.unwrap());
         }
         let Identity { member_id, cluster_id } = identity;
-        let body = format!(r#"[{{"id":{member_id}}}]"#);
+        let body = format!(r#"[{{"id":{member_id},"peerURLs":["http://localhost:2380"]}}]"#);
         let head = format!("x-etcd-cluster-id: {cluster_id:x}\r\ncontent-length: {}", body.len());
         stream.write_all(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
     }
