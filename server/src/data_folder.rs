@@ -18,6 +18,7 @@ use crate::position::Position;
 pub const OUTGOING: &str = "outgoing-";
 /// Prefix of the names of directories with the old data of a replaced member.
 pub const FORMER: &str = "former-";
+const ETCD_DATABASE: &str = "snap/db";
 const STORE: &str = "store";
 /// File that exists if the member was removed from the cluster.
 const REMOVED: &str = "removed";
@@ -168,7 +169,7 @@ impl DataFolder {
 
     /// Returns the path of etcd's own database file. It exists only if etcd or `etcdutl` created the folder.
     pub fn etcd_database(&self) -> PathBuf {
-        self.member.join("snap").join("db")
+        self.member.join(ETCD_DATABASE)
     }
 
     pub fn has_store(&self) -> bool {
@@ -376,6 +377,12 @@ impl DataFolder {
         };
         removed.map_err(|source| Error::Mark { path, source })
     }
+}
+
+/// Returns etcd's database in a data directory that has no store yet. Unlike [`DataFolder::open`], it creates and locks nothing.
+pub fn database_to_import(data_dir: &Path) -> Option<PathBuf> {
+    let member = data_dir.join(MEMBER);
+    Some(member.join(ETCD_DATABASE)).filter(|database| database.exists() && !member.join(STORE).exists())
 }
 
 /// Deletes the old data of replaced members in the data folder `root`. Returns whether there was any.

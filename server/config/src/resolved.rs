@@ -373,11 +373,6 @@ impl Config {
         self.wal_dir.clone().unwrap_or_else(|| self.member_path().join("wal"))
     }
 
-    /// Returns `<data-dir>/member/snap`.
-    pub fn snap_path(&self) -> PathBuf {
-        self.member_path().join("snap")
-    }
-
     /// Returns whether clients may read profiles and change the log level. `--enable-pprof` allows it and, as in etcd, `--log-level=debug`.
     pub fn can_be_debugged(&self) -> bool {
         self.enable_pprof || self.log.level == LogLevel::Debug

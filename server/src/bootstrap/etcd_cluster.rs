@@ -12,10 +12,10 @@ use super::{Error, static_list};
 use crate::config::{Config, Url};
 use crate::dial::Dial;
 use crate::identity::Identity;
-use crate::own_address;
 use crate::process_id::ProcessId;
 use crate::store::Bucket;
 use crate::wal::{self, Wal};
+use crate::{data_folder, own_address};
 
 const AGAIN: Duration = Duration::from_millis(200);
 /// Shortest time between two log lines about waiting.
@@ -28,10 +28,7 @@ pub struct EtcdCluster {
 
 /// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
 pub async fn refuse_beside_etcd(config: &Config, dial: &Dial) -> Result<(), Error> {
-    let database = config.snap_path().join("db");
-    if !database.exists() || config.member_path().join("store").exists() {
-        return Ok(());
-    }
+    let Some(database) = data_folder::database_to_import(&config.data_dir) else { return Ok(()) };
     // The import reports a log or a database that can't be read.
     let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
     let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.node_id };
@@ -44,7 +41,7 @@ pub async fn refuse_beside_etcd(config: &Config, dial: &Dial) -> Result<(), Erro
         return Ok(());
     }
     let peers = Peers::new(config, dial);
-    peers.refuse_etcd(&cluster.ask(config, peers).await).await
+    peers.refuse_etcd(&cluster.ask(config, peers).await).await.map(drop)
 }
 
 /// Returns the members in a database of etcd.
@@ -67,11 +64,10 @@ impl EtcdCluster {
     pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
         let (peers, mut told) = (Peers::new(config, dial), None::<Instant>);
         loop {
-            let answers = self.ask(config, peers).await;
-            peers.refuse_etcd(&answers).await?;
+            let running = peers.refuse_etcd(&self.ask(config, peers).await).await?;
             let asked = self.members.iter().map(async |member| {
                 let is_own = member.id == self.identity.member_id;
-                (is_own || self.runs_quorate(member, &answers, peers).await).then_some(member.id)
+                (is_own || self.runs_quorate(member, &running, peers).await).then_some(member.id)
             });
             let ready: Vec<u64> = futures::future::join_all(asked).await.into_iter().flatten().collect();
             if Listed::are_quorum(&self.members, &ready) {
@@ -97,16 +93,13 @@ impl EtcdCluster {
         urls.extend(static_list::others(config));
         urls.sort();
         urls.dedup();
-        let mut answers = peers.ask(&urls).await;
-        answers.retain(|answer| answer.cluster_id == self.identity.cluster_id);
-        answers
+        peers.ask_cluster(self.identity.cluster_id, &urls).await
     }
 
-    async fn runs_quorate(&self, member: &Listed, answers: &[Answer], peers: Peers<'_>) -> bool {
-        let urls = parse_urls(&member.peer_urls);
-        // A running member of release 90d04af5 has no process id.
-        if let Some(answer) = answers.iter().find(|answer| urls.contains(&answer.url)) {
-            return peers.is_etcd(&answer.url).await == Some(false);
+    /// `running` are the URLs at which members of Quorate serve. A member that waits to import has only a process id.
+    async fn runs_quorate(&self, member: &Listed, running: &[Url], peers: Peers<'_>) -> bool {
+        if parse_urls(&member.peer_urls).iter().any(|url| running.contains(url)) {
+            return true;
         }
         let found = ProcessId::at(peers.dial, &member.peer_urls, peers.limit).await;
         found.iter().any(|process| process.cluster_id == self.identity.cluster_id)

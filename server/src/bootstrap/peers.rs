@@ -10,7 +10,7 @@ use super::Error;
 use crate::config::{Config, Url};
 use crate::dial::Dial;
 use crate::fetch;
-use crate::raft::{CLUSTER_ID_HEADER, Timing};
+use crate::raft::{CLUSTER_ID_HEADER, Timing, is_quorum};
 
 /// Client for the other members, for a process that doesn't run as a member yet.
 #[derive(Clone, Copy)]
@@ -44,8 +44,8 @@ pub struct Listed {
 impl Listed {
     /// Returns whether the members in `ids` are more than half of the voters.
     pub fn are_quorum(members: &[Self], ids: &[u64]) -> bool {
-        let voters: Vec<&Self> = members.iter().filter(|member| !member.is_learner).collect();
-        2 * voters.iter().filter(|voter| ids.contains(&voter.id)).count() > voters.len()
+        let voters = members.iter().filter(|member| !member.is_learner).map(|voter| voter.id).collect();
+        is_quorum(&ids.iter().copied().collect(), &[voters])
     }
 }
 
@@ -56,7 +56,7 @@ pub fn parse_urls<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
 
 impl<'a> Peers<'a> {
     pub fn new(config: &Config, dial: &'a Dial) -> Self {
-        Self { dial, limit: Timing::new(config.heartbeat_interval, config.election_timeout).fetch }
+        Self { dial, limit: Timing::of(config).fetch }
     }
 
     /// Asks all URLs for their members at the same time. Leaves out those that don't answer.
@@ -69,6 +69,13 @@ impl<'a> Peers<'a> {
             Some(Answer { url: url.clone(), cluster_id, members })
         });
         futures::future::join_all(questions).await.into_iter().flatten().collect()
+    }
+
+    /// Asks all URLs for their members, and returns only the answers from one cluster.
+    pub async fn ask_cluster(self, cluster_id: u64, urls: &[Url]) -> Vec<Answer> {
+        let mut answers = self.ask(urls).await;
+        answers.retain(|answer| answer.cluster_id == cluster_id);
+        answers
     }
 
     /// Returns whether a member at one of the URLs can read. For that, its cluster needs a leader and a quorum.
@@ -84,19 +91,23 @@ impl<'a> Peers<'a> {
     }
 
     /// Returns whether the member at `url` runs etcd, or `None` if it doesn't answer. Only etcd has the endpoint that probes its peer protocol.
-    pub async fn is_etcd(self, url: &Url) -> Option<bool> {
+    async fn is_etcd(self, url: &Url) -> Option<bool> {
         let answer = fetch::get(self.dial, url.as_str(), "/raft/probing", self.limit).await?;
         let probe = serde_json::from_slice::<serde_json::Value>(answer.body());
         Some(answer.status().is_success() && probe.is_ok_and(|probe| probe.get("OK").is_some()))
     }
 
-    /// Returns an error if one of the members that have given these answers runs etcd.
-    pub async fn refuse_etcd(self, answers: impl IntoIterator<Item = &Answer>) -> Result<(), Error> {
-        let probes = answers.into_iter().map(|answer| async move {
-            (self.is_etcd(&answer.url).await == Some(true)).then(|| answer.url.to_string())
-        });
-        let found: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-        if found.is_empty() { Ok(()) } else { Err(Error::PeersRunEtcd(found)) }
+    /// Returns an error if one of the members that have given these answers runs etcd. Otherwise, returns the URLs of those that run Quorate.
+    /// A member that doesn't answer again is in neither group.
+    pub async fn refuse_etcd(self, answers: impl IntoIterator<Item = &Answer>) -> Result<Vec<Url>, Error> {
+        let probes =
+            answers.into_iter().map(|Answer { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
+        let probed = futures::future::join_all(probes).await.into_iter().flatten();
+        let (etcd, quorate): (Vec<_>, Vec<_>) = probed.partition(|(_, is_etcd)| *is_etcd);
+        if !etcd.is_empty() {
+            return Err(Error::PeersRunEtcd(etcd.iter().map(|(url, _)| url.to_string()).collect()));
+        }
+        Ok(quorate.into_iter().map(|(url, _)| url).collect())
     }
 
     /// Asks the members for the cluster's client URLs.

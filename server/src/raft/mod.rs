@@ -79,6 +79,7 @@ pub use handle::{Error, FatalReason, Handle, Remedy};
 pub use membership::{Error as MembershipError, entry as membership_entry, members as members_of};
 pub use observer::{Direction, Observer, Transfer, Unobserved};
 pub use peer::Refusal;
+pub use quorum::is_quorum;
 pub use reconfigure::{Change, Refusal as ChangeRefusal, Replacement, Rules};
 pub use rejoin::{Asking, CommittedLost, Refused};
 pub use snapshot_receive::{

@@ -495,7 +495,9 @@ impl Members {
             Change::Remove(_) | Change::Update { .. } => {}
         }
         // Comes last, so that the answers are as fresh as possible.
-        facts.keeps_quorum = self.keeps_quorum(change, membership).await;
+        if self.rules.strict || matches!(change, Change::Replace(_)) {
+            facts.keeps_quorum = self.keeps_quorum(change, membership).await;
+        }
         facts
     }
 

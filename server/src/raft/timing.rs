@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::config::Config;
+
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     pub heartbeat: Duration,
@@ -19,6 +21,10 @@ pub struct Timing {
 }
 
 impl Timing {
+    pub fn of(config: &Config) -> Self {
+        Self::new(config.heartbeat_interval, config.election_timeout)
+    }
+
     pub fn new(heartbeat: Duration, election: Duration) -> Self {
         Self {
             heartbeat,

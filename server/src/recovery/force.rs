@@ -4,7 +4,6 @@
 //! acknowledged them, and no other member is left to ask. So a write that seemed to fail may still take effect.
 
 use super::decision::Force;
-use super::inspect::newest_members;
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{Listed, Peers, parse_urls};
 use crate::config::Url;
@@ -12,7 +11,6 @@ use crate::config::url::texts;
 use crate::identity::Identity;
 use crate::position::Position;
 use crate::raft;
-use crate::store::Store;
 use crate::wal::{self, EntryKind, HardState, Wal, receipt};
 
 /// Another member that runs, and knows this one as a member.
@@ -25,28 +23,31 @@ struct Running {
 
 impl<H: Host> Recovery<'_, H> {
     /// Makes this member the only one of its cluster if the flag asks for that.
-    pub(super) async fn force_if_due(&self, wal: &Wal, store: &Store, identity: Identity) -> Result<(), Error> {
+    pub(super) async fn force_if_due(
+        &self,
+        wal: &Wal,
+        members: &[raft::Member],
+        identity: Identity,
+    ) -> Result<(), Error> {
         let force = self.force();
         if force == Force::Unset {
             return Ok(());
         }
-        let members = newest_members(Some(wal), Some(store))?;
-        if force == Force::StillSet && self.others_run(&members, identity).await {
+        if force == Force::StillSet && self.others_run(members, identity).await {
             tracing::warn!(
                 "--force-new-cluster was carried out by an earlier start, and the cluster has other members that run: ignoring it"
             );
             return Ok(());
         }
-        force_new_cluster(wal, &members, identity.member_id, texts(&self.config.advertise_peer_urls)).await?;
+        force_new_cluster(wal, members, identity.member_id, texts(&self.config.advertise_peer_urls)).await?;
         Ok(self.folder.mark_forced()?)
     }
 
     /// Returns whether any other member of this cluster answers.
     async fn others_run(&self, members: &[raft::Member], identity: Identity) -> bool {
         let others = members.iter().filter(|member| member.id != identity.member_id);
-        let answers =
-            Peers::new(self.config, self.dial).ask(&parse_urls(others.flat_map(|other| &other.peer_urls))).await;
-        answers.iter().any(|answer| answer.cluster_id == identity.cluster_id)
+        let urls = parse_urls(others.flat_map(|other| &other.peer_urls));
+        !Peers::new(self.config, self.dial).ask_cluster(identity.cluster_id, &urls).await.is_empty()
     }
 
     /// Returns an error if the other members have a quorum without this one and call it. If this member became the only one, they would learn
@@ -63,8 +64,8 @@ impl<H: Host> Recovery<'_, H> {
         let peers = Peers::new(self.config, self.dial);
         let ask = async |other: &raft::Member| {
             let urls = parse_urls(&other.peer_urls);
-            let ours = peers.ask(&urls).await.into_iter().filter(|answer| answer.cluster_id == identity.cluster_id);
-            let mut lists = ours.map(|answer| answer.members);
+            let answers = peers.ask_cluster(identity.cluster_id, &urls).await;
+            let mut lists = answers.into_iter().map(|answer| answer.members);
             let members = lists.find(|members| members.iter().any(|member| member.id == identity.member_id))?;
             Some(Running { id: other.id, urls, members })
         };

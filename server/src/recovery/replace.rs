@@ -50,6 +50,14 @@ pub enum Outcome {
     NotYet,
 }
 
+/// What the other members answer to one round of requests.
+enum Reply {
+    Replaced,
+    Removed,
+    /// Has the reasons.
+    NotYet(String),
+}
+
 impl<H: Host> Recovery<'_, H> {
     /// Asks each of the other members once for the replacement. `reason` says what this member has lost.
     pub(super) async fn ask(&self, request: &mut Request, reason: String, remains: &Remains) -> Result<Outcome, Error> {
@@ -66,7 +74,7 @@ impl<H: Host> Recovery<'_, H> {
                 reason,
             });
         }
-        let loss = remains.to_loss(reason, self.successor(remains)?);
+        let loss = remains.to_loss(reason, self.successor(member_id)?);
         let first = *request.first.get_or_insert_with(|| {
             log_loss(&loss);
             Instant::now()
@@ -74,9 +82,9 @@ impl<H: Host> Recovery<'_, H> {
         // After the request, the former id is gone, and only a new member can start here.
         let reasons = match self.folder.check_writable(&self.config.wal_path()) {
             Ok(()) => match self.ask_members(request.process_id, &loss, members, first.elapsed()).await? {
-                Ok(true) => return Ok(Outcome::Replaced(loss)),
-                Ok(false) => return Ok(Outcome::Removed),
-                Err(reasons) => reasons,
+                Reply::Replaced => return Ok(Outcome::Replaced(loss)),
+                Reply::Removed => return Ok(Outcome::Removed),
+                Reply::NotYet(reasons) => reasons,
             },
             Err(error) => last_words::chain(&error),
         };
@@ -93,22 +101,22 @@ impl<H: Host> Recovery<'_, H> {
         Ok(Outcome::NotYet)
     }
 
-    /// Returns true if the member is replaced, false if it was removed, or the reasons why it has to ask again. It has been asking for `waited`.
+    /// Sends the request to one member after the other, until one decides it. This member has been asking for `waited`.
     async fn ask_members(
         &self,
         process_id: ProcessId,
         loss: &Loss,
         members: BTreeMap<u64, Vec<String>>,
         waited: Duration,
-    ) -> Result<Result<bool, String>, Error> {
+    ) -> Result<Reply, Error> {
         let Loss { former_id, id, committed, .. } = *loss;
         let replacement = Replacement { former_id, id, committed, is_running: false, requester: None };
         let asking = Asking::new(process_id, replacement, self.timing(), self.dial.clone());
         let mut reasons = Vec::new();
         for (member_id, peer_urls) in members.into_iter().filter(|(other, _)| ![former_id, id].contains(other)) {
             match asking.ask(member_id, &peer_urls).await {
-                Ok(()) => return Ok(Ok(true)),
-                Err(Refused::Removed) => return Ok(Ok(false)),
+                Ok(()) => return Ok(Reply::Replaced),
+                Err(Refused::Removed) => return Ok(Reply::Removed),
                 Err(Refused::CommittedMissing(said)) => {
                     return Err(Error::OthersLost { lost: CommittedLost(committed.index), said });
                 }
@@ -119,7 +127,7 @@ impl<H: Host> Recovery<'_, H> {
                 Err(reason) => reasons.push(reason.to_string()),
             }
         }
-        Ok(Err(if reasons.is_empty() { "no other member answers".to_owned() } else { reasons.join("; ") }))
+        Ok(Reply::NotYet(if reasons.is_empty() { "no other member answers".to_owned() } else { reasons.join("; ") }))
     }
 
     /// Waits until the others have a leader, for at least `shortest` and at most `longest`.
@@ -156,9 +164,9 @@ impl<H: Host> Recovery<'_, H> {
 
     /// Returns the id and peer URLs of the cluster's members, according to those that answer.
     pub(super) async fn members(&self, remains: &Remains) -> BTreeMap<u64, Vec<String>> {
-        let answers = Peers::new(self.config, self.dial).ask(&self.other_urls(&remains.peer_urls)).await;
-        let ours = answers.into_iter().filter(|answer| answer.cluster_id == remains.identity.cluster_id);
-        ours.flat_map(|answer| answer.members).map(|member| (member.id, member.peer_urls)).collect()
+        let urls = self.other_urls(&remains.peer_urls);
+        let answers = Peers::new(self.config, self.dial).ask_cluster(remains.identity.cluster_id, &urls).await;
+        answers.into_iter().flat_map(|answer| answer.members).map(|member| (member.id, member.peer_urls)).collect()
     }
 
     /// Returns the other members' URLs: those that are `known` from the data directory, and those in the configuration.

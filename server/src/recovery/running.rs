@@ -11,9 +11,10 @@ use tokio::time::Instant;
 
 use super::decision::{Action, Facts, Fault, Force, GRACE_BEFORE_REPLACEMENT, Others, decide};
 use super::error::stopped_by_policy;
+use super::inspect::Remains;
 use super::scrub::{LogDamage, ReadLog, read_log_at, scrub};
 use super::{Error, Host, Recovery};
-use crate::data_folder::{self, Loss};
+use crate::data_folder::Loss;
 use crate::full_disk::Patience;
 use crate::raft::{self, Change, FatalReason, Remedy, Replacement};
 use crate::store::Store;
@@ -123,24 +124,16 @@ impl<'a, H: Host> Supervisor<'a, H> {
         match ended {
             Ended::Removed => self.recovery.folder.mark_removed()?,
             Ended::Lost { reason, is_replaced: true } => {
-                let raft::Identity { cluster_id, member_id } = self.raft.identity();
-                let others = self.raft.status().members.into_iter().filter(|member| member.id != member_id);
-                let peer_urls: Vec<String> = others.flat_map(|member| member.peer_urls).collect();
-                self.recovery.folder.note_loss(&Loss {
-                    reason: reason.clone(),
-                    cluster_id,
-                    former_id: member_id,
-                    id: self.choose_successor()?,
-                    is_readable: true,
-                    is_final: true,
-                    committed,
-                    last,
-                    // A member that has lost all entries knows no members.
-                    peer_urls: match peer_urls.is_empty() {
-                        true => self.recovery.folder.peers().unwrap_or_default(),
-                        false => peer_urls,
-                    },
-                })?;
+                let identity = self.raft.identity();
+                let others = self.raft.status().members.into_iter().filter(|member| member.id != identity.member_id);
+                let mut peer_urls: Vec<String> = others.flat_map(|member| member.peer_urls).collect();
+                // A member that has lost all entries knows no members.
+                if peer_urls.is_empty() {
+                    peer_urls = self.recovery.folder.peers().unwrap_or_default();
+                }
+                let successor = self.recovery.successor(identity.member_id)?;
+                let loss = Remains { identity, committed, last, peer_urls }.to_loss(reason.clone(), successor);
+                self.recovery.folder.note_loss(&Loss { is_readable: true, ..loss })?;
             }
             Ended::Lost { is_replaced: false, .. } | Ended::Stopped | Ended::Failed(_) => {}
         }
@@ -274,11 +267,11 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     async fn ask_for_replacement(&self) -> Result<(), String> {
         let Recovery { folder, config, .. } = self.recovery;
-        // After the request, the former id is gone, and only a new member can start here.
-        let prepared = folder.check_writable(&config.wal_path()).and_then(|()| self.choose_successor());
-        let id = prepared.map_err(|error| last_words::chain(&error))?;
-        self.has_asked.set(true);
         let (raft, former_id) = (&self.raft, self.raft.identity().member_id);
+        // After the request, the former id is gone, and only a new member can start here.
+        folder.check_writable(&config.wal_path()).map_err(|error| last_words::chain(&error))?;
+        let id = self.recovery.successor(former_id).map_err(|error| last_words::chain(&error))?;
+        self.has_asked.set(true);
         let asked = async {
             if raft.is_leader() {
                 // The leader sends its rows to other members, so a damaged member must not lead.
@@ -290,11 +283,6 @@ impl<'a, H: Host> Supervisor<'a, H> {
             raft.change_members(Change::Replace(replacement)).await
         };
         asked.await.map_err(|error| error.to_string())
-    }
-
-    fn choose_successor(&self) -> Result<u64, data_folder::Error> {
-        let former_id = self.raft.identity().member_id;
-        self.recovery.folder.choose_successor(former_id, self.recovery.host.successor_of(former_id))
     }
 }
 

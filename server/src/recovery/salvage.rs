@@ -20,7 +20,7 @@ impl<H: Host> Recovery<'_, H> {
         if let Some(remains) = &finding.remains {
             self.ensure_not_counted_on(remains).await?;
             // If this start is interrupted, the next one must not take part in the old cluster with what is left.
-            self.folder.note_loss(&remains.to_loss(finding.reason(), self.successor(remains)?))?;
+            self.folder.note_loss(&remains.to_loss(finding.reason(), self.successor(remains.identity.member_id)?))?;
         }
         let (start, owner) = (store.applied(), wal::Metadata { node_id: member_id, cluster_id });
         match Wal::salvage(&self.config.wal_path(), owner, start, &self.host.wal_options()) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::decision::{Action, Facts, Force, Obstacle, decide};
-use super::inspect::{Finding, Found, Remains, Whole, newest_members};
+use super::inspect::{Finding, Found, Whole, newest_members};
 use super::replace::{Outcome, Request};
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, Identified};
@@ -184,7 +184,7 @@ impl<H: Host> Recovery<'_, H> {
         let (last, commit) = (wal.last(), wal.state().unwrap_or_default().commit);
         let identified = Identified::restarted(identity.member_id, identity.cluster_id);
         bootstrap::complete(self.config, self.dial, &wal, &identified).await?;
-        self.force_if_due(&wal, &store, identity).await?;
+        self.force_if_due(&wal, &members, identity).await?;
         tracing::info!(
             local_member_id = format!("{:x}", identity.member_id),
             cluster_id = format!("{:x}", identity.cluster_id),
@@ -213,12 +213,11 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     /// Returns the id of the member that replaces this one. Chooses and records it at the first call.
-    pub(super) fn successor(&self, remains: &Remains) -> Result<u64, Error> {
-        let former_id = remains.identity.member_id;
+    pub(super) fn successor(&self, former_id: u64) -> Result<u64, Error> {
         Ok(self.folder.choose_successor(former_id, self.host.successor_of(former_id))?)
     }
 
     pub(super) fn timing(&self) -> raft::Timing {
-        raft::Timing::new(self.config.heartbeat_interval, self.config.election_timeout)
+        raft::Timing::of(self.config)
     }
 }
