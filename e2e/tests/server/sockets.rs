@@ -1,4 +1,6 @@
-//! Listeners other than a single TCP port: Unix sockets, and plain text and TLS on the same port.
+//! Listeners: Unix sockets, plain text and TLS on the same port, and more connections than file descriptors.
+
+use std::net::TcpStream;
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
@@ -59,4 +61,24 @@ async fn members_connect_by_sockets_and_replace_a_dead_leader() {
     let other = cluster.members()[(leader + 1) % urls.len()].endpoint();
     let ctl = Ctl::etcdctl(Flavour::Quorate, &[other]).unwrap();
     ctl.run(&["put", "key", "value"]).await.unwrap().success().unwrap();
+}
+
+#[tokio::test]
+async fn clients_cannot_take_the_file_descriptors_that_the_store_needs() {
+    const FILES_MAX: usize = 256;
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    cluster.member(0).wrap(&["prlimit", &format!("--nofile={FILES_MAX}")]);
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    client.put("before", "1", None).await.unwrap();
+    // The kernel completes connections that the member doesn't accept.
+    let address = &cluster.endpoints()[0];
+    let idle: Vec<TcpStream> = (0..FILES_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
+    for round in 0..3 {
+        client.put("beside", round.to_string(), None).await.unwrap();
+        // Each of these makes RocksDB open new files.
+        client.defragment().await.unwrap();
+    }
+    drop(idle);
+    assert_eq!(cluster.client().await.unwrap().get("beside", None).await.unwrap().kvs()[0].value(), b"2");
 }
