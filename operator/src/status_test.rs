@@ -86,7 +86,7 @@ fn alarms_are_reported_with_a_remedy_and_the_worst_one_first() {
     for (alarm, reason, cure) in [
         (Alarm::FullDisk, "NoSpace", "spec.storage.size"),
         (Alarm::NoSpace, "NoSpace", "quotaBackendBytes"),
-        (Alarm::Corrupt, "Corrupt", "delete its volume"),
+        (Alarm::Corrupt, "Corrupt", "PersistentVolume to Retain"),
     ] {
         sim.alarms.insert((member, alarm));
         let status = status(&sim);

@@ -296,8 +296,8 @@ fn alarmed(world: &World, view: &View, alarm: Alarm, id: u64) -> Decision {
         Alarm::Corrupt => (
             Reason::Corrupt,
             format!(
-                "the data of {name} differs from the other members': delete its volume's claim (`kubectl delete pvc data-{name} --wait=false`), so \
-                 that another member replaces it while it still runs, and then run `etcdctl alarm disarm`"
+                "the data of {name} differs from the other members'. Have it replaced: set the reclaim policy of its PersistentVolume to Retain, which \
+                 keeps the data, and run `kubectl delete pvc data-{name} --wait=false`. Then run `etcdctl alarm disarm`"
             ),
         ),
     };

@@ -57,8 +57,8 @@ pub enum Error {
     #[error("cannot import the data folder of etcd: {} names no members", .0.display())]
     NoMembers(PathBuf),
     #[error(
-        "cannot import the data folder of etcd: its log {} ends at entry {last}, but its database only has entries through {applied}; \
-         save a snapshot of the running etcd and restore it by `etcdutl snapshot restore`",
+        "cannot import the data folder of etcd: its log {} ends at entry {last}, but its database only has entries through {applied}. \
+         Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a snapshot of etcd by `etcdutl snapshot restore`",
         log.display()
     )]
     LogAhead { log: PathBuf, last: u64, applied: u64 },

@@ -112,8 +112,8 @@ fn of_alarm(picture: &Picture, member: u64, kind: AlarmType) -> Problem {
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
         AlarmType::Corrupt => {
-            let explanation = "The cluster refuses calls about keys. Remove the member, delete its data, and add it \
-                               again. Then disarm the alarm.";
+            let explanation = "The cluster refuses calls about keys. Remove the member, move its data directory away, \
+                               and add it again. Then disarm the alarm.";
             Problem::new(true, format!("The data of {name} differs from that of the others"), explanation)
                 .command(format!("etcdctl member remove {member:x}"))
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
