@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::layout;
 use crate::manifest::{Manifest, Part};
+use crate::progress::Progress;
 use crate::report::Reason;
 use crate::seal::{self, Keys, PartReader, Seal};
 use crate::store;
@@ -67,10 +68,12 @@ pub async fn up(store: &dyn ObjectStore, id: &str, attempt: &str, file: &Path, s
         Ok::<_, seal::Error>((bytes, sha256))
     });
     let mut parts = Vec::new();
+    let mut progress = Progress::begin("writing the backup to the store", None);
     while let Some(bytes) = receiver.recv().await {
         let name = layout::part(attempt, parts.len());
         let (size, sha256) = (bytes.len() as u64, hex(&Sha256::digest(&bytes)));
-        store::put_new(store, &layout::below(id, &name), bytes).await?;
+        store::put_new(store, &layout::below(id, &name), bytes.clone()).await?;
+        progress.add(bytes.len());
         parts.push(Part { name, bytes: size, sha256 });
     }
     let (database_bytes, sha256) = sealing.await.map_err(|_| Error::GivenUp)?.map_err(|error| match error {
@@ -106,6 +109,7 @@ async fn send(
     manifest: &Manifest,
     sender: tokio::sync::mpsc::Sender<bytes::Bytes>,
 ) -> Result<(), Error> {
+    let mut progress = Progress::begin("reading the backup from the store", Some(manifest.stored_bytes()));
     for part in &manifest.parts {
         let (id, name) = (manifest.id.clone(), part.name.clone());
         let bytes = match store::get(store, &layout::below(&id, &name), part.bytes).await {
@@ -116,6 +120,7 @@ async fn send(
         if bytes.len() as u64 != part.bytes || hex(&Sha256::digest(&bytes)) != part.sha256 {
             return Err(Error::Altered { id, name });
         }
+        progress.add(bytes.len());
         // The reader has stopped because of an error, which `down` returns.
         if sender.send(bytes).await.is_err() {
             return Ok(());

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::changes::Name;
 use crate::layout;
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
-use crate::report::{Reason, sentence};
-use crate::retention::Retention;
+use crate::report::{Failure, Reason};
+use crate::retention::{self, Retention};
 use crate::store;
 
 /// Maximum number of backups in a list. Each takes about 500 bytes of memory, because the list of parts is removed.
@@ -22,6 +22,8 @@ const BACKUPS_MAX: usize = 50_000;
 const DELETIONS_MAX: usize = 32;
 /// A backup without a manifest counts as abandoned if nothing was written to it for this long.
 const UNFINISHED: SignedDuration = SignedDuration::from_hours(24);
+/// Difference between the clocks of a machine and of the store that counts as normal.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -53,6 +55,12 @@ impl Error {
             Self::Missing(_) => Reason::BackupMissing,
             Self::TooMany => Reason::Other,
         }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::new(error.reason(), &error)
     }
 }
 
@@ -96,6 +104,11 @@ pub struct Listed {
 pub struct Entry {
     pub manifest: Manifest,
     pub stored_bytes: u64,
+    /// Whether the backup's folder has at least as many bytes as its parts. `verify` checks their contents.
+    pub is_complete: bool,
+    /// The manifest's time, or the store's if that is clearly earlier: a backup is taken before it is stored, so the
+    /// machine's clock was ahead then.
+    pub time: Timestamp,
 }
 
 /// Reads the manifest of one backup.
@@ -122,8 +135,14 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
     let mut listed = store.list(Some(&Path::from(layout::BACKUPS)));
     let mut entries = Vec::new();
     let mut unreadable = 0;
+    let mut found_bytes: BTreeMap<String, u64> = BTreeMap::new();
     while let Some(object) = listed.try_next().await.map_err(listing)? {
-        let Some(id) = id_of_manifest(&object) else { continue };
+        let Some(id) = id_of_manifest(&object) else {
+            if let Some(id) = object.location.parts().nth(1) {
+                *found_bytes.entry(id.as_ref().to_owned()).or_default() += object.size;
+            }
+            continue;
+        };
         let mut manifest = match read(store, &id).await {
             Ok(manifest) => manifest,
             // The backup was deleted after it was listed.
@@ -143,14 +162,23 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
         }
         let stored_bytes = manifest.stored_bytes();
         manifest.parts = Vec::new();
-        entries.push(Entry { manifest, stored_bytes });
+        let stored = modified(&object).and_then(|stored| stored.checked_add(CLOCK_SKEW).ok());
+        let time = stored.map_or(manifest.taken, |stored| stored.min(manifest.taken));
+        entries.push(Entry { manifest, stored_bytes, is_complete: false, time });
+    }
+    for entry in &mut entries {
+        entry.is_complete = found_bytes.get(&entry.manifest.id).is_some_and(|found| *found >= entry.stored_bytes);
     }
     // Ids that users have chosen needn't sort by time.
     entries.sort_by(|one, other| {
-        let key = |entry: &Entry| (entry.manifest.taken, entry.manifest.id.clone());
+        let key = |entry: &Entry| (entry.time, entry.manifest.taken, entry.manifest.id.clone());
         key(other).cmp(&key(one))
     });
     Ok(Listed { entries, unreadable })
+}
+
+fn modified(object: &ObjectMeta) -> Option<Timestamp> {
+    Timestamp::from_millisecond(object.last_modified.timestamp_millis()).ok()
 }
 
 fn id_of_manifest(object: &ObjectMeta) -> Option<String> {
@@ -180,73 +208,96 @@ impl Listed {
 /// Result of [`prune`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Pruned {
-    pub backups: usize,
-    /// The remaining backups.
+    /// The deleted backups, oldest first within each series.
+    pub ids: Vec<String>,
+    /// The remaining backups of the cluster, in all its branches.
     pub left: Listed,
     /// Why something could not be deleted, for example because of an object lock.
-    pub trouble: Option<String>,
+    pub trouble: Option<Failure>,
+}
+
+impl Pruned {
+    /// Keeps the error of a deletion, and returns whether it has succeeded.
+    fn note(&mut self, deleted: Result<(), Error>) -> bool {
+        deleted.map_err(|error| self.trouble = Some(error.into())).is_ok()
+    }
+}
+
+/// The backups that [`prune`] may delete.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope<'a> {
+    All,
+    /// All branches of a cluster.
+    Cluster(&'a str),
+    /// One branch of a cluster, or its backups without a branch.
+    Branch(&'a str, Option<&'a str>),
 }
 
 /// Deletes backups that `retention` doesn't keep, parts of unfinished backups, and changes that no remaining backup
-/// needs. Applies `retention` to each cluster separately. With `cluster_id`, applies it only to that cluster. If
-/// `retention` names a series, the backups of other series stay.
+/// needs. Applies `retention` to each cluster, branch and series separately. If `retention` names a series, the backups
+/// of other series stay, and those without a series count as part of it.
 pub async fn prune(
     store: &dyn ObjectStore,
-    cluster_id: Option<&str>,
+    scope: Scope<'_>,
     retention: Retention,
     now: Timestamp,
 ) -> Result<Pruned, Error> {
-    let left = list(store, cluster_id).await?;
-    let mut clusters: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
-    for entry in left.entries.iter().filter(|entry| retention.applies_to(entry.manifest.series.as_deref())) {
-        clusters.entry(entry.manifest.cluster_id.clone()).or_default().push(entry.clone());
-    }
-    let mut pruned = Pruned { left, ..Pruned::default() };
-    for (cluster_id, entries) in &clusters {
-        prune_cluster(store, cluster_id, entries, &retention, now, &mut pruned).await;
-    }
-    for left in unfinished(store, now).await? {
-        if let Err(error) = delete(store, &left).await {
-            pruned.trouble = Some(words(&error));
+    let (cluster_id, branch) = match scope {
+        Scope::All => (None, None),
+        Scope::Cluster(cluster_id) => (Some(cluster_id), None),
+        Scope::Branch(cluster_id, branch) => (Some(cluster_id), Some(branch)),
+    };
+    let is_in_scope = |entry: &&Entry| branch.is_none_or(|branch| branch == entry.manifest.branch.as_deref());
+    let mut listed = list(store, cluster_id).await?;
+    let mut pruned = Pruned::default();
+    for id in surplus(listed.entries.iter().filter(is_in_scope), &retention, now) {
+        if pruned.note(delete(store, &id).await) {
+            listed.entries.retain(|entry| entry.manifest.id != id);
+            pruned.ids.push(id);
         }
     }
-    Ok(pruned)
-}
-
-async fn prune_cluster(
-    store: &dyn ObjectStore,
-    cluster_id: &str,
-    newest_first: &[Entry],
-    retention: &Retention,
-    now: Timestamp,
-    pruned: &mut Pruned,
-) {
-    let times: Vec<Timestamp> = newest_first.iter().map(|entry| entry.manifest.taken).collect();
-    let surplus = retention.surplus(&times, now);
-    let mut gone = Vec::new();
-    for number in surplus.iter().rev() {
-        match delete(store, &newest_first[*number].manifest.id).await {
-            Ok(()) => gone.push(*number),
-            Err(error) => pruned.trouble = Some(words(&error)),
-        }
+    let mut oldest = BTreeMap::new();
+    for Entry { manifest, .. } in listed.entries.iter().filter(is_in_scope) {
+        let revision = oldest.entry(manifest.history()).or_insert(manifest.revision);
+        *revision = manifest.revision.min(*revision);
     }
-    pruned.backups += gone.len();
-    let is_gone = |entry: &Entry| gone.iter().any(|number| newest_first[*number].manifest.id == entry.manifest.id);
-    pruned.left.entries.retain(|entry| !is_gone(entry));
     // An unreadable backup may need any of the changes, so all are kept in that case. Otherwise this also deletes
     // changes that an earlier run could not delete.
-    let left = pruned.left.entries.iter().map(|entry| &entry.manifest);
-    let oldest = left.filter(|manifest| manifest.cluster_id == cluster_id).map(|manifest| manifest.revision).min();
-    if let Some(oldest) = oldest
-        && pruned.left.unreadable == 0
-        && let Err(error) = forget_changes(store, cluster_id, oldest).await
-    {
-        pruned.trouble = Some(words(&error));
+    if listed.unreadable == 0 {
+        for ((cluster_id, branch), revision) in oldest {
+            pruned.note(forget_changes(store, layout::changes_of(cluster_id, branch), revision).await);
+        }
     }
+    for id in unfinished(store, now).await? {
+        pruned.note(delete(store, &id).await);
+    }
+    Ok(Pruned { left: listed, ..pruned })
 }
 
-fn words(error: &dyn std::error::Error) -> String {
-    sentence(error).chars().take(500).collect()
+/// Returns the ids of the backups that `retention` doesn't keep.
+fn surplus<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retention, now: Timestamp) -> Vec<String> {
+    let mut groups: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
+    for entry in newest_first.filter(|entry| retention.applies_to(entry.manifest.series.as_deref())) {
+        let series = entry.manifest.series.as_deref().or(retention.series.as_deref());
+        groups.entry((entry.manifest.history(), series)).or_default().push(entry);
+    }
+    let backup = |entry: &&Entry| {
+        let Manifest { taken, revision, .. } = entry.manifest;
+        retention::Backup { taken, revision, is_complete: entry.is_complete }
+    };
+    let mut ids = Vec::new();
+    for entries in groups.values() {
+        let backups: Vec<_> = entries.iter().map(backup).collect();
+        let numbers = retention.surplus(&backups, now).into_iter().rev();
+        ids.extend(numbers.map(|number| entries[number].manifest.id.clone()));
+    }
+    ids
+}
+
+/// Returns whether the store has any object of a backup, even of an unfinished or damaged one.
+pub async fn exists(store: &dyn ObjectStore, id: &str) -> Result<bool, Error> {
+    let mut listed = store.list(Some(&Path::from(format!("{}/{id}", layout::BACKUPS))));
+    Ok(listed.try_next().await.map_err(listing)?.is_some())
 }
 
 /// Deletes a backup. Its manifest is deleted first, so that an interrupted deletion doesn't leave a manifest without
@@ -296,7 +347,7 @@ async fn unfinished(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<Strin
         let mut newest = Timestamp::MIN;
         while let Some(object) = objects.try_next().await.map_err(listing)? {
             has_manifest |= id_of_manifest(&object).is_some();
-            newest = newest.max(Timestamp::from_millisecond(object.last_modified.timestamp_millis()).unwrap_or(now));
+            newest = newest.max(modified(&object).unwrap_or(now));
         }
         if !has_manifest && now.duration_since(newest) > UNFINISHED {
             left.push(id);
@@ -306,8 +357,8 @@ async fn unfinished(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<Strin
 }
 
 /// Deletes the changes up to `revision`, which the oldest remaining backup contains.
-async fn forget_changes(store: &dyn ObjectStore, cluster_id: &str, revision: i64) -> Result<(), Error> {
-    let path = Path::from(layout::changes_of(cluster_id));
+async fn forget_changes(store: &dyn ObjectStore, folder: String, revision: i64) -> Result<(), Error> {
+    let path = Path::from(folder);
     let forget = |object: ObjectMeta| async move {
         match object.location.filename().and_then(Name::parse) {
             Some(name) if name.last <= revision => store::delete(store, &object.location).await.map_err(Error::Store),

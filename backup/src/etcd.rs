@@ -1,25 +1,71 @@
-//! Connects to the members of a cluster.
+//! Connects to the members of a cluster, and logs in.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_format::secret;
+use quorate_proto::etcdserverpb::AuthenticateRequest;
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_tls::address::Address;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::dial::Dial;
 use quorate_tls::grpc;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+
+use crate::report::Reason;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const LOGIN_LIMIT: Duration = Duration::from_secs(8);
+/// What to do if the members refuse a call.
+const ACCESS_ADVICE: &str = "use --user or a client certificate of a user with the role root";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("invalid endpoint {endpoint}: use http://HOST:PORT or https://HOST:PORT")]
+    #[error("invalid endpoint {endpoint}: use HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix:PATH")]
     Address { endpoint: String },
     #[error("certificates can't be used")]
     Certificates(#[from] quorate_tls::Error),
     #[error("{endpoint} can't be reached")]
     Connect { endpoint: String, source: tonic::transport::Error },
+    #[error("can't log in as {user}: {}", status.message())]
+    Login { user: String, status: Box<Status> },
+}
+
+impl Error {
+    pub fn reason(&self) -> Reason {
+        match self {
+            Self::Address { .. } | Self::Certificates(_) => Reason::InvalidArguments,
+            Self::Connect { .. } => Reason::ClusterUnavailable,
+            Self::Login { status, .. } => reason(status),
+        }
+    }
+}
+
+/// Returns the reason to report for a member's error.
+pub fn reason(status: &Status) -> Reason {
+    // etcd sends these with the codes InvalidArgument and Unknown.
+    let denials = ["user name is empty", "authentication failed", "permission denied"];
+    let is_denied = matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+        || denials.iter().any(|words| status.message().contains(words));
+    if is_denied { Reason::ClusterDenied } else { Reason::ClusterUnavailable }
+}
+
+/// Returns whether a token has expired, or is older than a change of users or roles.
+pub fn is_token_stale(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated || status.message().contains("revision of auth store is old")
+}
+
+/// Returns the text of a member's error, with advice if it has refused the call.
+pub fn explain(status: &Status) -> String {
+    match reason(status) {
+        Reason::ClusterDenied => format!("{} ({ACCESS_ADVICE})", status.message()),
+        _ => status.message().to_owned(),
+    }
 }
 
 /// Parses an id, which is written in hexadecimal.
@@ -32,22 +78,36 @@ pub fn plain_id(text: &str) -> Result<String, std::num::ParseIntError> {
     parse_id(text).map(|id| format!("{id:x}"))
 }
 
-/// The members of a cluster, and the TLS files for connecting to them.
+/// A user of the cluster.
+#[derive(Clone, PartialEq, Eq)]
+pub struct User {
+    pub name: String,
+    pub password: String,
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("User").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The members of a cluster, and the credentials for connecting to them.
 #[derive(Clone, Debug, Default)]
 pub struct Members {
-    /// `http://HOST:PORT` or `https://HOST:PORT`.
+    /// Addresses in the forms that etcdctl accepts.
     pub endpoints: Vec<String>,
     pub authorities: Option<PathBuf>,
     /// Client certificate and its private key.
     pub pair: Option<(PathBuf, PathBuf)>,
+    pub user: Option<User>,
 }
 
 impl Members {
-    /// Connects to one of the members.
+    /// Connects to one of the members, without logging in.
     pub async fn connect(&self, endpoint: &str) -> Result<Channel, Error> {
-        // An address needs a scheme here, because no flag says whether the members use TLS.
-        let address = Address::parse(endpoint, false).ok().filter(|_| endpoint.contains("://"));
-        let address = address.ok_or_else(|| Error::Address { endpoint: secret::address(endpoint) })?;
+        // As in etcdctl, an address without a scheme uses TLS if there are files for it.
+        let address = Address::parse(endpoint, self.pair.is_some() || self.authorities.is_some());
+        let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
         let dial = match address.is_secured() {
             true => {
                 let (pair, authorities) = (self.pair.clone(), self.authorities.clone());
@@ -58,5 +118,57 @@ impl Members {
         let target = grpc::endpoint(&address).connect_timeout(CONNECT_LIMIT);
         let connected = target.connect_with_connector(dial.to(address)).await;
         connected.map_err(|source| Error::Connect { endpoint: secret::address(endpoint), source })
+    }
+
+    /// Connects to one of the members, and logs in if there is a user.
+    pub async fn session(&self, endpoint: &str) -> Result<Session, Error> {
+        let channel = self.connect(endpoint).await?;
+        let mut session = Session { channel, user: self.user.clone(), token: Token(None) };
+        session.log_in().await?;
+        Ok(session)
+    }
+}
+
+/// A connection to a member, and the user's token.
+#[derive(Clone)]
+pub struct Session {
+    channel: Channel,
+    user: Option<User>,
+    token: Token,
+}
+
+/// Adds the token to each request.
+#[derive(Clone)]
+pub struct Token(Option<AsciiMetadataValue>);
+
+impl Interceptor for Token {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.0 {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        Ok(request)
+    }
+}
+
+impl Session {
+    /// Returns the transport for a gRPC client, with the current token.
+    pub fn transport(&self) -> InterceptedService<Channel, Token> {
+        InterceptedService::new(self.channel.clone(), self.token.clone())
+    }
+
+    /// Gets a new token. A token expires, by default after five minutes. Does nothing without a user.
+    pub async fn log_in(&mut self) -> Result<(), Error> {
+        let Some(User { name, password }) = &self.user else { return Ok(()) };
+        let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
+        let mut client = AuthClient::new(self.channel.clone());
+        let answer = tokio::time::timeout(LOGIN_LIMIT, client.authenticate(request)).await;
+        let silent = || Status::deadline_exceeded("no answer; a password needs a quorum, a client certificate doesn't");
+        self.token = match answer.unwrap_or_else(|_| Err(silent())) {
+            Ok(answer) => Token(answer.into_inner().token.parse().ok()),
+            // The same command works before and after `etcdctl auth enable`.
+            Err(status) if status.message().contains("authentication is not enabled") => Token(None),
+            Err(status) => return Err(Error::Login { user: name.clone(), status: Box::new(status) }),
+        };
+        Ok(())
     }
 }

@@ -6,6 +6,8 @@
 //! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
 //! ```
 //!
+//! The changes of a branch are in `changes/CLUSTER.BRANCH`.
+//!
 //! Listings are in chronological order: IDs begin with the time (`20261128T050000Z-4f3a9c1e`), and revisions have 19
 //! digits.
 
@@ -15,6 +17,7 @@ pub const BACKUPS: &str = "backups";
 pub const CHANGES: &str = "changes";
 pub const MANIFEST: &str = "manifest.json";
 const ID_BYTES_MAX: usize = 128;
+const BRANCH_BYTES_MAX: usize = 32;
 
 /// Returns a backup's id. `unique` has eight letters or digits that differ from those of other backups in the same
 /// second.
@@ -29,6 +32,21 @@ pub fn parse_id(text: &str) -> Result<String, String> {
     if is_id { Ok(text.to_owned()) } else { Err("use 1 to 128 letters, digits, - _ or .".to_owned()) }
 }
 
+/// Returns whether an id has the form that [`id`] returns.
+pub fn is_generated(id: &str) -> bool {
+    id.split_once('-').is_some_and(|(time, unique)| {
+        let is_time = time.len() == 16 && jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", time).is_ok();
+        is_time && unique.len() == 8 && unique.bytes().all(|letter| letter.is_ascii_alphanumeric())
+    })
+}
+
+/// Parses the name of a branch, which becomes part of a folder's name.
+pub fn parse_branch(text: &str) -> Result<String, String> {
+    let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_');
+    let is_name = (1..=BRANCH_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain);
+    if is_name { Ok(text.to_owned()) } else { Err("use 1 to 32 letters, digits, - or _".to_owned()) }
+}
+
 pub fn manifest(id: &str) -> String {
     format!("{BACKUPS}/{id}/{MANIFEST}")
 }
@@ -39,14 +57,17 @@ pub fn part(attempt: &str, number: usize) -> String {
 }
 
 /// Returns the folder of a cluster's changes.
-pub fn changes_of(cluster_id: &str) -> String {
-    format!("{CHANGES}/{cluster_id}")
+pub fn changes_of(cluster_id: &str, branch: Option<&str>) -> String {
+    match branch {
+        Some(branch) => format!("{CHANGES}/{cluster_id}.{branch}"),
+        None => format!("{CHANGES}/{cluster_id}"),
+    }
 }
 
 /// Returns the name of an object with the changes of the revisions `after + 1` to `last`.
 pub fn changes(cluster_id: &str, after: i64, last: i64, sha256: &str) -> String {
     let begin = sha256.get(..16).unwrap_or(sha256);
-    format!("{}/{after:019}-{last:019}-{begin}", changes_of(cluster_id))
+    format!("{}/{after:019}-{last:019}-{begin}", changes_of(cluster_id, None))
 }
 
 /// Returns the name of a part's object. `part` is the part's name in the manifest.
@@ -57,6 +78,14 @@ pub fn below(id: &str, part: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_that_people_choose_differ_from_generated_ones() {
+        assert!(is_generated("20261128T050000Z-4f3a9c1e"));
+        for chosen in ["nightly", "2026-11-28", "20261128T050000Z-nightly", "20261128T050000Z", "yesterday-4f3a9c1e"] {
+            assert!(!is_generated(chosen), "{chosen}");
+        }
+    }
 
     #[test]
     fn an_id_names_one_folder() {

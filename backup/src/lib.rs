@@ -1,7 +1,7 @@
 //! `quorate-backup` copies a cluster's data to an object store, and makes data folders from these copies.
 //!
-//! - [`program`]: parses the arguments, runs a command and returns the exit code. [`command`]: the larger commands.
-//!   [`report`]: the result, printed as JSON.
+//! - [`program`]: parses the arguments, runs a command and returns the exit code. [`command`]: the commands and their
+//!   flags. [`report`]: the result, printed as JSON. [`progress`]: log lines during transfers.
 //! - [`mod@take`]: copies a member's snapshot to the store and verifies it. [`contents`]: hashes its keys, with the
 //!   help of [`kept`].
 //! - [`manifest`]: describes a backup. It is written last, so a backup without one is incomplete. [`layout`]: names of
@@ -23,6 +23,7 @@ pub mod layout;
 pub mod manifest;
 pub mod mirror;
 pub mod program;
+pub mod progress;
 pub mod record;
 pub mod report;
 pub mod restore;

@@ -4,10 +4,17 @@
 use jiff::Timestamp;
 use quorate_format::hex;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// Version of the manifest's format. Readers refuse a higher number.
-pub const FORMAT: u32 = 1;
+/// Newest version of the manifest's format. Readers refuse a higher number.
+pub const FORMAT: u32 = 2;
+
+/// Returns the format of a new manifest. Only a branch needs version 2: releases that don't know branches can't read
+/// such a backup, so they don't prune it.
+pub fn format(branch: Option<&str>) -> u32 {
+    if branch.is_some() { 2 } else { 1 }
+}
 
 /// Maximum size of a manifest. It suffices for the parts of a backup of about 200 GB.
 pub const BYTES_MAX: u64 = 4 << 20;
@@ -44,6 +51,9 @@ pub struct Manifest {
     /// The series that the backup belongs to, such as a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series: Option<String>,
+    /// Separates the backups of a copy of a cluster from those of the original, which has the same id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub branch: Option<String>,
     pub parts: Vec<Part>,
 }
 
@@ -113,6 +123,25 @@ impl Manifest {
 
     fn sha256(&self) -> Result<String, serde_json::Error> {
         Ok(hex(&Sha256::digest(serde_json::to_vec(self)?)))
+    }
+
+    /// Returns the cluster's id and the branch. Revisions can be compared only within one history.
+    pub fn history(&self) -> (&str, Option<&str>) {
+        (&self.cluster_id, self.branch.as_deref())
+    }
+
+    /// Returns the fields for a report, without the list of parts.
+    pub fn report(&self) -> Value {
+        let mut report = json!({
+            "id": self.id, "clusterId": self.cluster_id, "revision": self.revision,
+            "compactRevision": self.compact_revision, "keys": self.keys, "databaseBytes": self.database_bytes,
+            "storedBytes": self.stored_bytes(), "sha256": self.database_sha256, "hash": self.hash,
+            "etcdVersion": self.etcd_version, "started": self.started, "taken": self.taken, "finished": self.finished,
+        });
+        if let Some(branch) = &self.branch {
+            report["branch"] = json!(branch);
+        }
+        report
     }
 
     pub fn stored_bytes(&self) -> u64 {

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 pub use quorate_format::error_chain as sentence;
+use quorate_format::secret;
 use serde::{Deserialize, Serialize};
 
 /// Reason of a failure, as a word that programs can check.
@@ -29,6 +30,10 @@ pub enum Reason {
     BackupDamaged,
     /// The store already has a backup with this id.
     BackupExists,
+    /// The store has matching backups of several clusters, and no flag chooses one.
+    BackupAmbiguous,
+    /// The data folder already has a member.
+    MemberExists,
     /// Recorded changes are missing, so the time or revision can't be restored.
     ChangesMissing,
     /// The snapshot's hash differs from the member's.
@@ -52,6 +57,21 @@ pub struct Failure {
     pub message: String,
 }
 
+impl Failure {
+    /// Joins an error and its causes into one message without the passwords of URLs, and limits its length.
+    pub fn new(error: Reason, cause: &dyn std::error::Error) -> Self {
+        let message = secret::urls(&sentence(cause));
+        Self { error, message: message.chars().take(MESSAGE_CHARS_MAX).collect() }
+    }
+
+    pub fn stopped() -> Self {
+        Self { error: Reason::Stopped, message: "stopped by a signal".to_owned() }
+    }
+}
+
+/// Maximum length of a message. A character has up to four bytes.
+pub const MESSAGE_CHARS_MAX: usize = 1000;
+
 /// Maximum size of a report. The kubelet truncates longer termination messages.
 pub const BYTES_MAX: usize = 4096;
 
@@ -63,5 +83,16 @@ pub fn print(report: &impl Serialize, file: Option<&Path>) -> std::io::Result<()
         // The reader has closed the pipe.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_reported_without_passwords_of_urls() {
+        let error = std::io::Error::other("http://me:hunter2@a.test is away");
+        assert_eq!(Failure::new(Reason::Other, &error).message, "http://***@a.test is away");
     }
 }

@@ -10,7 +10,7 @@ pub struct Retention {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     pub keep_last: Option<u64>,
 
-    /// Keep all backups that are younger than this, such as 12h or 30d
+    /// Keep all backups that are younger than this, such as 30d or 1h30m
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub keep_for: Option<SignedDuration>,
 
@@ -19,19 +19,27 @@ pub struct Retention {
     pub series: Option<String>,
 }
 
+/// Parses one or more numbers with units, such as `30d` or `1h30m`.
 fn time(text: &str) -> Result<SignedDuration, String> {
-    let bad = || "use a number with s, m, h, d or w, such as 30d".to_owned();
-    let unit = text.chars().next_back().ok_or_else(bad)?;
-    let number: i64 = text[..text.len() - unit.len_utf8()].parse().map_err(|_| bad())?;
-    let seconds = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 86_400,
-        'w' => 7 * 86_400,
-        _ => return Err(bad()),
-    };
-    number.checked_mul(seconds).filter(|seconds| *seconds >= 0).map(SignedDuration::from_secs).ok_or_else(bad)
+    const UNITS: [(char, i64); 5] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400), ('w', 7 * 86_400)];
+    let mut terms = text.split_inclusive(char::is_alphabetic);
+    let seconds = terms.try_fold(0_i64, |sum, term| {
+        let (number, seconds) = UNITS.iter().find_map(|(unit, seconds)| Some((term.strip_suffix(*unit)?, *seconds)))?;
+        sum.checked_add(number.parse::<i64>().ok().filter(|number| *number >= 0)?.checked_mul(seconds)?)
+    });
+    let seconds = seconds.filter(|_| !text.is_empty());
+    seconds
+        .map(SignedDuration::from_secs)
+        .ok_or_else(|| "use numbers with s, m, h, d or w, such as 30d or 1h30m".into())
+}
+
+/// What the rules need to know about a backup.
+#[derive(Clone, Copy, Debug)]
+pub struct Backup {
+    pub taken: Timestamp,
+    pub revision: i64,
+    /// Whether the store has all its parts.
+    pub is_complete: bool,
 }
 
 impl Retention {
@@ -40,19 +48,31 @@ impl Retention {
         self.series.is_none() || series.is_none() || self.series.as_deref() == series
     }
 
-    /// Returns the indexes of the backups to delete. `newest_first` has the times of all backups.
+    /// Returns the indexes of the backups to delete. `newest_first` has the backups of one cluster, branch and series.
+    ///
+    /// A backup is deleted only if it is superseded: a newer one stays that is complete and has no lower revision. A
+    /// cluster that has lost its data and kept its id therefore doesn't delete the backups with that data.
     ///
     /// A time in the future comes from a machine whose clock was wrong. Such a backup is kept and doesn't count.
     /// Otherwise, later backups, which have more recent data, would be deleted in its place.
-    pub fn surplus(&self, newest_first: &[Timestamp], now: Timestamp) -> Vec<usize> {
+    pub fn surplus(&self, newest_first: &[Backup], now: Timestamp) -> Vec<usize> {
         let Self { keep_last, keep_for, series: _ } = *self;
         if keep_last.is_none() && keep_for.is_none() {
             return Vec::new();
         }
-        let last = usize::try_from(keep_last.unwrap_or(0)).unwrap_or(usize::MAX).max(1);
-        let is_young = |time: Timestamp| keep_for.is_some_and(|limit| now.duration_since(time) < limit);
-        let past = newest_first.iter().enumerate().filter(|(_, time)| **time <= now);
-        past.skip(last).filter(|(_, time)| !is_young(**time)).map(|(number, _)| number).collect()
+        let mut surplus = Vec::new();
+        let (mut kept, mut kept_revision) = (0, None);
+        for (number, backup) in newest_first.iter().enumerate().filter(|(_, backup)| backup.taken <= now) {
+            let is_young = keep_for.is_some_and(|limit| now.duration_since(backup.taken) < limit);
+            let is_superseded = kept_revision >= Some(backup.revision);
+            if is_superseded && !is_young && kept >= keep_last.unwrap_or(0) {
+                surplus.push(number);
+            } else if backup.is_complete {
+                kept += 1;
+                kept_revision = kept_revision.max(Some(backup.revision));
+            }
+        }
+        surplus
     }
 }
 
@@ -63,7 +83,7 @@ mod tests {
     #[test]
     fn a_backup_is_kept_if_either_rule_keeps_it_or_if_it_is_the_newest() {
         let at = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
-        let all = [at(99), at(90), at(50), at(10)];
+        let all = [at(99), at(90), at(50), at(10)].map(|taken| Backup { taken, revision: 7, is_complete: true });
         let gone = |keep_last, hours: Option<i64>, now| {
             let keep_for = hours.map(SignedDuration::from_hours);
             Retention { keep_last, keep_for, series: None }.surplus(&all, at(now))
@@ -79,10 +99,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_complete_backup_with_no_lower_revision_supersedes_another() {
+        let gone = |backups: &[(i64, bool)]| {
+            let backup = |&(revision, is_complete)| Backup { taken: Timestamp::UNIX_EPOCH, revision, is_complete };
+            let backups: Vec<Backup> = backups.iter().map(backup).collect();
+            Retention { keep_last: Some(1), ..Retention::default() }.surplus(&backups, Timestamp::MAX)
+        };
+        assert_eq!(gone(&[(2, true), (1, true), (900, true), (800, true)]), [1, 3]);
+        assert_eq!(gone(&[(30, false), (20, true), (10, true), (5, false)]), [2, 3]);
+    }
+
+    #[test]
     fn times_are_read_with_their_units() {
         assert_eq!(time("90s"), Ok(SignedDuration::from_secs(90)));
         assert_eq!(time("2w"), Ok(SignedDuration::from_hours(14 * 24)));
-        for bad in ["", "d", "-1d", "1y", "1.5d", "99999999999999999w"] {
+        assert_eq!(time("1h30m"), Ok(SignedDuration::from_mins(90)));
+        for bad in ["", "1h30", "1hm", "1é", "d", "-1d", "1y", "1.5d", "99999999999999999w"] {
             assert!(time(bad).is_err(), "{bad}");
         }
     }

@@ -9,7 +9,7 @@ use object_store::path::Path as Name;
 use rand::RngExt;
 
 use super::*;
-use crate::manifest::{Compression, FORMAT, Hash};
+use crate::manifest::{Compression, Hash};
 use crate::seal::PART_BYTES;
 
 const ID: &str = "20261128T050000Z-4f3a9c1e";
@@ -24,7 +24,7 @@ fn database() -> Vec<u8> {
 pub(crate) fn manifest(id: &str, arrived: Arrived, seal: &Seal) -> Manifest {
     let now = Timestamp::from_second(1_800_000_000).unwrap();
     Manifest {
-        format: FORMAT,
+        format: 1,
         id: id.to_owned(),
         cluster_id: "c1".to_owned(),
         member_id: "1".to_owned(),
@@ -42,6 +42,7 @@ pub(crate) fn manifest(id: &str, arrived: Arrived, seal: &Seal) -> Manifest {
         compression: seal.compression,
         encryption: seal.encryption(),
         series: None,
+        branch: None,
         parts: arrived.parts,
     }
 }

@@ -11,7 +11,7 @@ use crate::manifest::Compression;
 use crate::seal::Seal;
 
 fn now() -> Timestamp {
-    Timestamp::from_second(1_800_000_000).unwrap()
+    Timestamp::from_second(1_700_000_000).unwrap()
 }
 
 /// Adds a backup that was taken `hours` hours ago, at `revision`.
@@ -75,7 +75,7 @@ async fn backups_are_listed_newest_first_and_unreadable_ones_are_counted() {
     let old = add(&store, "c1", 2, 20).await;
     let new = add(&store, "c1", 1, 30).await;
     let other = add(&store, "c2", 3, 10).await;
-    write(&store, "newer", "{\"format\": 2, \"id\": \"newer\"}".to_owned()).await;
+    write(&store, "newer", "{\"format\": 3, \"id\": \"newer\"}".to_owned()).await;
     write(&store, "broken", "{".to_owned()).await;
     write(&store, "foreign", text(&old)).await;
     store.put(&Path::from("backups/unfinished/a/00000"), "x".into()).await.unwrap();
@@ -84,7 +84,7 @@ async fn backups_are_listed_newest_first_and_unreadable_ones_are_counted() {
     let summary = list(&store, Some("c1")).await.unwrap().summary();
     let stored_bytes = old.stored_bytes() + new.stored_bytes();
     assert_eq!(summary, Summary { count: 2, oldest: old.id, newest: new.id, stored_bytes, unreadable: 3 });
-    assert!(matches!(read(&store, "newer").await, Err(Error::Newer { format: 2, .. })));
+    assert!(matches!(read(&store, "newer").await, Err(Error::Newer { format: 3, .. })));
     assert!(matches!(read(&store, "broken").await, Err(Error::Manifest { .. })));
     assert!(matches!(read(&store, "foreign").await, Err(Error::Foreign { .. })));
     assert!(matches!(read(&store, "unfinished").await, Err(Error::Missing(_))));
@@ -104,15 +104,15 @@ async fn pruning_keeps_the_chosen_backups_and_the_changes_after_them() {
     let before = names(&store, "").await.len();
     // The unreadable backup may need any of the changes, so all are kept.
     write(&store, "broken", "{".to_owned()).await;
-    assert_eq!(prune(&store, Some("c1"), Retention::default(), now()).await.unwrap().left.unreadable, 1);
+    assert_eq!(prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().left.unreadable, 1);
     assert_eq!(names(&store, "").await.len(), before + 1);
     delete(&store, "broken").await.unwrap();
     // Changes that every backup contains are deleted.
-    let pruned = prune(&store, Some("c1"), Retention::default(), now()).await.unwrap();
-    assert_eq!((pruned.backups, pruned.trouble), (0, None));
+    let pruned = prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap();
+    assert_eq!((pruned.ids.len(), pruned.trouble), (0, None));
     assert_eq!(names(&store, "").await.len(), before - 1);
-    let pruned = prune(&store, Some("c1"), last(2), now()).await.unwrap();
-    assert_eq!((pruned.backups, pruned.trouble, pruned.left.summary().count), (1, None, 2));
+    let pruned = prune(&store, Scope::Cluster("c1"), last(2), now()).await.unwrap();
+    assert_eq!((pruned.ids.len(), pruned.trouble, pruned.left.summary().count), (1, None, 2));
     assert_eq!(ids(&store, Some("c1")).await.len(), 2);
     assert_eq!(ids(&store, Some("c2")).await, [other.id]);
     let changes = names(&store, "changes/c1").await;
@@ -131,7 +131,7 @@ async fn changes_are_deleted_concurrently() {
     let pause = Duration::from_millis(100);
     let slow = ThrottledStore::new(store, ThrottleConfig { wait_delete_per_call: pause, ..ThrottleConfig::default() });
     let begun = Instant::now();
-    assert_eq!(prune(&slow, Some("c1"), Retention::default(), now()).await.unwrap().trouble, None);
+    assert_eq!(prune(&slow, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().trouble, None);
     assert!(begun.elapsed() < 32 * pause, "{:?}", begun.elapsed());
     let left: Vec<ObjectMeta> = slow.list(Some(&Path::from("changes"))).try_collect().await.unwrap();
     assert!(left.is_empty(), "{left:?}");
@@ -143,7 +143,7 @@ async fn each_cluster_keeps_its_newest() {
     for (cluster, hours) in [("c1", 2), ("c1", 1), ("c2", 9), ("c2", 8)] {
         add(&store, cluster, hours, 10).await;
     }
-    assert_eq!(prune(&store, None, last(1), now()).await.unwrap().backups, 2);
+    assert_eq!(prune(&store, Scope::All, last(1), now()).await.unwrap().ids.len(), 2);
     let left: Vec<_> = list(&store, None).await.unwrap().entries.into_iter().map(|entry| entry.manifest).collect();
     let left: Vec<_> = left.iter().map(|manifest| &*manifest.cluster_id).collect();
     assert_eq!(left, ["c1", "c2"]);
@@ -162,12 +162,49 @@ async fn a_schedule_keeps_the_backups_of_other_schedules() {
     let name = layout::changes("c1", 10, 20, &"0".repeat(64));
     store.put(&Path::from(name), "x".into()).await.unwrap();
     let hourly = Retention { series: Some("hourly".to_owned()), ..last(2) };
-    let pruned = prune(&store, Some("c1"), hourly, now()).await.unwrap();
+    let pruned = prune(&store, Scope::Cluster("c1"), hourly, now()).await.unwrap();
     let left: Vec<i64> = pruned.left.entries.iter().map(|entry| entry.manifest.revision).collect();
-    assert_eq!((pruned.backups, left), (2, vec![50, 40, 10]));
+    assert_eq!((pruned.ids.len(), left), (2, vec![50, 40, 10]));
     assert_eq!(names(&store, "changes").await.len(), 1, "the other schedule's backup needs them");
-    assert_eq!(prune(&store, Some("c1"), last(2), now()).await.unwrap().backups, 1);
-    assert_eq!(names(&store, "changes").await, [""; 0]);
+    let pruned = prune(&store, Scope::Cluster("c1"), last(1), now()).await.unwrap();
+    assert_eq!(pruned.ids, [""; 0], "each series keeps its newest");
+}
+
+#[tokio::test]
+async fn a_branch_and_the_original_keep_each_others_backups_and_changes() {
+    let store = InMemory::new();
+    let mut ids = Vec::new();
+    for (hours, revision, branch) in [(4, 10, None), (3, 20, None), (2, 30, Some("drill")), (1, 40, Some("drill"))] {
+        let manifest = Manifest { branch: branch.map(str::to_owned), ..add(&store, "c1", hours, revision).await };
+        write(&store, &manifest.id, text(&manifest)).await;
+        ids.push(manifest.id);
+    }
+    for cluster in ["c1", "c1.drill"] {
+        store.put(&Path::from(layout::changes(cluster, 20, 35, &"0".repeat(64))), "x".into()).await.unwrap();
+    }
+    let pruned = prune(&store, Scope::Branch("c1", Some("drill")), last(1), now()).await.unwrap();
+    assert_eq!(pruned.ids, [&*ids[2]]);
+    assert_eq!(prune(&store, Scope::All, last(1), now()).await.unwrap().ids, [&*ids[0]]);
+    assert_eq!((names(&store, "changes/c1").await.len(), names(&store, "changes").await.len()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_backup_that_has_lost_its_parts_supersedes_no_other() {
+    let store = InMemory::new();
+    add(&store, "c1", 2, 20).await;
+    let newest = add(&store, "c1", 1, 30).await;
+    clear(&store, &layout::below(&newest.id, "one")).await.unwrap();
+    assert_eq!(prune(&store, Scope::All, last(1), now()).await.unwrap().ids, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_backup_is_not_newer_than_the_time_at_which_it_was_stored() {
+    let store = InMemory::new();
+    let later = |hours: i64| Timestamp::now().checked_add(hours.hours()).unwrap();
+    add_named(&store, "fast-clock", "c1", later(24), 10).await;
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    add_named(&store, "stored-later", "c1", later(1), 20).await;
+    assert_eq!(ids(&store, None).await, ["stored-later", "fast-clock"]);
 }
 
 #[tokio::test]
@@ -176,7 +213,7 @@ async fn the_newest_backup_is_found_by_its_time_and_not_by_its_name() {
     add_named(&store, "zzz", "c1", now().checked_sub(5.hours()).unwrap(), 10).await;
     let newest = add(&store, "c1", 1, 20).await;
     assert_eq!(list(&store, None).await.unwrap().summary().newest, newest.id);
-    prune(&store, None, last(1), now()).await.unwrap();
+    prune(&store, Scope::All, last(1), now()).await.unwrap();
     assert_eq!(ids(&store, None).await, [newest.id]);
 }
 
@@ -186,9 +223,9 @@ async fn folders_without_a_manifest_are_deleted_a_day_later() {
     store.put(&Path::from("backups/killed/a/00000"), "x".into()).await.unwrap();
     let written = Timestamp::now();
     let at = |hours: i64| written.checked_add(hours.hours()).unwrap();
-    prune(&store, None, Retention::default(), at(23)).await.unwrap();
+    prune(&store, Scope::All, Retention::default(), at(23)).await.unwrap();
     assert_eq!(names(&store, "backups").await.len(), 1);
-    prune(&store, None, Retention::default(), at(25)).await.unwrap();
+    prune(&store, Scope::All, Retention::default(), at(25)).await.unwrap();
     assert_eq!(names(&store, "backups").await, [""; 0]);
 }
 

@@ -1,3 +1,4 @@
+use jiff::Timestamp;
 use quorate_format::revision::{Revision, RevisionKey};
 
 use super::chunk::follows;
@@ -52,6 +53,12 @@ pub struct Reached {
     pub revision: i64,
     /// Time until which no later revision had been received.
     pub unix_ms: Option<i64>,
+}
+
+impl Reached {
+    pub fn time(&self) -> Option<Timestamp> {
+        self.unix_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok())
+    }
 }
 
 impl Chain {
@@ -155,7 +162,9 @@ impl Chain {
                     }
                 }
                 Goal::UnixMs(goal_ms) => {
-                    if moment.unix_ms <= goal_ms {
+                    // Chunks without rows have the same revisions, so their names don't sort by time.
+                    let order = |moment: Moment| (moment.revision, moment.unix_ms);
+                    if moment.unix_ms <= goal_ms && self.last_moment.is_none_or(|last| order(last) < order(*moment)) {
                         self.last_moment = Some(*moment);
                     }
                     if moment.unix_ms >= goal_ms {

@@ -59,6 +59,7 @@ impl From<object_store::Error> for ChunkStoreError {
 pub struct ChunkStore {
     store: Arc<dyn ObjectStore>,
     cluster_id: u64,
+    branch: Option<String>,
     seal: Seal,
     keys: Keys,
 }
@@ -66,7 +67,17 @@ pub struct ChunkStore {
 impl ChunkStore {
     pub fn new(store: Arc<dyn ObjectStore>, cluster_id: u64) -> Self {
         let seal = Seal { compression: Compression::Zstd, recipients: Vec::new() };
-        Self { store, cluster_id, seal, keys: Keys::default() }
+        Self { store, cluster_id, branch: None, seal, keys: Keys::default() }
+    }
+
+    /// Returns the changes that follow a backup, for reading only.
+    pub fn after(manifest: &Manifest, store: Arc<dyn ObjectStore>, keys: Keys) -> Self {
+        let cluster_id = crate::etcd::parse_id(&manifest.cluster_id).unwrap_or_default();
+        Self::new(store, cluster_id).of_branch(manifest.branch.clone()).encrypted(Vec::new(), keys)
+    }
+
+    pub fn of_branch(self, branch: Option<String>) -> Self {
+        Self { branch, ..self }
     }
 
     /// Sets the recipients for whom new chunks are encrypted, and the keys that decrypt existing chunks.
@@ -75,7 +86,7 @@ impl ChunkStore {
     }
 
     fn folder(&self) -> String {
-        layout::changes_of(&format!("{:x}", self.cluster_id))
+        layout::changes_of(&format!("{:x}", self.cluster_id), self.branch.as_deref())
     }
 
     pub fn cluster_id(&self) -> u64 {
@@ -135,7 +146,7 @@ impl ChunkStore {
             let text = self.store.get(&object.location).await?.bytes().await?;
             // [`crate::catalogue::list`] reports unreadable manifests.
             let Ok(manifest) = Manifest::read(&text) else { continue };
-            if manifest.cluster_id == cluster_id && manifest.revision <= not_beyond {
+            if manifest.history() == (cluster_id.as_str(), self.branch.as_deref()) && manifest.revision <= not_beyond {
                 newest = newest.max(Some(manifest.revision));
             }
         }
@@ -214,6 +225,7 @@ mod tests {
         let goal = Goal::Revision(9);
         assert_eq!(chunk_store.objects(4, goal).await.unwrap(), [(name, bytes.len() as u64)]);
         assert_eq!(chunk_store.read(&name).await.unwrap(), written);
+        assert!(chunk_store.clone().of_branch(Some("drill".to_owned())).objects(4, goal).await.unwrap().is_empty());
         let of_another_cluster = ChunkStore::new(chunk_store.store.clone(), 8);
         assert!(of_another_cluster.objects(4, goal).await.unwrap().is_empty());
     }

@@ -258,6 +258,14 @@ impl Gatherer {
         self.unknown_leases.iter().copied().collect()
     }
 
+    /// Ends the chunk when no member can be asked for TTLs. The next chunk contains these leases again.
+    pub fn cut_without_ttls(&mut self) -> Option<Chunk> {
+        let unknown = self.unknown_leases.clone();
+        let chunk = self.cut(Vec::new());
+        self.unknown_leases = unknown;
+        chunk
+    }
+
     pub fn last_moment_ms(&self) -> i64 {
         self.last_moment_ms
     }

@@ -22,6 +22,8 @@ pub struct Copy {
 pub struct Copied {
     /// Id of the source cluster, in hexadecimal.
     pub cluster_id: String,
+    /// Id of the copy, in hexadecimal.
+    pub new_cluster_id: String,
     pub revision: i64,
     pub time: Timestamp,
     pub keys: u64,
@@ -50,18 +52,19 @@ impl Copy {
             &snapshot,
             "disable it in the source (`etcdctl auth disable`) until the new cluster has taken over",
         )?;
-        let Made { written, database_bytes, .. } = prepared.make(snapshot, None, Some(REMAINING_TTL_S), None).await?;
+        let Made { written, cluster_id: new_id, database_bytes, .. } =
+            prepared.make(snapshot, None, Some(REMAINING_TTL_S), None).await?;
         let revision = written.latest.max(written.compacted).max(1);
-        let cluster_id = format!("{cluster_id:x}");
-        Ok(Some(Copied { cluster_id, revision, time, keys: written.rows, database_bytes }))
+        let (cluster_id, new_cluster_id) = (format!("{cluster_id:x}"), format!("{new_id:x}"));
+        Ok(Some(Copied { cluster_id, new_cluster_id, revision, time, keys: written.rows, database_bytes }))
     }
 }
 
 async fn fetch(source: &Members, endpoint: &str, prepared: &Prepared) -> Result<(Reader, u64, Timestamp), Error> {
-    let member = source.connect(endpoint).await?;
-    let about = snapshot::about(member.clone()).await?;
+    let member = source.session(endpoint).await?;
+    let about = snapshot::about(&member).await?;
     prepared.check_space(about.database_bytes, 0)?;
     let path = prepared.spool.join(format!("{:x}.db", about.member_id));
-    snapshot::fetch(member, &path).await?;
+    snapshot::fetch(&member, &path).await?;
     Ok((Reader::open(&path)?, about.cluster_id, Timestamp::now()))
 }

@@ -6,6 +6,7 @@ use object_store::ObjectStore;
 use quorate_format::private_file;
 use quorate_format::snapshot_file::Appender;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 
 use crate::carry;
 use crate::manifest::Manifest;
@@ -84,7 +85,12 @@ async fn write(store: &dyn ObjectStore, manifest: &Manifest, keys: &Keys, path: 
 fn publish(from: &Path, output: &Path) -> Result<(), Error> {
     let failed = |source| Error::Write { path: output.to_owned(), source };
     match renameat_with(CWD, from, CWD, output, RenameFlags::NOREPLACE) {
-        Err(rustix::io::Errno::EXIST) => return Err(Error::Exists(output.to_owned())),
+        Err(Errno::EXIST) => return Err(Error::Exists(output.to_owned())),
+        // NFS and some other file systems don't know the flag.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => match fs::symlink_metadata(output) {
+            Ok(_) => return Err(Error::Exists(output.to_owned())),
+            Err(_) => fs::rename(from, output).map_err(failed)?,
+        },
         renamed => renamed.map_err(|error| failed(error.into()))?,
     }
     let folder = output.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));

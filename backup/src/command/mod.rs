@@ -1,7 +1,11 @@
-//! The larger commands, one per module.
+//! The commands, and in [`flags`] the flags that several of them share.
 
 pub mod copy;
 pub mod export;
+pub mod flags;
 pub mod mirror;
+pub mod prune;
 pub mod record;
 pub mod restore;
+pub mod take;
+pub mod verify;

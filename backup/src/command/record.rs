@@ -2,21 +2,23 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_tls::listen;
+use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
+use super::flags::Target;
 use crate::changes::ChunkStore;
-use crate::etcd::{self, Members};
+use crate::manifest::Compression;
 use crate::record::{self, Board, Recorder, Settings, serve};
+use crate::report::{Failure, Reason};
 
 /// Longest interval between writes: one hour, as in the operator's `spec.recorder.intervalMs`.
 const INTERVAL_MS_MAX: u64 = 3_600_000;
 
-/// Records all changes of a cluster, so that any revision or time can be restored
-#[derive(Clone, Debug, clap::Args)]
+/// Records all changes of keys, so that any revision or time can be restored
+#[derive(clap::Args)]
 pub struct Record {
-    /// ID of the cluster in hexadecimal; members of another cluster are refused
-    #[arg(long, value_name = "HEX", value_parser = etcd::parse_id)]
-    pub cluster_id: u64,
+    #[command(flatten)]
+    pub target: Target,
 
     /// Milliseconds between writes to the store
     #[arg(long, default_value_t = 3000, value_name = "MS",
@@ -25,30 +27,42 @@ pub struct Record {
 
     /// Address for /livez, /readyz, /metrics and /status, over plain HTTP
     #[arg(long, value_name = "ADDRESS")]
-    pub listen: SocketAddr,
+    pub listen: Option<SocketAddr>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("can't listen on {address}")]
-    Listen { address: SocketAddr, source: std::io::Error },
-    #[error(transparent)]
-    Record(#[from] record::Error),
+#[error("can't listen on {address}")]
+struct ListenError {
+    address: SocketAddr,
+    source: std::io::Error,
 }
 
 impl Record {
     /// Records until `stop` is cancelled, then writes the remaining changes.
-    pub async fn run(self, members: Members, chunk_store: ChunkStore, stop: CancellationToken) -> Result<(), Error> {
-        let Self { cluster_id, interval_ms, listen: address } = self;
-        let failed = |source| Error::Listen { address, source };
-        let listener = listen::bind(address, false).map_err(failed)?;
+    pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
+        let Self { target, interval_ms, listen } = self;
+        let failed = |error: record::Error| Failure::new(error.reason(), &error);
+        let (members, seal) = (target.members.members()?, target.seal(Compression::Zstd)?);
+        let (keys, store) = (target.at.keys()?, target.open(is_operator)?);
         let board = Board::default();
-        let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms) };
-        let recorder = Recorder::new(settings, chunk_store, board.clone(), stop);
-        tokio::select! {
-            recorded = recorder.run() => Ok(recorded?),
-            served = serve::serve(listener, board) => served.map_err(failed),
+        if let Some(address) = listen {
+            let bound = listen::bind(address, false).map_err(|source| ListenError { address, source });
+            let listener = bound.map_err(|error| Failure::new(Reason::InvalidArguments, &error))?;
+            // axum retries after errors, so this runs until the process ends.
+            tokio::spawn(serve::serve(listener, board.clone()));
         }
+        let cluster_id = match target.cluster_id {
+            Some(cluster_id) => cluster_id,
+            None => stop
+                .run_until_cancelled(record::cluster_id(&members))
+                .await
+                .ok_or_else(Failure::stopped)?
+                .map_err(failed)?,
+        };
+        let chunk_store = ChunkStore::new(store, cluster_id).of_branch(target.branch).encrypted(seal.recipients, keys);
+        let settings = Settings { members, cluster_id, interval: Duration::from_millis(interval_ms) };
+        Recorder::new(settings, chunk_store, board.clone(), stop).run().await.map_err(failed)?;
+        Ok(json!({"recorded": {"clusterId": format!("{cluster_id:x}"), "recordedTo": board.status().recorded_to}}))
     }
 }
 
@@ -68,7 +82,7 @@ mod tests {
     fn every_interval_that_the_operator_allows_is_accepted() {
         for interval_ms in [500, 60_001, 3_600_000] {
             let interval = format!("--interval-ms={interval_ms}");
-            let cli = Cli::try_parse_from(["record", "--cluster-id=c1", "--listen=127.0.0.1:0", &interval]).unwrap();
+            let cli = Cli::try_parse_from(["record", "--store=file:///a", &interval]).unwrap();
             assert_eq!(cli.record.interval_ms, interval_ms);
         }
     }

@@ -7,31 +7,22 @@ use quorate_format::bbolt::Reader;
 use serde::Serialize;
 
 use crate::changes::ChunkStore;
-use crate::manifest::Manifest;
-use crate::restore::{Base, Choice, Error, Folder, Made, Replay, refuse_authentication, snapshot};
+use crate::restore::{
+    Base, Choice, Chosen, Error, Folder, Made, Replay, await_recorder, refuse_authentication, snapshot,
+};
 use crate::store::Cause;
 
 /// Name of the snapshot's file in the spool folder.
 const SNAPSHOT: &str = "snapshot.db";
+/// A watch, from which changes are recorded, has only keys.
+const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
+    recorded: repeat later changes, such as the deletion of a user";
 
 /// Makes a data folder from a backup
 #[derive(Clone, Debug, clap::Args)]
 pub struct Restore {
-    /// Name of the backup; default: the newest one that --at or --at-revision allows
-    #[arg(long, value_name = "ID", value_parser = crate::layout::parse_id)]
-    pub id: Option<String>,
-
-    /// Restore the state at this time, such as 2026-11-28T05:00:00Z
-    #[arg(long, value_name = "TIME")]
-    pub at: Option<Timestamp>,
-
-    /// Restore the state at this revision
-    #[arg(long, value_name = "REVISION", conflicts_with = "at")]
-    pub at_revision: Option<i64>,
-
-    /// Use only backups of this cluster (ID in hexadecimal)
-    #[arg(long, value_name = "HEX", value_parser = crate::etcd::plain_id)]
-    pub cluster_id: Option<String>,
+    #[command(flatten)]
+    pub choice: Choice,
 
     /// Instead of a backup, restore this file in the store, which `etcdctl snapshot save` has made
     #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id"])]
@@ -63,6 +54,8 @@ pub struct Restored {
     /// `None` for a snapshot file, which doesn't contain the id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// Id of the restored cluster, in hexadecimal.
+    pub new_cluster_id: String,
     /// Last revision in the folder, before `bump_revision` was added.
     pub revision: i64,
     /// Time when the last restored change was received. Without changes, the time when the backup was taken, or when
@@ -74,14 +67,14 @@ pub struct Restored {
     pub database_bytes: u64,
     /// Number of rows that came from recorded changes.
     pub changes: u64,
+    /// The recorded time that a restore with `--at` or `--at-revision` has reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reached_time: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 impl Restore {
-    pub fn choice(&self) -> Choice {
-        let Self { id, at, at_revision, cluster_id, .. } = self.clone();
-        Choice { id, cluster_id, at, at_revision }
-    }
-
     fn check(&self, snapshot: &Reader) -> Result<(), Error> {
         match self.refuse_authentication {
             true => refuse_authentication(snapshot, "enable TLS for clients of the new cluster (spec.tls.client)"),
@@ -95,14 +88,20 @@ impl Restore {
     /// Returns `None` if the data folder already has a member.
     pub async fn run(
         self,
-        manifest: &Manifest,
+        chosen: &Chosen,
         chunk_store: ChunkStore,
         fetch: impl AsyncFnOnce(&Path) -> Result<(), Error>,
     ) -> Result<Option<Restored>, Error> {
         let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
-        let goal = self.choice().goal();
+        if prepared.has_peers() && self.choice.at.is_some_and(|at| at.is_now) {
+            return Err(Error::Now);
+        }
+        let (manifest, goal) = (&chosen.manifest, self.choice.goal());
         let objects = match goal {
-            Some(goal) => chunk_store.objects(manifest.revision, goal).await?,
+            Some(goal) => {
+                await_recorder(&chunk_store, manifest.revision, goal).await;
+                chunk_store.objects(manifest.revision, goal).await?
+            }
             None => Vec::new(),
         };
         let changes = objects.iter().filter(|(name, _)| name.last > manifest.revision);
@@ -116,18 +115,22 @@ impl Restore {
         let names = objects.into_iter().map(|(name, _)| name).collect();
         let cluster_id = chunk_store.cluster_id();
         let replay = goal.map(|goal| Replay::begin(chunk_store, names, cluster_id, &base, goal));
-        let Made { written, database_bytes, reached } =
+        let Made { written, cluster_id: new_id, database_bytes, reached } =
             prepared.make(snapshot, self.bump_revision, None, replay).await?;
-        let received = reached.and_then(|reached| reached.unix_ms).and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        let received = reached.and_then(|reached| reached.time());
+        let warnings: Vec<&str> = goal.map(|_| USERS_WARNING).into_iter().chain(chosen.warning.as_deref()).collect();
         Ok(Some(Restored {
             id: manifest.id.clone(),
             cluster_id: Some(manifest.cluster_id.clone()),
+            new_cluster_id: format!("{new_id:x}"),
             revision: written.latest.max(written.compacted).max(1),
             time: received.filter(|_| written.changes > 0).unwrap_or(manifest.taken),
             bumped_to: written.bumped,
             keys: written.rows,
             database_bytes,
             changes: written.changes,
+            reached_time: received,
+            warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
         }))
     }
 
@@ -141,16 +144,20 @@ impl Restore {
         snapshot::carry(store, name, &path).await?;
         let snapshot = Reader::open(&path)?;
         self.check(&snapshot)?;
-        let Made { written, database_bytes, .. } = prepared.make(snapshot, self.bump_revision, None, None).await?;
+        let Made { written, cluster_id: new_id, database_bytes, .. } =
+            prepared.make(snapshot, self.bump_revision, None, None).await?;
         Ok(Some(Restored {
             id: name.to_owned(),
             cluster_id: None,
+            new_cluster_id: format!("{new_id:x}"),
             revision: written.latest.max(written.compacted).max(1),
             time: Timestamp::from_millisecond(found.last_modified.timestamp_millis()).unwrap_or_default(),
             bumped_to: written.bumped,
             keys: written.rows,
             database_bytes,
             changes: 0,
+            reached_time: None,
+            warning: None,
         }))
     }
 }

@@ -7,7 +7,7 @@ use crate::report::Reason;
 pub enum Error {
     #[error(transparent)]
     Connect(#[from] etcd::Error),
-    #[error("the member returned an error: {}", .0.message())]
+    #[error("the member returned an error: {}", etcd::explain(.0))]
     Call(tonic::Status),
     #[error("the member does not answer")]
     Silent,
@@ -15,6 +15,8 @@ pub enum Error {
     Ended,
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
+    #[error("the recorder has ended before it could store the changes after revision {stored}")]
+    Unstored { stored: i64, source: Option<ChunkStoreError> },
     #[error(transparent)]
     Watch(#[from] Trouble),
     #[error(transparent)]
@@ -23,15 +25,11 @@ pub enum Error {
 
 impl Error {
     pub fn reason(&self) -> Reason {
-        use tonic::Code;
         match self {
-            Self::Call(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
-                Reason::ClusterDenied
-            }
-            Self::Connect(etcd::Error::Address { .. } | etcd::Error::Certificates(_)) => Reason::InvalidArguments,
-            Self::Connect(etcd::Error::Connect { .. }) | Self::Call(_) | Self::Silent | Self::Ended => {
-                Reason::ClusterUnavailable
-            }
+            Self::Connect(error) => error.reason(),
+            Self::Call(status) => etcd::reason(status),
+            Self::Silent | Self::Ended => Reason::ClusterUnavailable,
+            Self::Unstored { source, .. } => source.as_ref().map_or(Reason::StoreUnavailable, ChunkStoreError::reason),
             Self::WrongCluster { .. } => Reason::WrongCluster,
             Self::Watch(trouble) if trouble.is_gap() => Reason::ChangesMissing,
             Self::Watch(_) => Reason::ClusterUnavailable,

@@ -17,3 +17,4 @@ mod watch;
 pub use error::Error;
 pub use recorder::{Recorder, Settings};
 pub use status::{Board, Gap, RecordedTo, Status};
+pub use watch::cluster_id;

@@ -10,12 +10,15 @@ use super::begin::{self, Begin, Recorded};
 use super::outbox::{BYTES_MAX, LAST_LIMIT, Letter, Outbox};
 use super::status::{Board, Gap, RecordedTo, Source};
 use super::watch::{Member, Watch};
-use crate::changes::{ChunkStore, ChunkStoreError, Gatherer, Lease, Start, Trouble};
+use crate::changes::{Chunk, ChunkStore, ChunkStoreError, Gatherer, Start, Trouble};
 use crate::etcd::Members;
 use crate::report::sentence;
 
-/// After this time without changes, the recorder writes a chunk that says so.
+/// After this time or this many intervals without changes, the recorder writes a chunk that says so.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
+const IDLE_INTERVALS: u32 = 10;
+/// Time for which storing the received changes takes precedence over connecting again.
+const FLUSH_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for a member that sends nothing although it is asked at every interval. It is long because etcd can take
 /// a minute to split a revision with very many events into fragments, and sends nothing meanwhile. Keep-alive pings
 /// detect a dead connection sooner.
@@ -41,7 +44,8 @@ pub struct Recorder {
     gatherer: Option<Gatherer>,
     /// Number of the endpoint to try next. It wraps around.
     endpoint: usize,
-    last_cut: Instant,
+    /// `None` before the first chunk, which is written even without changes: it shows that a recorder runs.
+    last_cut: Option<Instant>,
     /// When to check again for a backup. Set only while the store has no backup.
     look_for_backup_at: Option<Instant>,
 }
@@ -63,13 +67,13 @@ impl Recorder {
             stop,
             gatherer: None,
             endpoint: 0,
-            last_cut: Instant::now(),
+            last_cut: None,
             look_for_backup_at: None,
         }
     }
 
-    /// Records until it is stopped. Returns an error only if retrying can't help, because the endpoints belong to
-    /// another cluster.
+    /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, or if received changes
+    /// could not be stored before the end.
     pub async fn run(mut self) -> Result<(), Error> {
         let mut backoff = Backoff::new();
         loop {
@@ -80,13 +84,16 @@ impl Recorder {
                     tracing::warn!(bytes = self.outbox.bytes(), "pausing the watch until the store has caught up");
                     self.write_until(|outbox| outbox.is_empty(), None).await;
                 }
-                Err(error @ Error::WrongCluster { .. }) => return Err(error),
+                Err(error @ Error::WrongCluster { .. }) => return self.finish(LAST_LIMIT).await.and(Err(error)),
                 Err(error) => {
                     let words = sentence(&error);
                     tracing::warn!(error = words, "recording is interrupted, and will be tried again");
                     self.board.watch_failed();
                     self.board.trouble(Source::Cluster, Some(words));
                     self.endpoint += 1;
+                    // The cluster may be lost, and then nobody else has these changes.
+                    self.push_without_ttls();
+                    self.write_until(Outbox::is_empty, Some(Instant::now() + FLUSH_LIMIT)).await;
                 }
             }
             if begun.elapsed() > IDLE_LIMIT {
@@ -97,8 +104,7 @@ impl Recorder {
                 break;
             }
         }
-        self.finish().await;
-        Ok(())
+        self.finish(LAST_LIMIT).await
     }
 
     /// Runs one watch.
@@ -116,18 +122,18 @@ impl Recorder {
             tokio::select! {
                 () = stop.cancelled() => {
                     // If asking about leases fails, `finish` writes the chunk without their TTLs.
-                    if let Err(error) = self.cut(&watch).await {
+                    if let Err(error) = self.cut(&mut watch).await {
                         tracing::warn!(error = sentence(&error), "storing the last changes without TTLs of leases");
                     }
                     return Ok(End::Stopped);
                 }
-                written = self.outbox.step() => self.note(written),
+                written = self.outbox.step() => self.note(&written),
                 _ = tick.tick() => {
                     if last_response.elapsed() > SILENCE_LIMIT.max(3 * interval) {
                         return Err(Error::Silent);
                     }
-                    if self.gatherer.as_ref().is_some_and(Gatherer::has_rows) || self.last_cut.elapsed() >= IDLE_LIMIT {
-                        self.cut(&watch).await?;
+                    if self.is_cut_due() {
+                        self.cut(&mut watch).await?;
                     }
                     self.look_for_backup().await;
                     watch.ask_progress();
@@ -143,7 +149,7 @@ impl Recorder {
                     }
                     self.board.trouble(Source::Cluster, None);
                     if gatherer.is_full() {
-                        self.cut(&watch).await?;
+                        self.cut(&mut watch).await?;
                     }
                     if self.outbox.bytes() > BYTES_MAX {
                         return Ok(End::Full);
@@ -153,12 +159,21 @@ impl Recorder {
         }
     }
 
+    fn is_cut_due(&self) -> bool {
+        let idle_limit = IDLE_LIMIT.min(IDLE_INTERVALS * self.settings.interval);
+        self.gatherer.as_ref().is_some_and(Gatherer::has_rows)
+            || self.last_cut.is_none_or(|last_cut| last_cut.elapsed() >= idle_limit)
+    }
+
     /// Starts a watch at the end of the record.
     async fn begin(&mut self) -> Result<Watch, Error> {
         let Settings { members, cluster_id, .. } = &self.settings;
         let endpoint =
             members.endpoints.get(self.endpoint % members.endpoints.len().max(1)).ok_or(Error::Ended)?.clone();
-        let member = Member::connect(members, &endpoint, *cluster_id).await?;
+        let member = Member::connect(members, &endpoint).await?;
+        if member.cluster_id != *cluster_id {
+            return Err(Error::WrongCluster { wanted: *cluster_id, found: member.cluster_id });
+        }
         if self.gatherer.is_none() {
             self.gatherer = Some(self.find(member.revision).await?);
         }
@@ -197,7 +212,14 @@ impl Recorder {
         let time = last_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
         self.board.begun(now, RecordedTo { revision, time });
         let start = begin::start(revision, chunk.as_ref());
-        tracing::info!(revision, chunks = found.chunks, compares = start.link.is_some(), "continuing the record");
+        let is_compared = start.link.is_some();
+        tracing::info!(
+            revision,
+            chunks = found.chunks,
+            compares = is_compared,
+            checks_last_change = is_compared,
+            "continuing the record"
+        );
         Ok(Gatherer::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
     }
 
@@ -208,7 +230,7 @@ impl Recorder {
             Trouble::Diverged(_) | Trouble::GoneBack { .. } => now,
             Trouble::Skipped { .. } | Trouble::Cancelled(_) | Trouble::Malformed => return,
         };
-        self.push(Vec::new());
+        self.push_without_ttls();
         let Some(gatherer) = &self.gatherer else { return };
         let gap = Gap { after: gatherer.done(), resumed_at, why: trouble.to_string() };
         tracing::error!(after = gap.after, resumed_at, why = gap.why, "changes were not recorded");
@@ -218,16 +240,22 @@ impl Recorder {
     }
 
     /// Ends the chunk, after asking the member for the TTLs of its leases.
-    async fn cut(&mut self, watch: &Watch) -> Result<(), Error> {
+    async fn cut(&mut self, watch: &mut Watch) -> Result<(), Error> {
         let unknown = self.gatherer.as_ref().map(Gatherer::unknown_leases).unwrap_or_default();
-        let leases = watch.leases(unknown).await?;
-        self.push(leases);
+        let leases = watch.leases(&unknown).await?;
+        let chunk = self.gatherer.as_mut().and_then(|gatherer| gatherer.cut(leases));
+        self.push(chunk);
         Ok(())
     }
 
-    fn push(&mut self, leases: Vec<Lease>) {
-        self.last_cut = Instant::now();
-        let Some(chunk) = self.gatherer.as_mut().and_then(|gatherer| gatherer.cut(leases)) else { return };
+    fn push_without_ttls(&mut self) {
+        let chunk = self.gatherer.as_mut().and_then(Gatherer::cut_without_ttls);
+        self.push(chunk);
+    }
+
+    fn push(&mut self, chunk: Option<Chunk>) {
+        let Some(chunk) = chunk else { return };
+        self.last_cut = Some(Instant::now());
         let time = chunk.moments.last().and_then(|moment| Timestamp::from_millisecond(moment.unix_ms).ok());
         let recorded = RecordedTo { revision: chunk.done(), time };
         match self.chunk_store.seal(&chunk) {
@@ -241,15 +269,15 @@ impl Recorder {
         }
     }
 
-    fn note(&self, written: Result<Letter, ChunkStoreError>) {
+    fn note(&self, written: &Result<Letter, ChunkStoreError>) {
         match written {
             Ok(Letter { name, bytes, recorded }) => {
                 tracing::debug!(%name, bytes = bytes.len(), "written");
-                self.board.written(recorded, bytes.len());
+                self.board.written(*recorded, bytes.len());
                 self.board.trouble(Source::Store, None);
             }
             Err(error) => {
-                let words = sentence(&error);
+                let words = sentence(error);
                 tracing::warn!(error = words, "can't store changes, and will try again");
                 self.board.store_failed();
                 self.board.trouble(Source::Store, Some(words));
@@ -264,7 +292,7 @@ impl Recorder {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep_until(deadline) => return,
-                written = self.outbox.step() => self.note(written),
+                written = self.outbox.step() => self.note(&written),
             }
         }
     }
@@ -280,19 +308,20 @@ impl Recorder {
         }
     }
 
-    /// Writes the remaining chunks, but stops after [`LAST_LIMIT`], before the kubelet kills the pod.
-    async fn finish(&mut self) {
-        self.push(Vec::new());
-        let deadline = Instant::now() + LAST_LIMIT;
+    /// Writes the remaining chunks, and fails if that takes longer than `limit`.
+    async fn finish(&mut self, limit: Duration) -> Result<(), Error> {
+        self.push_without_ttls();
+        let deadline = Instant::now() + limit;
+        let mut source = None;
         while !self.outbox.is_empty() {
-            tokio::select! {
-                () = sleep_until(Some(deadline)) => {
-                    tracing::warn!(bytes = self.outbox.bytes(), "stopped before all changes were stored");
-                    return;
-                }
-                written = self.outbox.step() => self.note(written),
-            }
+            let Ok(written) = tokio::time::timeout_at(deadline, self.outbox.step()).await else {
+                let stored = self.board.status().recorded_to.map_or(0, |recorded| recorded.revision);
+                return Err(Error::Unstored { stored, source });
+            };
+            self.note(&written);
+            source = written.err();
         }
+        Ok(())
     }
 }
 
@@ -300,5 +329,28 @@ async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use object_store::local::LocalFileSystem;
+
+    use super::*;
+    use crate::report::Reason;
+
+    #[tokio::test]
+    async fn a_recorder_that_ends_with_unstored_changes_fails() {
+        let folder = tempfile::tempdir().unwrap();
+        // A file is in the place of the folder for changes.
+        std::fs::write(folder.path().join(crate::layout::CHANGES), "").unwrap();
+        let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&folder).unwrap()), 7);
+        let settings = Settings { members: Members::default(), cluster_id: 7, interval: Duration::from_secs(3) };
+        let mut recorder = Recorder::new(settings, chunk_store, Board::default(), CancellationToken::new());
+        recorder.push(Some(Chunk::default()));
+        let error = recorder.finish(Duration::from_millis(100)).await.unwrap_err();
+        assert!(matches!(error, Error::Unstored { .. }) && error.reason() == Reason::StoreUnavailable, "{error:?}");
     }
 }

@@ -12,7 +12,7 @@ use super::{Board, Status};
 /// Serves until the future is dropped.
 pub async fn serve(listener: TcpListener, board: Board) -> std::io::Result<()> {
     let router = Router::new()
-        // The process ends when any of its tasks ends, so a response proves that all are running.
+        // The process ends when the recorder ends, so a response proves that it is running.
         .route("/livez", get(|| async { "ok" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))

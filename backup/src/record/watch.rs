@@ -9,12 +9,11 @@ use quorate_proto::etcdserverpb::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use super::Error;
 use crate::changes::Lease;
-use crate::etcd::Members;
+use crate::etcd::{self, Members, Session};
 
 /// Time limit for every response except those of the watch.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -25,7 +24,8 @@ const QUESTIONS_MAX: usize = 16;
 
 /// A connection to a member that has answered a linearizable read.
 pub(super) struct Member {
-    channel: Channel,
+    session: Session,
+    pub(super) cluster_id: u64,
     /// The cluster's revision when the connection was made.
     pub(super) revision: i64,
 }
@@ -34,22 +34,31 @@ pub(super) struct Member {
 pub(super) struct Watch {
     responses: Streaming<WatchResponse>,
     requests: mpsc::Sender<WatchRequest>,
-    leases: LeaseClient<Channel>,
+    session: Session,
     /// The cluster's revision when the connection was made.
     pub(super) revision: i64,
 }
 
+/// Returns the id of the cluster, from the first member that answers.
+pub async fn cluster_id(members: &Members) -> Result<u64, Error> {
+    let mut last = Error::Silent;
+    for endpoint in &members.endpoints {
+        match Member::connect(members, endpoint).await {
+            Ok(member) => return Ok(member.cluster_id),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
 impl Member {
-    pub(super) async fn connect(members: &Members, endpoint: &str, cluster_id: u64) -> Result<Self, Error> {
-        let channel = members.connect(endpoint).await?;
+    pub(super) async fn connect(members: &Members, endpoint: &str) -> Result<Self, Error> {
+        let session = members.session(endpoint).await?;
         // A linearizable read: a member that lags answers only after it has caught up.
         let question = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
-        let answer = within(KvClient::new(channel.clone()).range(question)).await?.into_inner();
+        let answer = within(KvClient::new(session.transport()).range(question)).await?.into_inner();
         let header = answer.header.unwrap_or_default();
-        match header.cluster_id == cluster_id {
-            true => Ok(Self { channel, revision: header.revision }),
-            false => Err(Error::WrongCluster { wanted: cluster_id, found: header.cluster_id }),
-        }
+        Ok(Self { session, cluster_id: header.cluster_id, revision: header.revision })
     }
 
     /// Starts a watch. The first events are those of `start_revision`.
@@ -69,9 +78,9 @@ impl Member {
         // With `hasleader`, a member that loses its leader ends the watch. Otherwise it would stay silent, as if
         // nothing were written.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let mut client = WatchClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let mut client = WatchClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let responses = within(client.watch(request)).await?.into_inner();
-        Ok(Watch { responses, requests, leases: LeaseClient::new(self.channel), revision: self.revision })
+        Ok(Watch { responses, requests, session: self.session, revision: self.revision })
     }
 }
 
@@ -89,9 +98,20 @@ impl Watch {
         let _ = self.requests.try_send(ask);
     }
 
-    pub(super) async fn leases(&self, ids: Vec<i64>) -> Result<Vec<Lease>, Error> {
-        let questions = ids.into_iter().map(|id| {
-            let mut client = self.leases.clone();
+    pub(super) async fn leases(&mut self, ids: &[i64]) -> Result<Vec<Lease>, Error> {
+        match self.ask_leases(ids).await {
+            // The watch outlives its token.
+            Err(Error::Call(status)) if etcd::is_token_stale(&status) => {
+                self.session.log_in().await?;
+                self.ask_leases(ids).await
+            }
+            answer => answer,
+        }
+    }
+
+    async fn ask_leases(&self, ids: &[i64]) -> Result<Vec<Lease>, Error> {
+        let questions = ids.iter().map(|&id| {
+            let mut client = LeaseClient::new(self.session.transport());
             async move {
                 let question = LeaseTimeToLiveRequest { id, keys: false };
                 let answer = within(client.lease_time_to_live(question)).await?.into_inner();

@@ -1,125 +1,218 @@
-use std::collections::BTreeMap;
+//! Chooses the backup to restore, export or verify.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
 
 use jiff::Timestamp;
+use object_store::ObjectStore;
 
+use crate::catalogue::{self, Entry};
 use crate::changes::Goal;
 use crate::manifest::Manifest;
+use crate::progress::size;
+use crate::report::{Failure, MESSAGE_CHARS_MAX, Reason};
 
 /// The backup, and the time or revision, that a user wants to restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct Choice {
-    /// Allows only this backup.
+    /// Name of the backup; default: the newest one that the other flags allow
+    #[arg(long, value_name = "ID", value_parser = crate::layout::parse_id)]
     pub id: Option<String>,
-    /// Allows only backups of this cluster, in hexadecimal.
+
+    /// Use only backups of this cluster (ID in hexadecimal)
+    #[arg(long, value_name = "HEX", value_parser = crate::etcd::plain_id)]
     pub cluster_id: Option<String>,
-    pub at: Option<Timestamp>,
+
+    /// Use the recorded changes up to this time, such as 2026-11-28T05:00:00Z or `now`
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<When>,
+
+    /// Use the recorded changes up to this revision
+    #[arg(long, value_name = "REVISION", conflicts_with = "at")]
     pub at_revision: Option<i64>,
+}
+
+/// The value of `--at`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct When {
+    pub time: Timestamp,
+    /// Whether it was written as `now`, which is another time in each run.
+    pub is_now: bool,
+}
+
+impl FromStr for When {
+    type Err = jiff::Error;
+
+    fn from_str(text: &str) -> Result<Self, jiff::Error> {
+        let is_now = text == "now";
+        Ok(Self { time: if is_now { Timestamp::now() } else { text.parse()? }, is_now })
+    }
 }
 
 impl Choice {
     /// Returns the time or revision up to which changes are applied. `None` means that only the backup is restored.
     pub fn goal(&self) -> Option<Goal> {
-        let at = self.at.map(|at| Goal::UnixMs(at.as_millisecond()));
+        let at = self.at.map(|at| Goal::UnixMs(at.time.as_millisecond()));
         at.or(self.at_revision.map(Goal::Revision))
     }
 
-    pub fn allows(&self, manifest: &Manifest) -> bool {
+    fn allows(&self, manifest: &Manifest) -> bool {
         let Self { id, cluster_id, at, at_revision } = self;
         id.as_ref().is_none_or(|id| *id == manifest.id)
             && cluster_id.as_ref().is_none_or(|cluster_id| *cluster_id == manifest.cluster_id)
-            && at.is_none_or(|at| manifest.taken <= at)
+            && at.is_none_or(|at| manifest.taken <= at.time)
             && at_revision.is_none_or(|revision| manifest.revision <= revision)
     }
 }
 
-/// Returns the newest backup that isn't later than the wanted time or revision. `manifests` can be in any order.
+/// Result of [`choose`].
+pub struct Chosen {
+    pub manifest: Manifest,
+    /// Says that unreadable backups were left out.
+    pub warning: Option<String>,
+}
+
+/// Returns the newest backup that `choice` allows. Fails if it allows backups of several clusters or branches.
+pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, Failure> {
+    if let Some(id) = &choice.id {
+        let manifest = catalogue::read(store, id).await?;
+        if choice.allows(&manifest) {
+            return Ok(Chosen { manifest, warning: None });
+        }
+        let Manifest { taken, revision, .. } = manifest;
+        let message = format!(
+            "backup {id} can't be used: it was taken at {taken} at revision {revision}, which is after the wanted \
+             time or revision, or it belongs to another cluster"
+        );
+        return Err(Failure { error: Reason::BackupMissing, message });
+    }
+    let listed = catalogue::list(store, choice.cluster_id.as_deref()).await?;
+    let id = match candidates(choice, &listed.entries, Timestamp::now()).as_slice() {
+        [] => return Err(missing(choice, listed.entries.last())),
+        [only] => &only.manifest.id,
+        several => return Err(ambiguous(several)),
+    };
+    let warning = (listed.unreadable > 0).then(|| {
+        format!("the store has unreadable backups ({}), which may be newer; the log names them", listed.unreadable)
+    });
+    Ok(Chosen { manifest: catalogue::read(store, id).await?, warning })
+}
+
+/// Returns the newest allowed backup of each cluster and branch.
 ///
 /// A time after `now` comes from a machine whose clock was ahead. Such a backup is ignored if another one has later
 /// revisions of the same cluster. Otherwise revisions don't count: a cluster that was restored can have the same id, and
 /// continues from an earlier revision.
-pub fn choose(choice: &Choice, manifests: impl IntoIterator<Item = Manifest>, now: Timestamp) -> Option<Manifest> {
-    let allowed: Vec<Manifest> = manifests.into_iter().filter(|manifest| choice.allows(manifest)).collect();
-    let mut last_revisions: BTreeMap<&str, i64> = BTreeMap::new();
-    for manifest in allowed.iter().filter(|manifest| manifest.taken <= now) {
-        let last = last_revisions.entry(&manifest.cluster_id).or_default();
-        *last = manifest.revision.max(*last);
-    }
+fn candidates<'a>(choice: &Choice, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
+    let allowed = || newest_first.iter().filter(|entry| choice.allows(&entry.manifest));
     let is_outdated = |manifest: &Manifest| {
-        let last = last_revisions.get(manifest.cluster_id.as_str());
-        manifest.taken > now && last.is_some_and(|last| manifest.revision < *last)
+        let is_later = |other: &Manifest| {
+            other.history() == manifest.history() && other.taken <= now && other.revision > manifest.revision
+        };
+        manifest.taken > now && allowed().any(|other| is_later(&other.manifest))
     };
-    allowed.iter().filter(|manifest| !is_outdated(manifest)).max_by_key(|manifest| manifest.taken).cloned()
+    let mut seen = BTreeSet::new();
+    allowed().filter(|entry| !is_outdated(&entry.manifest) && seen.insert(entry.manifest.history())).collect()
+}
+
+fn missing(choice: &Choice, oldest: Option<&Entry>) -> Failure {
+    let message = match (oldest.map(|oldest| &oldest.manifest), &choice.cluster_id) {
+        (Some(Manifest { id, taken, revision, .. }), _) => format!(
+            "every backup is newer than the wanted time or revision; the oldest, {id}, was taken at {taken} at \
+             revision {revision}"
+        ),
+        (None, Some(id)) => {
+            format!("this store has no backup of cluster {id}; `quorate-backup list` shows those of other clusters")
+        }
+        (None, None) => "this store has no backup".to_owned(),
+    };
+    Failure { error: Reason::BackupMissing, message }
+}
+
+/// Lists as many candidates as fit into a message. The operator shows it too, so it also names the operator's field.
+fn ambiguous(candidates: &[&Entry]) -> Failure {
+    const MORE: &str = "; `quorate-backup list` shows more";
+    let mut message = format!(
+        "choose a backup with --id (on Kubernetes: select.id), because this store has backups of {} clusters; the \
+         newest of each",
+        candidates.len()
+    );
+    for (number, Entry { manifest, .. }) in candidates.iter().enumerate() {
+        let Manifest { id, cluster_id, taken, revision, database_bytes, .. } = manifest;
+        let branch = manifest.branch.as_ref().map(|branch| format!(", branch {branch}")).unwrap_or_default();
+        let (separator, size) = (if number == 0 { ':' } else { ';' }, size(*database_bytes));
+        let line = format!("{separator} {id} (cluster {cluster_id}{branch}, {taken:.0}, revision {revision}, {size})");
+        if message.len() + line.len() + MORE.len() > MESSAGE_CHARS_MAX {
+            message += MORE;
+            break;
+        }
+        message += &line;
+    }
+    Failure { error: Reason::BackupAmbiguous, message }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::{Compression, Encryption, Hash};
+    use crate::carry::{self, Arrived};
+    use crate::manifest::Compression;
+    use crate::seal::Seal;
 
-    fn manifest(second: i64, revision: i64, cluster_id: &str) -> Manifest {
+    fn entry(second: i64, revision: i64, cluster_id: &str) -> Entry {
         let taken = Timestamp::from_second(second).unwrap();
-        Manifest {
-            format: 1,
-            id: format!("{second}"),
-            cluster_id: cluster_id.into(),
-            member_id: "1".into(),
-            etcd_version: "3.7.3".into(),
-            started: taken,
-            taken,
-            finished: taken,
-            revision,
-            compact_revision: -1,
-            raft_term: 2,
-            keys: 1,
-            hash: Hash { hash: 1, revision, compact_revision: -1 },
-            database_bytes: 4096,
-            database_sha256: String::new(),
-            compression: Compression::None,
-            encryption: Encryption::None,
-            series: None,
-            parts: Vec::new(),
-        }
+        let arrived = Arrived { parts: Vec::new(), database_bytes: 4096, database_sha256: String::new() };
+        let seal = Seal { compression: Compression::None, recipients: Vec::new() };
+        let manifest = carry::tests::manifest(&second.to_string(), arrived, &seal);
+        let manifest = Manifest { cluster_id: cluster_id.into(), taken, revision, ..manifest };
+        Entry { manifest, stored_bytes: 0, is_complete: true, time: taken }
     }
 
-    fn chosen(choice: Choice) -> Option<String> {
-        let manifests = [manifest(30, 300, "a"), manifest(10, 100, "a"), manifest(20, 200, "a"), manifest(25, 50, "b")];
-        choose(&choice, manifests, Timestamp::MAX).map(|manifest| manifest.id)
+    /// Returns the ids of the candidates at the second 50.
+    fn ids(choice: &Choice, newest_first: &[Entry]) -> String {
+        let found = candidates(choice, newest_first, Timestamp::from_second(50).unwrap());
+        found.iter().map(|entry| &*entry.manifest.id).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn the_newest_backup_before_the_goal_is_chosen() {
+    fn the_newest_backup_of_each_cluster_before_the_goal_is_a_candidate() {
+        let entries = [entry(30, 300, "a"), entry(25, 50, "b"), entry(20, 200, "a"), entry(10, 100, "a")];
         let any = Choice::default;
-        let at = |second| Timestamp::from_second(second).ok();
-        for (choice, id) in [
-            (any(), Some("30")),
-            (Choice { id: Some("10".into()), ..any() }, Some("10")),
-            (Choice { id: Some("11".into()), ..any() }, None),
-            (Choice { cluster_id: Some("b".into()), ..any() }, Some("25")),
-            (Choice { at: at(24), ..any() }, Some("20")),
-            (Choice { at: at(25), cluster_id: Some("a".into()), ..any() }, Some("20")),
-            (Choice { at: at(9), ..any() }, None),
-            (Choice { at_revision: Some(200), cluster_id: Some("a".into()), ..any() }, Some("20")),
-            (Choice { at_revision: Some(199), cluster_id: Some("a".into()), ..any() }, Some("10")),
-            (Choice { id: Some("30".into()), at_revision: Some(199), ..any() }, None),
+        let of_a = || Choice { cluster_id: Some("a".into()), ..any() };
+        let at = |second| Some(When { time: Timestamp::from_second(second).unwrap(), is_now: false });
+        for (choice, wanted) in [
+            (any(), "30 25"),
+            (Choice { id: Some("10".into()), ..any() }, "10"),
+            (Choice { cluster_id: Some("b".into()), ..any() }, "25"),
+            (Choice { at: at(24), ..any() }, "20"),
+            (Choice { at: at(25), ..any() }, "25 20"),
+            (Choice { at: at(25), ..of_a() }, "20"),
+            (Choice { at: at(9), ..any() }, ""),
+            (Choice { at_revision: Some(200), ..of_a() }, "20"),
+            (Choice { at_revision: Some(199), ..of_a() }, "10"),
+            (Choice { id: Some("30".into()), at_revision: Some(199), ..any() }, ""),
         ] {
-            assert_eq!(chosen(choice.clone()).as_deref(), id, "{choice:?}");
+            assert_eq!(ids(&choice, &entries), wanted, "{choice:?}");
         }
     }
 
     #[test]
     fn a_backup_by_a_machine_whose_clock_was_ahead_is_not_the_newest() {
-        let now = Timestamp::from_second(50).unwrap();
-        let newest = |manifests: [Manifest; 2]| choose(&Choice::default(), manifests, now).map(|manifest| manifest.id);
-        let ahead = manifest(99, 100, "a");
-        assert_eq!(newest([ahead.clone(), manifest(20, 200, "a")]).as_deref(), Some("20"));
-        assert_eq!(newest([ahead.clone(), manifest(20, 90, "a")]).as_deref(), Some("99"));
-        assert_eq!(newest([ahead, manifest(20, 200, "b")]).as_deref(), Some("99"));
+        let newest = |other| ids(&Choice::default(), &[entry(99, 100, "a"), other]);
+        assert_eq!(newest(entry(20, 200, "a")), "20");
+        assert_eq!(newest(entry(20, 90, "a")), "99");
+        assert_eq!(newest(entry(20, 200, "b")), "99 20");
     }
 
     #[test]
     fn the_newest_backup_of_a_cluster_that_was_restored_with_the_same_id_has_an_earlier_revision() {
-        let after = [manifest(10, 100, "a"), manifest(20, 200, "a"), manifest(30, 150, "a")];
-        let now = Timestamp::from_second(50).unwrap();
-        assert_eq!(choose(&Choice::default(), after, now).map(|manifest| manifest.id).as_deref(), Some("30"));
+        assert_eq!(ids(&Choice::default(), &[entry(30, 150, "a"), entry(20, 200, "a")]), "30");
+    }
+
+    #[test]
+    fn the_list_of_choices_fits_into_a_report() {
+        let entries: Vec<Entry> = (0..100).map(|number| entry(number, 7, &format!("{number:x}"))).collect();
+        let message = ambiguous(&entries.iter().collect::<Vec<_>>()).message;
+        assert!(message.contains(": 0 (cluster 0, 1970-01-01T00:00:00Z, revision 7, 4 KiB); 1 ("), "{message}");
+        assert!(message.len() <= MESSAGE_CHARS_MAX && message.ends_with("shows more"), "{message}");
     }
 }

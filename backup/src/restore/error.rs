@@ -2,10 +2,8 @@ use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
 
-use jiff::Timestamp;
-
 use crate::changes::{ChunkStoreError, Reached};
-use crate::report::Reason;
+use crate::report::{Failure, Reason};
 use crate::store::{self, Cause};
 use crate::{carry, etcd};
 
@@ -16,6 +14,17 @@ pub enum Error {
     Folder { path: PathBuf, source: io::Error },
     #[error("{} has {free_bytes} bytes free, and {wanted_bytes} are needed: enlarge the volume", path.display())]
     NoSpace { path: PathBuf, free_bytes: u64, wanted_bytes: u64 },
+    #[error(
+        "{} already has a member, so nothing was restored: stop that member and move the folder away, or choose \
+         another --data-dir",
+        .0.display()
+    )]
+    MemberExists(PathBuf),
+    #[error(
+        "--at now would give each member other data: run `quorate-backup verify --at now`, and give the revision that \
+         it has reached to all members with --at-revision"
+    )]
+    Now,
     #[error("the snapshot can't be read")]
     Snapshot(#[from] quorate_format::bbolt::Error),
     #[error(transparent)]
@@ -28,7 +37,7 @@ pub enum Error {
     Missing(Reached),
     #[error(transparent)]
     Connect(#[from] etcd::Error),
-    #[error("the member returned an error: {}", .0.message())]
+    #[error("the member returned an error: {}", etcd::explain(.0))]
     Call(tonic::Status),
     #[error("the snapshot {name} can't be read from the store")]
     File { name: String, source: Cause },
@@ -49,8 +58,7 @@ pub enum Error {
 
 fn missing(reached: &Reached) -> String {
     let revision = reached.revision;
-    let time = reached.unix_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    match time {
+    match reached.time() {
         Some(time) => {
             format!("changes are missing: the last revision that can be reached is {revision}, the last time {time}")
         }
@@ -58,9 +66,14 @@ fn missing(reached: &Reached) -> String {
     }
 }
 
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::new(error.reason(), &error)
+    }
+}
+
 impl Error {
     pub fn reason(&self) -> Reason {
-        use tonic::Code;
         if self.is_full() {
             return Reason::NoSpace;
         }
@@ -68,7 +81,9 @@ impl Error {
             Self::Made(quorate_restore::Error::Members(_) | quorate_restore::Error::BumpTooFar { .. }) => {
                 Reason::InvalidArguments
             }
-            Self::Connect(etcd::Error::Address { .. } | etcd::Error::Certificates(_)) => Reason::InvalidArguments,
+            Self::Connect(error) => error.reason(),
+            Self::MemberExists(_) => Reason::MemberExists,
+            Self::Now => Reason::InvalidArguments,
             Self::NoSpace { .. } => Reason::NoSpace,
             Self::Authentication { .. } => Reason::InvalidArguments,
             Self::Carry(error) => error.reason(),
@@ -79,10 +94,8 @@ impl Error {
             Self::Change(error) => {
                 error.downcast_ref::<ChunkStoreError>().map_or(Reason::Other, ChunkStoreError::reason)
             }
-            Self::Call(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
-                Reason::ClusterDenied
-            }
-            Self::Connect(etcd::Error::Connect { .. }) | Self::Call(_) | Self::Cut => Reason::ClusterUnavailable,
+            Self::Call(status) => etcd::reason(status),
+            Self::Cut => Reason::ClusterUnavailable,
             Self::Folder { .. } | Self::Made(_) | Self::GivenUp => Reason::Other,
         }
     }

@@ -17,7 +17,7 @@ const SPOOL: &str = "quorate-restore.spool";
 /// The data folder of one new member. The flags are those of etcd.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Folder {
-    /// Data folder of the new member; left unchanged if it already has a member
+    /// Data folder of the new member; it must not have a member yet
     #[arg(long, value_name = "FOLDER")]
     pub data_dir: PathBuf,
 
@@ -36,6 +36,10 @@ pub struct Folder {
     /// Peer URLs of the new member, separated by commas
     #[arg(long, value_name = "LIST")]
     pub initial_advertise_peer_urls: String,
+
+    /// Succeed without changing anything if the data folder already has a member
+    #[arg(long)]
+    pub idempotent: bool,
 
     /// `existing` if the member has served before. If its folder is empty then, its data is lost, and older data must
     /// not take its place. The operator sets this
@@ -57,6 +61,8 @@ pub struct Prepared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Made {
     pub written: Written,
+    /// Id of the new cluster.
+    pub cluster_id: u64,
     pub database_bytes: u64,
     /// The last change applied. `None` if no time or revision was asked for.
     pub reached: Option<Reached>,
@@ -70,8 +76,13 @@ impl Folder {
     }
 
     /// Returns whether the folder must stay as it is, because it has a member or its member has served before.
-    pub fn is_taken(&self) -> bool {
-        self.member().is_some() || self.member_state.as_deref() == Some("existing")
+    /// That is an error, unless the caller expects it: the operator's init container runs again with each pod.
+    pub fn is_taken(&self) -> Result<bool, Error> {
+        match self.member() {
+            Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),
+            Some(_) => Err(Error::MemberExists(self.data_dir.clone())),
+            None => Ok(self.member_state.as_deref() == Some("existing")),
+        }
     }
 
     /// Checks the flags, locks the data folder, and removes what a killed run has left. Returns `None` if the folder
@@ -79,14 +90,14 @@ impl Folder {
     pub fn prepare(&self) -> Result<Option<Prepared>, Error> {
         let Self { data_dir, name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
         let cluster = Cluster::from_flags(initial_cluster, initial_cluster_token, initial_advertise_peer_urls, name)?;
-        if self.is_taken() {
+        if self.is_taken()? {
             return Ok(None);
         }
         let unusable = |source| Error::Folder { path: data_dir.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
         let folders = Folders::lock(data_dir, None)?;
         // The process that held the lock before may have made the member.
-        if self.member().is_some() {
+        if self.is_taken()? {
             return Ok(None);
         }
         let spool = data_dir.join(SPOOL);
@@ -97,6 +108,10 @@ impl Folder {
 }
 
 impl Prepared {
+    pub fn has_peers(&self) -> bool {
+        self.cluster.members.len() > 1
+    }
+
     /// Checks that the volume has enough free space. Must be called before anything is downloaded.
     pub fn check_space(&self, database_bytes: u64, changes_bytes: u64) -> Result<(), Error> {
         space::check(&self.data_dir, space::wanted_bytes(database_bytes, changes_bytes))
@@ -110,6 +125,7 @@ impl Prepared {
         remaining_ttl_s: Option<i64>,
         replay: Option<Replay>,
     ) -> Result<Made, Error> {
+        tracing::info!(path = %self.data_dir.display(), "writing the data folder");
         let made = tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
         made.await.unwrap_or(Err(Error::GivenUp))
     }
@@ -135,7 +151,7 @@ impl Prepared {
         remove_spool(&self.spool).map_err(unusable)?;
         staging.publish()?;
         let database_bytes = fs::metadata(self.data_dir.join("member/snap/db")).map_err(unusable)?.len();
-        Ok(Made { written, database_bytes, reached })
+        Ok(Made { written, cluster_id: self.cluster.id, database_bytes, reached })
     }
 }
 

@@ -10,7 +10,7 @@ mod replay;
 pub mod snapshot;
 mod space;
 
-pub use choose::{Choice, choose};
+pub use choose::{Choice, Chosen, When, choose};
 pub use error::Error;
 pub use folder::{Folder, Made, Prepared, refuse_authentication};
-pub use replay::{Base, Replay, reach};
+pub use replay::{Base, Replay, await_recorder, reach};

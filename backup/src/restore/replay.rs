@@ -1,7 +1,9 @@
 use std::collections::VecDeque;
 use std::error::Error as StdError;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use jiff::Timestamp;
 use quorate_format::bbolt::{self, Reader};
 use quorate_format::revision::RevisionKey;
 use quorate_restore::database::{Change, Changes};
@@ -17,6 +19,11 @@ const WAITING_MAX: usize = 1;
 
 /// TTL of a lease that had ended before the recorder could ask for its TTL. Its keys are deleted when it expires.
 const LOST_LEASE_TTL_S: i64 = 60;
+
+/// A recorder whose last stored moment is older than this counts as stopped. While nothing is written to the cluster, a
+/// recorder stores a chunk at least once a minute.
+const RECORDER_SILENCE_MS: i64 = 75_000;
+const RECORDER_POLL: Duration = Duration::from_secs(1);
 
 /// The end of a snapshot, after which changes are applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +112,25 @@ pub async fn reach(chunk_store: ChunkStore, base: &Base, goal: Goal) -> Result<R
         replay.finish().map_err(Error::Missing)
     });
     read.await.unwrap_or(Err(Error::GivenUp))
+}
+
+/// If `goal` is a time that has only just passed, waits until a running recorder has stored the changes up to it.
+/// `revision` is that of the backup. Errors are left to the caller, which reads the same changes.
+pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, goal: Goal) {
+    let Goal::UnixMs(goal_ms) = goal else { return };
+    let age_ms = |unix_ms: i64| Timestamp::now().as_millisecond().saturating_sub(unix_ms);
+    let mut is_logged = false;
+    while (0..RECORDER_SILENCE_MS).contains(&age_ms(goal_ms)) {
+        let Err(Error::Missing(reached)) = reach(chunk_store.clone(), &Base::at(revision), goal).await else { return };
+        if reached.unix_ms.is_none_or(|unix_ms| age_ms(unix_ms) > RECORDER_SILENCE_MS) {
+            return;
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::info!(reached = reached.revision, "waiting for the recorder to store the changes up to this time");
+        }
+        revision = reached.revision;
+        tokio::time::sleep(RECORDER_POLL).await;
+    }
 }
 
 /// Must be called on a thread for blocking work.

@@ -4,18 +4,20 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::{Stream, TryStreamExt};
+use futures::{Stream, stream};
 use object_store::path::Path as Location;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
 use quorate_format::private_file;
 use quorate_proto::etcdserverpb::{SnapshotRequest, StatusRequest, maintenance_client::MaintenanceClient};
 use sha2::{Digest, Sha256};
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tokio_stream::StreamExt as _;
-use tonic::transport::Channel;
 
 use super::Error;
+use crate::etcd::Session;
+use crate::progress::Progress;
+use crate::seal::PART_BYTES;
 use crate::store::Cause;
 
 const CHECKSUM_BYTES: usize = 32;
@@ -32,8 +34,8 @@ pub struct About {
     pub database_bytes: u64,
 }
 
-pub async fn about(member: Channel) -> Result<About, Error> {
-    let mut client = MaintenanceClient::new(member);
+pub async fn about(member: &Session) -> Result<About, Error> {
+    let mut client = MaintenanceClient::new(member.transport());
     let answer = tokio::time::timeout(ANSWER_LIMIT, client.status(StatusRequest {}))
         .await
         .map_err(|_| Error::Cut)?
@@ -46,25 +48,39 @@ pub async fn about(member: Channel) -> Result<About, Error> {
 
 /// Downloads a member's snapshot, checks its checksum, and writes the database without it. Doesn't sync the file, which
 /// is only temporary.
-pub async fn fetch(member: Channel, path: &Path) -> Result<(), Error> {
-    let mut client = MaintenanceClient::new(member);
+pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
+    let mut client = MaintenanceClient::new(member.transport());
     let pieces =
         tokio::time::timeout(SILENCE_LIMIT, client.snapshot(SnapshotRequest {})).await.map_err(|_| Error::Cut)?;
     let pieces = pieces.map_err(Error::Call)?.into_inner();
     let pieces = pieces.map(|piece| piece.map(|piece| piece.blob).map_err(Error::Call));
-    write(pieces.timeout(SILENCE_LIMIT).map(|piece| piece.map_err(|_| Error::Cut)?), path).await
+    write(pieces.timeout(SILENCE_LIMIT).map(|piece| piece.map_err(|_| Error::Cut)?), None, path).await
 }
 
-/// Downloads a snapshot file from a store, and writes its database.
+/// Downloads a snapshot file from a store, and writes its database. Reads it in ranges, because the time limit of a
+/// request includes its body.
 pub async fn carry(store: &dyn ObjectStore, name: &str, path: &Path) -> Result<(), Error> {
     let failed = |error| Error::File { name: name.to_owned(), source: Cause(error) };
-    let found = store.get(&Location::from(name)).await.map_err(failed)?;
+    let location = &Location::from(name);
+    let found = &store.head(location).await.map_err(failed)?;
+    let pieces = stream::iter((0..found.size).step_by(PART_BYTES)).then(|start| async move {
+        let range = start..found.size.min(start + PART_BYTES as u64);
+        // The file may be replaced during the download.
+        let options = GetOptions::new().with_range(Some(range)).with_if_match(found.e_tag.clone());
+        store.get_opts(location, options).await.map_err(failed)?.bytes().await.map_err(failed)
+    });
     // A file in the store isn't complete later, unlike an interrupted answer of a member.
     let whole = |error| if matches!(error, Error::Cut) { Error::Checksum } else { error };
-    write(found.into_stream().map_err(failed), path).await.map_err(whole)
+    write(pieces, Some(found.size), path).await.map_err(whole)
 }
 
-async fn write<P: AsRef<[u8]>>(pieces: impl Stream<Item = Result<P, Error>>, path: &Path) -> Result<(), Error> {
+async fn write<P: AsRef<[u8]>>(
+    pieces: impl Stream<Item = Result<P, Error>>,
+    total_bytes: Option<u64>,
+    path: &Path,
+) -> Result<(), Error> {
+    let mut progress = Progress::begin("downloading the snapshot", total_bytes);
+    let pieces = pieces.map(|piece| piece.inspect(|piece| progress.add(piece.as_ref().len())));
     let file = private_file::create(path).map_err(|source| Error::Folder { path: path.to_owned(), source })?;
     let written = write_to(File::from_std(file), pieces, path).await;
     if written.is_err() {
@@ -109,7 +125,7 @@ mod tests {
     #[tokio::test]
     async fn a_file_without_its_checksum_or_with_another_is_refused() {
         let (store, folder) = (InMemory::new(), tempfile::tempdir().unwrap());
-        let database = vec![7_u8; 100_000];
+        let database = vec![7_u8; PART_BYTES - 10];
         let checksum = Sha256::digest(&database);
         let whole = [&database[..], &checksum[..]].concat();
         let altered = [&[8][..], &whole[1..]].concat();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{
@@ -61,6 +62,11 @@ pub enum Error {
     Authority { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
     #[error("{url} can't be used")]
     Options { url: String, source: Cause },
+    #[error(
+        "the folder {} doesn't exist: mount its volume or correct --store; `take --create-store` makes a new store",
+        .0.display()
+    )]
+    Missing(PathBuf),
     #[error("{url} can't be used")]
     Folder { url: String, source: std::io::Error },
     #[error(
@@ -85,7 +91,7 @@ impl Error {
             }
             Self::Retained { .. } => Reason::StoreDenied,
             Self::TooLarge { .. } => Reason::BackupDamaged,
-            Self::Folder { source, .. } if source.kind() == std::io::ErrorKind::NotFound => Reason::StoreMissing,
+            Self::Missing(_) => Reason::StoreMissing,
             Self::Folder { .. } => Reason::StoreDenied,
             Self::Object { source, .. } => reason(&source.0),
         }
@@ -121,19 +127,38 @@ const DENIED: &[&str] = &[
     "ExpiredToken",
 ];
 
+/// What to do if the folder of a `file://` store doesn't exist. Buckets are never created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfMissing {
+    /// The folder may belong to a volume that isn't mounted.
+    Fail,
+    Create,
+}
+
 /// Opens a store. The names of its objects are relative to the URL's path.
-pub fn open(arguments: &StoreArguments) -> Result<Arc<dyn ObjectStore>, Error> {
+pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Error> {
     let StoreArguments { store: url, store_option: options, store_ca_file } = arguments;
     let bad = |why: String| Error::Url { url: url.clone(), why };
-    let parsed: url::Url =
+    let mut parsed: url::Url =
         url.parse().map_err(|_| bad("it isn't a URL, such as s3://BUCKET/PREFIX or file:///FOLDER".to_owned()))?;
+    // Scripts that join parts of a URL often double a slash.
+    let segments: Vec<&str> = parsed.path().split('/').filter(|segment| !segment.is_empty()).collect();
+    let plain = format!("/{}", segments.join("/"));
+    parsed.set_path(&plain);
     let (scheme, path) = ObjectStoreScheme::parse(&parsed).map_err(|error| bad(error.to_string()))?;
     let unusable = |error| Error::Options { url: url.clone(), source: Cause(error) };
     let client = client(store_ca_file.as_ref())?;
     let retry = RetryConfig { backoff: BackoffConfig::default(), max_retries: TRIES, retry_timeout: RETRY_LIMIT };
     macro_rules! configured {
-        ($builder:path, $finish:expr) => {{
-            let mut builder = <$builder>::from_env().with_url(url).with_client_options(client).with_retry(retry);
+        ($builder:path, $key:ident, $prefix:literal, $finish:expr) => {{
+            let builder = <$builder>::from_env().with_url(parsed.as_str()).with_retry(retry);
+            // This replaces all options of the HTTP client, so those from the environment are set again.
+            let mut builder = builder.with_client_options(client);
+            for (name, value) in variables($prefix) {
+                if let Ok(key @ $key::Client(_)) = name.parse::<$key>() {
+                    builder = builder.with_config(key, value);
+                }
+            }
             for (key, value) in options {
                 let known =
                     key.parse().map_err(|_| bad(format!("--store-option {key} is unknown for this kind of store")))?;
@@ -146,14 +171,26 @@ pub fn open(arguments: &StoreArguments) -> Result<Arc<dyn ObjectStore>, Error> {
         ObjectStoreScheme::AmazonS3 => {
             let bucket = parsed.host_str().unwrap_or_default();
             let finish = |builder| checked(in_partition(builder, bucket));
-            configured!(AmazonS3Builder, finish)
+            configured!(AmazonS3Builder, AmazonS3ConfigKey, "AWS_", finish)
         }
-        ObjectStoreScheme::GoogleCloudStorage => configured!(object_store::gcp::GoogleCloudStorageBuilder, identity),
-        ObjectStoreScheme::MicrosoftAzure => configured!(MicrosoftAzureBuilder, with_plain_authority),
-        ObjectStoreScheme::Local => return folder(url, &parsed),
+        ObjectStoreScheme::GoogleCloudStorage => {
+            configured!(GoogleCloudStorageBuilder, GoogleConfigKey, "GOOGLE_", identity)
+        }
+        ObjectStoreScheme::MicrosoftAzure => {
+            configured!(MicrosoftAzureBuilder, AzureConfigKey, "AZURE_", with_plain_authority)
+        }
+        ObjectStoreScheme::Local => return folder(url, &parsed, if_missing),
         _ => return Err(bad("begin it with s3://, gs://, az:// or file:///".to_owned())),
     };
     Ok(if path.as_ref().is_empty() { store } else { Arc::new(PrefixStore::new(store, path)) })
+}
+
+/// Returns the environment variables that begin with `prefix`, with their names in lower case.
+fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(move |(name, value)| {
+        let name = name.to_str().filter(|name| name.starts_with(prefix))?;
+        Some((name.to_ascii_lowercase(), value.into_string().ok()?))
+    })
 }
 
 /// Adds a checksum to each upload. Amazon requires one if the bucket locks its objects by default. Other services may not support it.
@@ -196,13 +233,17 @@ fn with_plain_authority(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder
 }
 
 /// Opens a folder as a store. It syncs each write before it returns.
-fn folder(url: &str, parsed: &url::Url) -> Result<Arc<dyn ObjectStore>, Error> {
+fn folder(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Error> {
     let unusable = |source| Error::Folder { url: url.to_owned(), source };
     let path = parsed.to_file_path().map_err(|()| Error::Url {
         url: url.to_owned(),
         why: "it isn't the path of a folder, such as file:///FOLDER".to_owned(),
     })?;
-    std::fs::create_dir_all(&path).map_err(unusable)?;
+    match if_missing {
+        IfMissing::Create => std::fs::create_dir_all(&path).map_err(unusable)?,
+        IfMissing::Fail if path.try_exists().map_err(unusable)? => {}
+        IfMissing::Fail => return Err(Error::Missing(path)),
+    }
     let store = object_store::local::LocalFileSystem::new_with_prefix(&path);
     let store = store.map_err(|error| Error::Options { url: url.to_owned(), source: Cause(error) })?;
     Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
@@ -245,8 +286,8 @@ pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> ob
     let create = || store.put_opts(path, bytes.clone().into(), PutMode::Create.into());
     match create().await {
         Err(error @ object_store::Error::AlreadyExists { .. }) => same_or(error, store, path, bytes).await,
-        // `aws_conditional_put=disabled` is set. The check below is safe only if no other program writes these objects.
-        Err(object_store::Error::NotImplemented { .. }) => match store.head(path).await {
+        // The check below is safe only if no other program writes these objects.
+        Err(error) if lacks_exclusive_create(&error) => match store.head(path).await {
             Ok(_) => {
                 let source = "another object with this name exists".into();
                 let error = object_store::Error::AlreadyExists { path: path.to_string(), source };
@@ -257,6 +298,15 @@ pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> ob
         },
         put => put.map(drop),
     }
+}
+
+/// Returns whether `aws_conditional_put=disabled` is set, or the folder's file system has no hard links, such as SMB.
+fn lacks_exclusive_create(error: &object_store::Error) -> bool {
+    let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |cause| cause.source());
+    let code = causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error());
+    let is_folder = matches!(error, object_store::Error::Generic { store: "LocalFileSystem", .. });
+    matches!(error, object_store::Error::NotImplemented { .. })
+        || (is_folder && matches!(code, Some(libc::EOPNOTSUPP | libc::EPERM | libc::ENOSYS)))
 }
 
 /// Returns `Ok` if the existing object has these bytes, because an earlier attempt may have written it. Returns `error`
@@ -321,7 +371,7 @@ mod tests {
             ("ftp://host/x", &[], "invalid --store ftp://host/x"),
             ("s3://bucket/x", &[("colour", "red")], "--store-option colour is unknown"),
         ] {
-            let error = open(&arguments(url, options)).map(drop).unwrap_err();
+            let error = open(&arguments(url, options), IfMissing::Fail).map(drop).unwrap_err();
             assert!(error.to_string().contains(words), "{error}");
             assert_eq!(error.reason(), Reason::InvalidArguments);
         }
@@ -363,8 +413,9 @@ mod tests {
     #[tokio::test]
     async fn an_object_in_a_folder_is_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
-        let url = format!("file://{}/a/b", folder.path().display());
-        let store = open(&arguments(&url, &[])).unwrap();
+        let url = format!("file://{}/a//b/", folder.path().display());
+        assert_eq!(open(&arguments(&url, &[]), IfMissing::Fail).unwrap_err().reason(), Reason::StoreMissing);
+        let store = open(&arguments(&url, &[]), IfMissing::Create).unwrap();
         put_new(&*store, "x/y", Bytes::from_static(b"1")).await.unwrap();
         let again = put_new(&*store, "x/y", Bytes::from_static(b"2")).await.unwrap_err();
         assert_eq!(again.reason(), Reason::BackupExists);

@@ -53,9 +53,9 @@ fn request(method: Method, url: String, headers: &[(&str, &str)], body: &str) ->
 /// A running server that emulates the storage of a cloud.
 struct Server {
     // Declared first, so that the process ends before its folder is removed.
-    _process: Process,
+    process: Process,
     port: Port,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Server {
@@ -73,7 +73,7 @@ impl Server {
         })
         .await
         .unwrap();
-        Server { _process: process, port, _folder: folder }
+        Server { process, port, folder }
     }
 
     async fn s3(keeps_versions: bool) -> Server {
@@ -176,8 +176,40 @@ async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
         } else {
             assert!(trouble.contains("an object lock or a retention rule of the store protects it"), "{second:#}");
             assert_eq!(backups.ids().await, ["second", "first"]);
+            let prune = [vec!["prune".to_owned(), "--keep-last=1".to_owned()], backups.store.clone()].concat();
+            let refused = backups.program.run(&prune).await.unwrap();
+            assert!(refused.code == 1 && refused.stdout.contains("StoreDenied"), "{refused:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_snapshot_file_is_downloaded_in_ranges() {
+    let (cluster, server) = (cluster().await, Server::s3(false).await);
+    let mut client = cluster.client().await.unwrap();
+    for number in 0..9 {
+        client.put(format!("large/{number}"), vec![7; 1 << 20], None).await.unwrap();
+    }
+    server.ask_s3(Method::PUT, "/backups", &[], "").await;
+    let file = server.folder.path().join("buckets/backups/saved.db");
+    let etcdctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
+
+    let options = [format!("aws_endpoint={}", server.port.url()), "aws_allow_http=true".to_owned()];
+    let owner = [("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+    let flags = "--snapshot=saved.db --name=a --initial-cluster=a=http://127.0.0.1:1 --initial-cluster-token=t \
+        --initial-advertise-peer-urls=http://127.0.0.1:1";
+    let folder = format!("--data-dir={}", cluster.folder().join("restored").display());
+    let flags = flags.split(' ').map(str::to_owned).chain([folder]).collect();
+    let report = Backups::new("s3://backups", &options, &owner).run("restore", flags).await;
+    assert_eq!(report[0]["restored"]["keys"], 10);
+    // Each range has its own time limit. 206 is the status of a partial answer.
+    wait::until("two ranges in the store's log", LIMIT, async || {
+        let log = server.process.log();
+        Ok(if log.matches("| 206 |").count() == 2 { Look::Yes(()) } else { Look::NotYet(log) })
+    })
+    .await
+    .unwrap();
 }
 
 #[tokio::test]

@@ -218,3 +218,19 @@ async fn a_store_is_reached_through_a_proxy() {
     let asked = cloud.list(folder.path(), &store, &variables).await;
     has(&asked[0], &[&format!("GET {}/backups?", elsewhere.url())]);
 }
+
+#[tokio::test]
+async fn variables_set_the_options_of_the_http_client() {
+    let folder = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(folder.path()).await;
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "user".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "not-a-secret".to_owned()),
+        ("AWS_ENDPOINT", cloud.port.url()),
+        ("AWS_ALLOW_HTTP", "true".to_owned()),
+    ];
+    for store in ["s3://backups/ns/sample", "s3://backups//ns//sample/"] {
+        let asked = cloud.list(folder.path(), &[format!("--store={store}")], &variables).await;
+        has(&asked[0], &["GET /backups?", "prefix=ns%2Fsample%2Fbackups%2F"]);
+    }
+}

@@ -2,6 +2,7 @@
 //! run at any time.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
+mod backups;
 mod buckets;
 mod clouds;
 mod cluster;

@@ -170,6 +170,14 @@ fn a_first_revision_in_fragments_is_not_recorded_again() {
 }
 
 #[test]
+fn a_lease_that_was_stored_without_its_ttl_is_in_the_next_chunk_too() {
+    let mut gatherer = gatherer(None);
+    gatherer.take(response(5, vec![put(4, "a", 0), put(5, "a", 9)]), 100).unwrap();
+    assert_eq!(open(gatherer.cut_without_ttls()).leases, [Lease { id: 9, ttl_s: 0 }]);
+    assert_eq!((gatherer.resume(), gatherer.unknown_leases()), (5, vec![9]));
+}
+
+#[test]
 fn a_lease_is_recorded_once() {
     let mut gatherer = gatherer(None);
     gatherer.take(response(6, vec![put(4, "a", 8), put(5, "a", 9), put(6, "b", 9)]), 100).unwrap();

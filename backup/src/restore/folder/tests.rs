@@ -14,7 +14,15 @@ fn folder(data_dir: PathBuf) -> Folder {
     let initial_advertise_peer_urls = "http://127.0.0.1:2380".to_owned();
     let initial_cluster = format!("a={initial_advertise_peer_urls}");
     let member_state = None;
-    Folder { data_dir, name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, member_state }
+    Folder {
+        data_dir,
+        name,
+        initial_cluster,
+        initial_cluster_token,
+        initial_advertise_peer_urls,
+        idempotent: false,
+        member_state,
+    }
 }
 
 fn row(main: i64) -> (Vec<u8>, Vec<u8>) {
@@ -87,7 +95,8 @@ async fn a_folder_has_the_rows_of_the_backup_and_of_the_changes() {
         assert_eq!(rows(&folder), (2..=last).map(row).collect::<Vec<_>>());
         assert_eq!(names(&folder.data_dir), ["member"]);
         // A second run changes nothing.
-        assert!(folder.prepare().unwrap().is_none());
+        assert!(matches!(folder.prepare(), Err(Error::MemberExists(_))));
+        assert!(Folder { idempotent: true, ..folder }.prepare().unwrap().is_none());
     }
 }
 

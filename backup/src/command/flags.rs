@@ -1,0 +1,167 @@
+//! Flags that several commands share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use object_store::ObjectStore;
+
+use crate::etcd::{self, Members, User};
+use crate::layout;
+use crate::manifest::Compression;
+use crate::report::{Failure, Reason};
+use crate::seal::{Keys, Seal};
+use crate::store::{self, IfMissing, StoreArguments};
+
+/// The same as etcdctl's.
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+
+/// The members of a cluster, with the flags and variables of etcdctl.
+#[derive(Args)]
+pub struct MemberArguments {
+    /// Client addresses of the members, as HOST:PORT or URLs, separated by commas; default: 127.0.0.1:2379
+    #[arg(long, env = "ETCDCTL_ENDPOINTS", hide_env_values = true, value_name = "URLS", value_delimiter = ',')]
+    endpoints: Vec<String>,
+    /// CA certificates to verify the members with
+    #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE", value_parser = path())]
+    cacert: Option<PathBuf>,
+    /// Client certificate
+    #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE", value_parser = path(), requires = "key")]
+    cert: Option<PathBuf>,
+    /// Private key of --cert
+    #[arg(long, env = "ETCDCTL_KEY", value_name = "FILE", value_parser = path(), requires = "cert")]
+    key: Option<PathBuf>,
+    /// User with the role root, if authentication is enabled
+    #[arg(long, env = "ETCDCTL_USER", hide_env_values = true, value_name = "NAME[:PASSWORD]")]
+    user: Option<String>,
+    /// Password of --user. Prefer the variable: other users of the machine can see flags
+    #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true, allow_hyphen_values = true)]
+    password: Option<String>,
+}
+
+/// Accepts an empty path too. It counts as not set, because templates write one.
+fn path() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
+}
+
+impl MemberArguments {
+    pub fn members(&self) -> Result<Members, Failure> {
+        let is_empty = |path: &PathBuf| path.as_os_str().is_empty();
+        let pair = self.cert.clone().zip(self.key.clone()).filter(|(cert, key)| !is_empty(cert) || !is_empty(key));
+        let authorities = self.cacert.clone().filter(|path| !is_empty(path));
+        // The operator passes an empty list while a cluster has no members. That must not select the default.
+        let endpoints =
+            if self.endpoints.is_empty() { vec![DEFAULT_ENDPOINT.to_owned()] } else { self.endpoints.clone() };
+        Ok(Members { endpoints, authorities, pair, user: self.user()? })
+    }
+
+    fn user(&self) -> Result<Option<User>, Failure> {
+        // A Secret that was made from a file often ends with a line break.
+        let [user, password] =
+            [&self.user, &self.password].map(|text| text.as_deref().unwrap_or_default().trim_end_matches(['\r', '\n']));
+        if user.is_empty() {
+            return Ok(None);
+        }
+        let given = if password.is_empty() { user.split_once(':') } else { Some((user, password)) };
+        let (name, password) = given.ok_or_else(|| Failure {
+            error: Reason::InvalidArguments,
+            message: "the user has no password: set ETCDCTL_PASSWORD or --password, or use --user NAME:PASSWORD".into(),
+        })?;
+        Ok(Some(User { name: name.to_owned(), password: password.to_owned() }))
+    }
+}
+
+/// A store, and the keys to decrypt what it contains.
+#[derive(Args)]
+pub struct At {
+    #[command(flatten)]
+    store: StoreArguments,
+    /// File with age private keys (AGE-SECRET-KEY-…), to decrypt backups
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    identity_file: Option<PathBuf>,
+}
+
+impl At {
+    pub fn open(&self) -> Result<Arc<dyn ObjectStore>, Failure> {
+        self.open_or_create(false)
+    }
+
+    pub fn open_or_create(&self, may_create: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
+        let if_missing = if may_create { IfMissing::Create } else { IfMissing::Fail };
+        store::open(&self.store, if_missing).map_err(|error| Failure::new(error.reason(), &error))
+    }
+
+    pub fn keys(&self) -> Result<Keys, Failure> {
+        let path = self.identity_file.as_deref().filter(|path| !path.as_os_str().is_empty());
+        Keys::read(path).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
+    }
+}
+
+/// A cluster, and the store to which its data is written.
+#[derive(Args)]
+pub struct Target {
+    #[command(flatten)]
+    pub at: At,
+    /// Create the folder of a file:// store if it doesn't exist
+    #[arg(long)]
+    create_store: bool,
+    #[command(flatten)]
+    pub members: MemberArguments,
+    /// ID of the cluster in hexadecimal; members of another cluster are refused. Default: that of the members
+    #[arg(long, value_name = "HEX", value_parser = etcd::parse_id)]
+    pub cluster_id: Option<u64>,
+    /// Name for a copy of a cluster that has the original's ID. Their backups and changes are kept apart
+    #[arg(long, value_name = "NAME", value_parser = layout::parse_branch)]
+    pub branch: Option<String>,
+    /// age public key to encrypt with; can be repeated. Without it, nothing is encrypted
+    #[arg(long, value_name = "AGE1…")]
+    recipient: Vec<String>,
+}
+
+impl Target {
+    /// Opens the store. The operator's folder is always created, because Kubernetes has mounted its volume.
+    pub fn open(&self, is_operator: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
+        self.at.open_or_create(self.create_store || is_operator)
+    }
+
+    pub fn seal(&self, compression: Compression) -> Result<Seal, Failure> {
+        Seal::new(compression, &self.recipient).map_err(|error| Failure::new(Reason::InvalidArguments, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        target: Target,
+    }
+
+    fn parse(flags: &[&str]) -> Target {
+        Line::try_parse_from([&["backup", "--store=memory:"], flags].concat()).unwrap().target
+    }
+
+    #[test]
+    fn an_empty_path_counts_as_not_set() {
+        let target = parse(&["--cacert=", "--cert=", "--key=", "--identity-file="]);
+        let members = target.members.members().unwrap();
+        assert!(members.authorities.is_none() && members.pair.is_none());
+        assert!(target.at.keys().is_ok_and(|keys| keys.identities.is_empty()));
+    }
+
+    #[test]
+    fn a_password_is_read_as_by_etcdctl_and_is_not_shown() {
+        let members = |flags: &[&str]| parse(flags).members.members();
+        for flags in [&["--user=root:hush:1"][..], &["--user=root", "--password=hush:1\n"]] {
+            let members = members(flags).unwrap();
+            assert!(!format!("{members:?}").contains("hush"));
+            assert_eq!(members.user, Some(User { name: "root".to_owned(), password: "hush:1".to_owned() }));
+        }
+        assert_eq!(members(&["--user=root"]).unwrap_err().error, Reason::InvalidArguments);
+    }
+}

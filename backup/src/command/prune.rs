@@ -1,0 +1,89 @@
+//! The commands that delete backups.
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::flags::At;
+use crate::catalogue::{self, Pruned, Scope};
+use crate::report::Failure;
+use crate::retention::Retention;
+use crate::{etcd, layout};
+
+/// Maximum sizes of the list of deleted backups and of an error's text. The other fields of the report of `take` have up
+/// to 1,300 bytes, and JSON can double the size of a text.
+const IDS_BYTES_MAX: usize = 1600;
+pub(super) const TROUBLE_BYTES_MAX: usize = 500;
+
+/// Deletes old backups that --keep-last and --keep-for don't keep
+#[derive(clap::Args)]
+pub struct Prune {
+    #[command(flatten)]
+    at: At,
+    /// Prune only the backups of this cluster (ID in hexadecimal); default: each cluster separately
+    #[arg(long, value_name = "HEX", value_parser = etcd::plain_id)]
+    cluster_id: Option<String>,
+    #[command(flatten)]
+    retention: Retention,
+}
+
+/// Deletes one backup
+#[derive(clap::Args)]
+pub struct Delete {
+    #[command(flatten)]
+    at: At,
+    /// Name of the backup
+    #[arg(long, value_parser = layout::parse_id)]
+    pub id: String,
+    /// Succeed if the backup doesn't exist
+    #[arg(long)]
+    idempotent: bool,
+}
+
+impl Prune {
+    pub async fn run(self) -> Result<Value, Failure> {
+        let Self { at, cluster_id, retention } = self;
+        let scope = cluster_id.as_deref().map_or(Scope::All, Scope::Cluster);
+        let pruned = catalogue::prune(&*at.open()?, scope, retention, Timestamp::now()).await?;
+        pruned.trouble.clone().map_or_else(|| Ok(report(&pruned)), Err)
+    }
+}
+
+impl Delete {
+    pub async fn run(self, is_operator: bool) -> Result<Value, Failure> {
+        let Self { at, id, idempotent } = self;
+        // The operator also deletes backups that have failed before they created the folder.
+        let store = at.open_or_create(is_operator)?;
+        if !idempotent && !is_operator && !catalogue::exists(&*store, &id).await? {
+            return Err(catalogue::Error::Missing(id).into());
+        }
+        catalogue::delete(&*store, &id).await?;
+        Ok(json!({"deleted": id}))
+    }
+}
+
+/// Returns the report's fields about pruning. `prunedIds` has only as many ids as fit; `pruned` counts all.
+pub(super) fn report(pruned: &Pruned) -> Value {
+    let mut report = json!({"pruned": pruned.ids.len(), "pruneTrouble": null, "catalogue": pruned.left.summary()});
+    let mut bytes = 0;
+    let fitting = pruned.ids.iter().take_while(|id| {
+        bytes += id.len() + r#""","#.len();
+        bytes <= IDS_BYTES_MAX
+    });
+    if !pruned.ids.is_empty() {
+        report["prunedIds"] = fitting.map(String::as_str).collect();
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_report_counts_all_deleted_backups_and_names_those_that_fit() {
+        assert!(report(&Pruned::default()).get("prunedIds").is_none());
+        let ids = vec!["20261128T050000Z-4f3a9c1e".to_owned(); 1000];
+        let report = report(&Pruned { ids, ..Pruned::default() });
+        assert_eq!((&report["pruned"], report["prunedIds"].as_array().unwrap().len()), (&json!(1000), 57));
+    }
+}

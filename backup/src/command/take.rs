@@ -1,0 +1,94 @@
+use std::path::PathBuf;
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::flags::Target;
+use super::prune;
+use crate::catalogue::{self, Scope};
+use crate::layout;
+use crate::manifest::Compression;
+use crate::report::Failure;
+use crate::retention::Retention;
+use crate::take::{self, Order, Origin, Taken};
+
+/// Unlike /tmp, this folder is rarely in memory.
+const DEFAULT_SPOOL: &str = "/var/tmp";
+
+/// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
+#[derive(clap::Args)]
+pub struct Take {
+    #[command(flatten)]
+    target: Target,
+    /// Unique name of the backup; default: the time and random digits, such as 20261128T050000Z-4f3a9c1e
+    #[arg(long, value_parser = layout::parse_id)]
+    pub id: Option<String>,
+    /// Succeed without taking a backup if --id exists already
+    #[arg(long, requires = "id")]
+    idempotent: bool,
+    /// If the cluster has no leader, back up the member with the newest data. It may lack the last writes
+    #[arg(long)]
+    allow_no_quorum: bool,
+    /// Folder for temporary files, with space for one snapshot; default: $TMPDIR or /var/tmp
+    #[arg(long, value_name = "FOLDER")]
+    spool: Option<PathBuf>,
+    /// Compression: `zstd` or `none`
+    #[arg(long, default_value = "zstd", value_parser = compression)]
+    compression: Compression,
+    #[command(flatten)]
+    retention: Retention,
+}
+
+fn compression(text: &str) -> Result<Compression, String> {
+    match text {
+        "zstd" => Ok(Compression::Zstd),
+        "none" => Ok(Compression::None),
+        _ => Err("use zstd or none".to_owned()),
+    }
+}
+
+impl Take {
+    pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
+        let Self { target, id, idempotent, allow_no_quorum, spool, compression, retention } = self;
+        let id = id.unwrap_or_else(|| layout::id(Timestamp::now(), &format!("{:08x}", rand::random::<u32>())));
+        let temporary = || std::env::var_os("TMPDIR").filter(|folder| !folder.is_empty()).map(PathBuf::from);
+        let order = Order {
+            members: &target.members.members()?,
+            cluster_id: target.cluster_id,
+            id: &id,
+            series: retention.series.as_deref(),
+            branch: target.branch.as_deref(),
+            is_idempotent: idempotent || is_operator,
+            allows_no_quorum: allow_no_quorum,
+            spool: &spool.or_else(temporary).unwrap_or_else(|| DEFAULT_SPOOL.into()),
+            seal: target.seal(compression)?,
+            keys: target.at.keys()?,
+        };
+        let store = target.open(is_operator)?;
+        let taken = take::take(&*store, &order, &stop).await;
+        let Taken { manifest, origin } = taken.map_err(|error| Failure::new(error.reason(), &error))?;
+        let (cluster_id, branch) = manifest.history();
+        let pruning = catalogue::prune(&*store, Scope::Branch(cluster_id, branch), retention, Timestamp::now());
+        // The backup is complete, even if pruning fails.
+        let (mut report, trouble) = match stop.run_until_cancelled(pruning).await {
+            Some(Ok(pruned)) => (prune::report(&pruned), pruned.trouble),
+            Some(Err(error)) => (json!({}), Some(error.into())),
+            None => (json!({}), Some(Failure::stopped())),
+        };
+        report["backup"] = manifest.report();
+        if let Some(Failure { error, message }) = trouble {
+            tracing::warn!(error = message, "the backup is complete, but old data could not be deleted");
+            report["pruneError"] = json!(error);
+            report["pruneTrouble"] = json!(&message[..message.floor_char_boundary(prune::TROUBLE_BYTES_MAX)]);
+        }
+        match origin {
+            Origin::Member => {}
+            Origin::MemberWithoutLeader => {
+                report["warning"] = json!("the member had no leader, so the backup may lack the last writes");
+            }
+            Origin::OtherRun => report["existed"] = json!(true),
+        }
+        Ok(report)
+    }
+}

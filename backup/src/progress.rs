@@ -1,0 +1,39 @@
+//! Logs the progress of long transfers.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+/// Time between two lines on a terminal, and in a log.
+const TERMINAL_INTERVAL: Duration = Duration::from_secs(2);
+const LOG_INTERVAL: Duration = Duration::from_secs(15);
+
+/// One transfer.
+pub struct Progress {
+    step: &'static str,
+    bytes: u64,
+    total_bytes: Option<u64>,
+    interval: Duration,
+    logged: Instant,
+}
+
+impl Progress {
+    /// Logs that the step begins.
+    pub fn begin(step: &'static str, total_bytes: Option<u64>) -> Self {
+        tracing::info!(total = total_bytes.map(size), "{step}");
+        let interval = if std::io::stderr().is_terminal() { TERMINAL_INTERVAL } else { LOG_INTERVAL };
+        Self { step, bytes: 0, total_bytes, interval, logged: Instant::now() }
+    }
+
+    pub fn add(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+        if self.logged.elapsed() >= self.interval {
+            self.logged = Instant::now();
+            tracing::info!(done = size(self.bytes), total = self.total_bytes.map(size), "{}", self.step);
+        }
+    }
+}
+
+/// Returns a size for people, such as `20 KiB`.
+pub fn size(bytes: u64) -> String {
+    if bytes < 10 << 20 { format!("{} KiB", bytes.div_ceil(1 << 10)) } else { format!("{} MiB", bytes >> 20) }
+}

@@ -1,0 +1,203 @@
+//! Chooses a member, downloads its snapshot, and compares the snapshot's hash with the member's.
+
+use std::cmp::Reverse;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use quorate_format::bbolt::Reader;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
+
+use super::{Error, Order, remove};
+use crate::contents;
+use crate::etcd::{self, Members, Session};
+use crate::manifest::Hash;
+use crate::report::{Reason, sentence};
+use crate::restore::{self, snapshot};
+
+/// Maximum number of attempts with each member. A member can stop, or compact the revision that it has just sent.
+const TRIES: usize = 3;
+const QUESTION: Duration = Duration::from_secs(10);
+/// Time during which a new pod retries if no member can be reached. A NetworkPolicy may admit the pod only a moment
+/// after it has started. An election also ends within this time.
+const ADMISSION: Duration = Duration::from_secs(10);
+const ADMISSION_STEP: Duration = Duration::from_millis(500);
+/// Time limit for a hash. The member reads all its keys for it.
+const HASHING: Duration = Duration::from_secs(600);
+/// A member that lags by more entries would provide an old snapshot.
+const LAG_MAX: u64 = 10_000;
+
+/// A snapshot in the spool folder, whose hash is the same as the member's.
+pub(super) struct Snapshot {
+    pub(super) cluster_id: u64,
+    pub(super) has_leader: bool,
+    pub(super) member_id: u64,
+    pub(super) version: String,
+    pub(super) raft_term: u64,
+    pub(super) taken: Timestamp,
+    pub(super) contents: contents::Contents,
+    pub(super) hash: Hash,
+    pub(super) rows: u64,
+}
+
+/// A member that has returned its status.
+struct Candidate {
+    endpoint: String,
+    session: Session,
+    header: ResponseHeader,
+    status: StatusResponse,
+}
+
+/// Downloads a snapshot to `path`, from the first member that provides one.
+pub(super) async fn fetch(order: &Order<'_>, path: &Path) -> Result<Snapshot, Error> {
+    let mut last = Error::Unavailable("no endpoint was given".to_owned());
+    let begun = Instant::now();
+    let may_wait = || !order.members.endpoints.is_empty() && begun.elapsed() < ADMISSION;
+    for _ in 0..TRIES {
+        let candidates = loop {
+            match candidates(order).await {
+                Err(Error::Unavailable(_) | Error::NoQuorum { .. }) if may_wait() => {
+                    tokio::time::sleep(ADMISSION_STEP).await;
+                }
+                found => break found?,
+            }
+        };
+        for candidate in candidates {
+            let endpoint = candidate.endpoint.clone();
+            match fetch_from(candidate, path).await {
+                Ok(snapshot) => return Ok(snapshot),
+                // Another member's snapshot may be good, but the damage to this one must be reported.
+                Err(error @ (Error::Mismatch { .. } | Error::Spool { .. })) => return Err(error),
+                Err(error) if error.reason() == Reason::NoSpace => return Err(error),
+                Err(error) => {
+                    tracing::warn!(endpoint, error = &error as &dyn std::error::Error, "no snapshot from this member");
+                    last = error;
+                }
+            }
+        }
+    }
+    Err(last)
+}
+
+/// Returns the members to take a snapshot from, the best first.
+async fn candidates(order: &Order<'_>) -> Result<Vec<Candidate>, Error> {
+    let (mut found, mut silent) = (Vec::new(), Vec::new());
+    let mut refusal = None;
+    for endpoint in &order.members.endpoints {
+        match tokio::time::timeout(QUESTION, ask(order.members, endpoint)).await {
+            Ok(Ok(candidate)) => found.push(candidate),
+            Ok(Err(error)) if error.reason() == Reason::ClusterUnavailable => silent.push(sentence(&error)),
+            Ok(Err(error)) => refusal = Some(error),
+            Err(_) => silent.push(format!("{endpoint} doesn't answer")),
+        }
+    }
+    // The member that has applied most comes first.
+    found.sort_by_key(|member| Reverse((member.header.revision, member.status.raft_applied_index)));
+    let Some(first) = found.first() else {
+        return Err(refusal.unwrap_or_else(|| Error::Unavailable(silent.join("; "))));
+    };
+    let wanted = order.cluster_id.unwrap_or(first.header.cluster_id);
+    if let Some(other) = found.iter().find(|member| member.header.cluster_id != wanted) {
+        return Err(Error::WrongCluster { wanted, found: other.header.cluster_id });
+    }
+    let newest = first.status.raft_applied_index;
+    let is_current = |member: &Candidate| {
+        member.status.leader != 0 && member.status.raft_applied_index.saturating_add(LAG_MAX) >= newest
+    };
+    if found.iter().any(is_current) {
+        found.retain(is_current);
+        // Followers come first, because the leader has more work.
+        found.sort_by_key(|member| (member.header.member_id == member.status.leader, member.status.is_learner));
+    } else if !order.allows_no_quorum {
+        return Err(Error::NoQuorum { survivor: first.endpoint.clone(), silent });
+    }
+    Ok(found)
+}
+
+async fn ask(members: &Members, endpoint: &str) -> Result<Candidate, Error> {
+    let session = members.session(endpoint).await?;
+    let endpoint = quorate_format::secret::address(endpoint);
+    match MaintenanceClient::new(session.transport()).status(StatusRequest {}).await {
+        Ok(answer) => {
+            let status = answer.into_inner();
+            Ok(Candidate { endpoint, session, header: status.header.unwrap_or_default(), status })
+        }
+        Err(status) => Err(Error::Call { endpoint, status: Box::new(status) }),
+    }
+}
+
+async fn fetch_from(candidate: Candidate, path: &Path) -> Result<Snapshot, Error> {
+    let Candidate { endpoint, mut session, header, status } = candidate;
+    remove(path);
+    snapshot::fetch(&session, path).await.map_err(|error| match error {
+        restore::Error::Folder { path, source } => Error::Spool { path, source },
+        error => error.into(),
+    })?;
+    let taken = Timestamp::now();
+    let reader = Reader::open(path).map_err(contents::Error::from)?;
+    let contents = contents::of(&reader).map_err(contents::Error::from)?;
+    tracing::info!(endpoint, revision = contents.revision, "comparing the snapshot's hash with the member's");
+    let hash = match comparable(&endpoint, &session, contents).await {
+        // The token may have expired during the download.
+        Err(Error::Hash { status, .. }) if etcd::is_token_stale(&status) => {
+            session.log_in().await?;
+            comparable(&endpoint, &session, contents).await?
+        }
+        hash => hash?,
+    };
+    let (own, rows) =
+        tokio::task::spawn_blocking(move || contents::hash(&reader, hash.revision, hash.compact_revision))
+            .await
+            .map_err(|_| Error::GivenUp)??;
+    if own != hash.hash {
+        return Err(Error::Mismatch { endpoint, revision: hash.revision, own, said: hash.hash });
+    }
+    let ResponseHeader { cluster_id, member_id, .. } = header;
+    let StatusResponse { version, raft_term, leader, .. } = status;
+    Ok(Snapshot { cluster_id, has_leader: leader != 0, member_id, version, raft_term, taken, contents, hash, rows })
+}
+
+/// Returns the member's hash at the snapshot's revision.
+///
+/// At exactly the revision of its last compaction, etcd returns a cached hash that includes rows removed since. It also
+/// returns the previous compaction's revision, which is how this case is detected. A request without a revision makes
+/// etcd compute a new hash.
+async fn comparable(endpoint: &str, session: &Session, contents: contents::Contents) -> Result<Hash, Error> {
+    let contents::Contents { revision, compact_revision } = contents;
+    let hash = member_hash(endpoint, session, revision).await?;
+    if hash.compact_revision >= compact_revision {
+        return Ok(hash);
+    }
+    let hash = member_hash(endpoint, session, 0).await?;
+    match hash.revision == revision && hash.compact_revision >= compact_revision {
+        true => Ok(hash),
+        false => Err(Error::Moved { endpoint: endpoint.to_owned(), revision }),
+    }
+}
+
+/// Requests the hash at `revision`, or at the member's newest revision if it is 0.
+async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result<Hash, Error> {
+    let failed = |status| Error::Hash { endpoint: endpoint.to_owned(), status: Box::new(status) };
+    let mut request = tonic::Request::new(HashKvRequest { revision });
+    request.set_timeout(HASHING);
+    match MaintenanceClient::new(session.transport()).hash_kv(request).await {
+        Ok(answer) => {
+            let answer = answer.into_inner();
+            // etcd returns 0 if the store has only its first revision.
+            let compact_revision = if answer.compact_revision > 0 { answer.compact_revision } else { -1 };
+            let newest = answer.header.map_or(0, |header| header.revision);
+            let revision = match (revision, answer.hash_revision) {
+                // etcd 3.4 doesn't return the revision.
+                (0, 0) => newest,
+                (0, said) => said,
+                (asked, _) => asked,
+            };
+            Ok(Hash { hash: answer.hash, revision, compact_revision })
+        }
+        Err(status) if status.message().contains("compacted") => {
+            Err(Error::Compacted { endpoint: endpoint.to_owned(), revision })
+        }
+        Err(status) => Err(failed(status)),
+    }
+}
