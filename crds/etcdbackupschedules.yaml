@@ -139,7 +139,7 @@ spec:
                   schedule:
                     description: 'Times of the rehearsals: five cron fields in the schedule''s time zone. `0 5 * * 0` is every Sunday at five.'
                     maxLength: 128
-                    minLength: 9
+                    minLength: 1
                     type: string
                 required:
                 - schedule
@@ -154,7 +154,7 @@ spec:
                     description: Keeps backups that are younger than this, such as `12h` or `30d`.
                     maxLength: 16
                     nullable: true
-                    pattern: ^[0-9]+[smhdw]$
+                    pattern: ^([0-9]+[smhdw])+$
                     type: string
                   keepLast:
                     description: Number of newest backups to keep.
@@ -177,9 +177,9 @@ spec:
               schedule:
                 description: |-
                   Times of the backups: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * *` is every day at
-                  three.
+                  three. `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` work too.
                 maxLength: 128
-                minLength: 9
+                minLength: 1
                 type: string
               startingDeadlineSeconds:
                 default: 3600
@@ -245,7 +245,7 @@ spec:
                     default: $(NAMESPACE)/$(CLUSTER)
                     description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
                     maxLength: 512
-                    pattern: ^([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*)?$
+                    pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                     type: string
                   s3:
                     description: Amazon S3, or another service with the same protocol.
@@ -454,13 +454,29 @@ spec:
                         type: array
                       limits:
                         additionalProperties:
+                          maxItems: 0
+                          maxProperties: 0
+                          not:
+                            enum:
+                            - true
+                            - false
+                            - []
+                            - {}
                           pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                          x-kubernetes-int-or-string: true
+                          x-kubernetes-preserve-unknown-fields: true
                         type: object
                       requests:
                         additionalProperties:
+                          maxItems: 0
+                          maxProperties: 0
+                          not:
+                            enum:
+                            - true
+                            - false
+                            - []
+                            - {}
                           pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                          x-kubernetes-int-or-string: true
+                          x-kubernetes-preserve-unknown-fields: true
                         type: object
                     type: object
                   serviceAccountName:

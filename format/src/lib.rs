@@ -17,11 +17,13 @@
 //! - [`text_file`]: text files in the encodings that editors and shells write.
 //! - [`private_file`]: files that only their owner may read.
 //! - [`secret`]: what is secret in flags, variables and URLs.
+//! - [`exit`]: the reason in a server's termination log.
 //! - [`hash_kv`]: the hash over the history of keys, by which members are compared.
 
 pub mod bbolt;
 pub mod contents;
 pub mod data_folder;
+pub mod exit;
 pub mod go_quote;
 pub mod go_size;
 pub mod go_value;

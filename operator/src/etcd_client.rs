@@ -21,6 +21,7 @@ use quorate_tls::client::Connector;
 use quorate_tls::dial::Dial;
 use quorate_tls::grpc;
 use rustls::ClientConfig;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -42,6 +43,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether the member serves, but doesn't accept the operator as a user.
+    pub fn is_denied(&self) -> bool {
+        let denials = ["user name is empty", "permission denied", "authentication failed", "user name not found"];
+        matches!(self, Self::Refused { status, .. } if denials.iter().any(|denial| status.message().contains(denial)))
+    }
+
     /// Returns whether the member may serve others: no connection was possible, but nothing refused it. The network may be the cause.
     pub fn leaves_doubt(&self) -> bool {
         let Self::Connect { source, .. } = self else { return false };
@@ -72,6 +79,7 @@ pub struct Client {
     member: String,
     channel: Channel,
     is_secured: bool,
+    token: Option<AsciiMetadataValue>,
 }
 
 impl Client {
@@ -100,7 +108,7 @@ impl Client {
         let dial = tls.map(|config| Dial::new(Connector::fixed(config))).unwrap_or_default();
         let endpoint = grpc::endpoint(&address).connect_timeout(QUESTION);
         match endpoint.connect_with_connector(dial.to(address)).await {
-            Ok(channel) => Ok(Self { member, channel, is_secured }),
+            Ok(channel) => Ok(Self { member, channel, is_secured, token: None }),
             Err(source) => Err(Error::Connect { member, source }),
         }
     }
@@ -120,37 +128,37 @@ impl Client {
 
     pub async fn status(&self) -> Result<StatusResponse, Error> {
         let call =
-            MaintenanceClient::new(self.channel.clone()).status(within(QUESTION, StatusRequest::default())).await;
+            MaintenanceClient::new(self.channel.clone()).status(self.within(QUESTION, StatusRequest::default())).await;
         call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
     }
 
     /// Returns the member list, after a quorum has confirmed it.
     pub async fn members(&self) -> Result<MemberListResponse, Error> {
-        let request = within(QUESTION, MemberListRequest { linearizable: true });
+        let request = self.within(QUESTION, MemberListRequest { linearizable: true });
         let call = ClusterClient::new(self.channel.clone()).member_list(request).await;
         call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
     }
 
     pub async fn add_learner(&self, peer_url: &str) -> Result<(), Error> {
         let request = MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner: true };
-        let call = ClusterClient::new(self.channel.clone()).member_add(within(CHANGE, request)).await;
+        let call = ClusterClient::new(self.channel.clone()).member_add(self.within(CHANGE, request)).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
     pub async fn promote(&self, id: u64) -> Result<(), Error> {
-        let request = within(CHANGE, MemberPromoteRequest { id });
+        let request = self.within(CHANGE, MemberPromoteRequest { id });
         let call = ClusterClient::new(self.channel.clone()).member_promote(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
     pub async fn update(&self, id: u64, peer_url: &str) -> Result<(), Error> {
-        let request = within(CHANGE, MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] });
+        let request = self.within(CHANGE, MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] });
         let call = ClusterClient::new(self.channel.clone()).member_update(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
     pub async fn remove(&self, id: u64) -> Result<(), Error> {
-        let request = within(CHANGE, MemberRemoveRequest { id });
+        let request = self.within(CHANGE, MemberRemoveRequest { id });
         let call = ClusterClient::new(self.channel.clone()).member_remove(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
@@ -159,7 +167,7 @@ impl Client {
     /// necessary, because the hash depends on that.
     pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<i64, Error> {
         let ask = async |revision| {
-            let request = within(THOROUGH, HashKvRequest { revision });
+            let request = self.within(THOROUGH, HashKvRequest { revision });
             let call = MaintenanceClient::new(self.channel.clone()).hash_kv(request).await;
             call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
         };
@@ -175,14 +183,14 @@ impl Client {
 
     /// Removes what was overwritten or deleted before `revision`, and waits until its space in the databases is free.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
-        let request = within(THOROUGH, CompactionRequest { revision, physical: true });
+        let request = self.within(THOROUGH, CompactionRequest { revision, physical: true });
         let call = KvClient::new(self.channel.clone()).compact(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
     /// Defragments this member. It may answer nothing else until then.
     pub async fn defragment(&self) -> Result<(), Error> {
-        let request = within(THOROUGH, DefragmentRequest {});
+        let request = self.within(THOROUGH, DefragmentRequest {});
         let call = MaintenanceClient::new(self.channel.clone()).defragment(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
@@ -190,21 +198,24 @@ impl Client {
     /// Ends the alarm of the member `id` that its database is full.
     pub async fn clear_alarm(&self, id: u64) -> Result<(), Error> {
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Nospace.into());
-        let request = within(CHANGE, AlarmRequest { action, member_id: id, alarm });
+        let request = self.within(CHANGE, AlarmRequest { action, member_id: id, alarm });
         let call = MaintenanceClient::new(self.channel.clone()).alarm(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
     /// Transfers leadership. Only the leader accepts this request.
     pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        let request = within(CHANGE, MoveLeaderRequest { target_id: to });
+        let request = self.within(CHANGE, MoveLeaderRequest { target_id: to });
         let call = MaintenanceClient::new(self.channel.clone()).move_leader(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
-}
 
-fn within<T>(limit: Duration, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(limit);
-    request
+    fn within<T>(&self, limit: Duration, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(limit);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
 }

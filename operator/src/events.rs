@@ -10,10 +10,12 @@ use parking_lot::Mutex;
 
 use crate::crd::condition::{self, Reason};
 use crate::crd::maintenance::{UpdatePhase, UpdateStatus};
+use crate::crd::member::Leaves;
 use crate::crd::status::{EtcdClusterStatus, Phase};
 use crate::crd::{EtcdCluster, EtcdMember};
+use crate::observe::World;
 use crate::observe::world::Authentication;
-use crate::plan::Decision;
+use crate::plan::{Decision, Step, mistake};
 
 /// Returns the events for a decision. Compares the status before and after it, so that a problem is reported only once.
 pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus) -> Vec<Event> {
@@ -22,7 +24,9 @@ pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus)
     let mut events = Vec::new();
     if let Some(step) = &decision.step {
         let secondary = step.member().map(|member| reference(cluster, member));
-        events.push(event(EventType::Normal, step.kind(), situation.reason.text(), &situation.message, secondary));
+        let is_replaced = matches!(step, Step::Dismiss { why: Leaves::Replaced, .. });
+        let type_ = if is_replaced { EventType::Warning } else { EventType::Normal };
+        events.push(event(type_, step.kind(), situation.reason.text(), &situation.message, secondary));
     }
     let is_new = before.phase != Some(situation.phase);
     let was_refused = before.conditions.iter().any(|condition| condition.reason == Reason::ObjectRefused.text());
@@ -61,6 +65,12 @@ pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus)
         }
     }
     events
+}
+
+/// Returns warnings about what the user probably doesn't want, each when it begins.
+pub fn of_mistakes(world: &World, decision: &Decision) -> Vec<Event> {
+    let found = mistake::find(world, decision).into_iter();
+    found.map(|(reason, note)| event(EventType::Warning, reason, "Observe", &note, None)).collect()
 }
 
 /// Returns an event that describes changes of users and roles.
@@ -133,7 +143,7 @@ mod tests {
 
     use super::*;
     use crate::crd::status::MemberStatus;
-    use crate::plan::{Situation, Step};
+    use crate::plan::Situation;
 
     fn cluster(phase: Phase, obstacle: Option<&str>) -> EtcdCluster {
         let mut cluster = EtcdCluster::new("a", serde_json::from_value(serde_json::json!({})).unwrap());

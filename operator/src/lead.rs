@@ -53,8 +53,14 @@ pub fn lease(watched: Option<&str>) -> String {
     watched.map_or_else(|| LEASE.to_owned(), |watched| format!("{LEASE}-{watched}"))
 }
 
-/// Waits until this replica holds the Lease. Fails if Kubernetes refuses access to it.
-pub async fn acquire(client: Client, namespace: &str, lease: &str, identity: &str) -> Result<Leadership, Error> {
+/// Waits until this replica holds the Lease. Fails if Kubernetes refuses access to it. Calls `waits` whenever another replica holds it.
+pub async fn acquire(
+    client: Client,
+    namespace: &str,
+    lease: &str,
+    identity: &str,
+    waits: impl Fn(),
+) -> Result<Leadership, Error> {
     let mut replica = Replica::new(client, namespace, lease, identity);
     loop {
         let began = Instant::now();
@@ -63,7 +69,7 @@ pub async fn acquire(client: Client, namespace: &str, lease: &str, identity: &st
                 let (stop, stopped) = oneshot::channel();
                 return Ok(Leadership { stop, task: tokio::spawn(renew(replica, began, stopped)) });
             }
-            Ok(Ok(false)) => {}
+            Ok(Ok(false)) => waits(),
             Ok(Err(error)) if is_final(&error) => return Err(error.into()),
             attempt => complain(attempt),
         }

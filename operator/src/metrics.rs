@@ -47,6 +47,8 @@ pub struct Metrics {
     steps: Family<StepOutcome, Counter>,
     api_requests: Requests,
     leads: Gauge,
+    ready: Gauge,
+    undecodable: Gauge,
     clusters: Clusters,
     backups: Family<Ended, Counter>,
     schedules: Schedules,
@@ -159,6 +161,8 @@ impl Default for Metrics {
             steps: Family::default(),
             api_requests: Family::default(),
             leads: Gauge::default(),
+            ready: Gauge::default(),
+            undecodable: Gauge::default(),
             clusters: Clusters::default(),
             backups: Family::default(),
             schedules: Schedules::default(),
@@ -176,6 +180,12 @@ impl Default for Metrics {
             registry.register(name, help, family.clone());
         }
         registry.register("leads", "1 if this replica is the one that acts, else 0", metrics.leads.clone());
+        registry.register(
+            "ready",
+            "1 if this replica's watches work or it waits for the Lease, else 0",
+            metrics.ready.clone(),
+        );
+        registry.register("undecodable_objects", "Objects that the operator can't decode", metrics.undecodable.clone());
         registry.register("backups", "Backups that have ended, by result: ok or error", metrics.backups.clone());
         for (name, help, family) in metrics.schedules.all() {
             registry.register(name, help, family.clone());
@@ -201,6 +211,14 @@ impl Metrics {
 
     pub fn leads(&self, leads: bool) {
         self.leads.set(i64::from(leads));
+    }
+
+    pub fn is_ready(&self, is_ready: bool) {
+        self.ready.set(i64::from(is_ready));
+    }
+
+    pub fn undecodable(&self, objects: usize) {
+        self.undecodable.set(i64::try_from(objects).unwrap_or(i64::MAX));
     }
 
     pub fn observed(&self, cluster: &EtcdCluster, status: &EtcdClusterStatus) {

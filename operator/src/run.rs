@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::api_client::Clients;
 use crate::lead;
 use crate::metrics::Metrics;
-use crate::serve::{self, Health};
+use crate::serve::{self, Health, State};
 use crate::watch;
 
 /// Time between two attempts to reach the API server.
@@ -45,7 +45,8 @@ pub enum Error {
 /// again in the program.
 pub fn run(settings: Settings) -> LocalBoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
-        let (health, metrics) = (Health::default(), Arc::new(Metrics::default()));
+        let metrics = Arc::new(Metrics::default());
+        let health = Health::new(metrics.clone());
         let clients = Clients::connect(&metrics.api_requests()).await?;
         let address = settings.listen_address;
         let serving = serve::serve(address, health.clone(), metrics.clone());
@@ -76,15 +77,16 @@ async fn lead_and_act(
         metrics.leads(true);
         return act(clients, settings.watch, metrics, health, stop).await;
     };
-    // A replica that waits for the Lease is ready, because it can't do more.
-    health.is_ready();
     let lease = lead::lease(settings.watch.namespace.as_deref());
-    let acquired = lead::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity);
+    // A replica that waits for another holder of the Lease is ready, because it can't do more.
+    let waits = || health.set(State::Ready);
+    let acquired = lead::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity, waits);
     let mut leadership = tokio::select! {
         acquired = acquired => acquired?,
         () = &mut stop => return Ok(()),
     };
     tracing::info!(identity = settings.watch.identity, namespace, lease, "holds the Lease, and acts from now on");
+    health.set(State::Starting);
     metrics.leads(true);
     tokio::select! {
         acted = act(clients, settings.watch, metrics, health, stop) => acted?,

@@ -2,27 +2,41 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::State as Shared;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use parking_lot::Mutex;
 use quorate_tls::listen;
 
 use crate::metrics::Metrics;
 
 /// Health of this process.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Health {
-    is_ready: Arc<AtomicBool>,
+    state: Arc<Mutex<State>>,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum State {
+    Starting,
+    /// The process acts, or another replica holds the Lease.
+    Ready,
+    /// The watches of these kinds keep failing.
+    WatchesFail(Vec<String>),
 }
 
 impl Health {
-    /// Sets the process to ready. It is ready when it waits for the Lease, or when it leads and has read all watched objects.
-    pub fn is_ready(&self) {
-        self.is_ready.store(true, Ordering::Relaxed);
+    pub fn new(metrics: Arc<Metrics>) -> Self {
+        Self { state: Arc::new(Mutex::new(State::Starting)), metrics }
+    }
+
+    pub fn set(&self, state: State) {
+        self.metrics.is_ready(state == State::Ready);
+        *self.state.lock() = state;
     }
 }
 
@@ -37,15 +51,16 @@ pub async fn serve(address: SocketAddr, health: Health, metrics: Arc<Metrics>) -
     axum::serve(listener, router).await
 }
 
-async fn ready(State(health): State<Health>) -> (StatusCode, &'static str) {
-    if health.is_ready.load(Ordering::Relaxed) {
-        (StatusCode::OK, "ok")
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "not ready: reading the existing objects")
-    }
+async fn ready(Shared(health): Shared<Health>) -> (StatusCode, String) {
+    let why = match &*health.state.lock() {
+        State::Ready => return (StatusCode::OK, "ok".to_owned()),
+        State::Starting => "reading the existing objects".to_owned(),
+        State::WatchesFail(kinds) => format!("the watches of {} fail; the log says why", kinds.join(", ")),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}"))
 }
 
-async fn text(State(metrics): State<Arc<Metrics>>) -> impl IntoResponse {
+async fn text(Shared(metrics): Shared<Arc<Metrics>>) -> impl IntoResponse {
     const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     match metrics.text() {
         Ok(text) => (StatusCode::OK, [(header::CONTENT_TYPE, KIND)], text),

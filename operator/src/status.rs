@@ -309,6 +309,24 @@ fn of_certificates(world: &World) -> (bool, Reason, String) {
     }
 }
 
+/// Returns the previous status of a cluster that isn't observed yet, with what it waits for.
+pub fn of_wait(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timestamp) -> EtcdClusterStatus {
+    let (before, generation) = (cluster.status.clone().unwrap_or_default(), cluster.metadata.generation);
+    EtcdClusterStatus {
+        observed_generation: generation,
+        phase: Some(Phase::Forming),
+        message: Some(message.to_owned()),
+        conditions: readiness::conditions(
+            &before.conditions,
+            Readiness::InProgress,
+            (reason.text(), message),
+            generation,
+            now,
+        ),
+        ..before
+    }
+}
+
 /// Returns the previous status with an error in it. If `unknown` is true, the error has lasted so long that the conditions count as
 /// unknown.
 pub fn of_failure(cluster: &EtcdCluster, words: &str, unknown: bool, now: Timestamp) -> EtcdClusterStatus {

@@ -1,15 +1,17 @@
 //! Watches Kubernetes objects, and starts a reconcile when one changes.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
-use kube::runtime::controller::{Action, Config, Controller};
+use kube::runtime::controller::{self, Action, Config, Controller};
 use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::watcher;
 use kube::{Client, Resource, ResourceExt};
-use tokio::sync::SetOnce;
+use tokio::sync::{OnceCell, SetOnce};
 
 use crate::act;
 use crate::api_client::Clients;
@@ -20,11 +22,11 @@ use crate::desired::defaults;
 use crate::desired::platform::Platform;
 use crate::events::Events;
 use crate::metrics::Metrics;
-use crate::observe::cache::{self, Caches};
+use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::Secrets;
 use crate::plan::turn;
 use crate::reconcile::{self, Context, Error, Looks, TROUBLED, Turns};
-use crate::serve::Health;
+use crate::serve::{Health, State};
 use crate::unwatched::Unwatched;
 
 /// Number of resources of a kind that are reconciled at the same time.
@@ -34,6 +36,8 @@ const REFUSED: Duration = Duration::from_secs(1);
 const TIDY: Duration = Duration::from_secs(10);
 /// Time between two searches for clusters whose turn has come.
 const TURNS: Duration = Duration::from_secs(2);
+/// Time between two reports of what the watches can't deliver.
+const FAULTS: Duration = Duration::from_secs(2);
 /// Time in which several events lead to a single reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
@@ -62,25 +66,25 @@ pub async fn run(
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
     let Clients { requests, watches: client } = clients;
-    let namespace = settings.namespace.as_deref();
-    let (members, member_events) = cache::watch(&client, namespace, cache::ours());
-    let (pods, pod_events) = cache::watch(&client, namespace, cache::ours());
-    let (volumes, volume_events) = cache::watch(&client, namespace, cache::ours());
-    let (services, service_events) = cache::watch(&client, namespace, cache::ours());
-    let (budgets, budget_events) = cache::watch(&client, namespace, cache::ours());
+    let faults = Arc::default();
+    let watches = Watches { client: &client, namespace: settings.namespace.as_deref(), faults: &faults };
+    let (members, member_events) = watches.cached(cache::ours());
+    let (pods, pod_events) = watches.cached(cache::ours());
+    let (volumes, volume_events) = watches.cached(cache::ours());
+    let (services, service_events) = watches.cached(cache::ours());
+    let (budgets, budget_events) = watches.cached(cache::ours());
     // A stream of events can feed only one controller. Objects that two controllers need are watched twice.
-    let (backups, backup_events) = cache::watch::<EtcdBackup>(&client, namespace, cache::all());
-    let made_events = cache::events::<EtcdBackup>(&client, namespace, cache::ours());
-    let (schedules, schedule_events) = cache::watch::<EtcdBackupSchedule>(&client, namespace, cache::all());
-    let (restores, restore_events) = cache::watch::<EtcdRestore>(&client, namespace, cache::all());
-    let restores_of_clusters = cache::events::<EtcdRestore>(&client, namespace, cache::all());
-    let job_events = cache::events::<Job>(&client, namespace, cache::ours());
-    let caches =
-        Caches { members, pods, volumes, services, budgets, backups: backups.clone(), restores: restores.clone() };
-    let (clusters, cluster_events) = cache::watch_clusters(&client, namespace);
+    let (backups, backup_events) = watches.cached::<EtcdBackup>(cache::all());
+    let made_events = watches.changes::<EtcdBackup>(cache::ours());
+    let (schedules, schedule_events) = watches.cached::<EtcdBackupSchedule>(cache::all());
+    let (restores, restore_events) = watches.cached::<EtcdRestore>(cache::all());
+    let restores_of_clusters = watches.changes::<EtcdRestore>(cache::all());
+    let job_events = watches.changes::<Job>(cache::ours());
+    let (clusters, cluster_events) = watches.clusters();
+    let caches = Caches { members, pods, volumes, services, budgets, backups, restores, faults };
     let context = Arc::new(make_context(requests, settings, caches, clusters.clone(), schedules.clone(), metrics));
     let stop = stop.shared();
-    let ready = report_ready(&context, health, stop.clone());
+    let ready = context.await_caches(stop.clone());
     let config = || Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE);
     let of_clusters = Controller::for_stream(cluster_events, clusters)
         .with_config(config())
@@ -94,29 +98,34 @@ pub async fn run(
         })
         .reconcile_on(next_in_turn(context.clone()))
         .graceful_shutdown_on(stop.clone())
-        .run(reconcile::cluster::reconcile, error_policy, context.clone())
+        .run(|object, context| confined(reconcile::cluster::reconcile(object, context)), error_policy, context.clone())
         .for_each(log_failure);
-    let of_backups = Controller::for_stream(backup_events, backups)
+    let of_backups = Controller::for_stream(backup_events, context.caches.backups.clone())
         .with_config(config())
         .watches_stream(job_events, |job: Job| named(&job, label::BACKUP))
         .graceful_shutdown_on(stop.clone())
-        .run(reconcile::backup::reconcile, error_policy, context.clone())
+        .run(|object, context| confined(reconcile::backup::reconcile(object, context)), error_policy, context.clone())
         .for_each(log_failure);
     let of_schedules = Controller::for_stream(schedule_events, schedules)
         .with_config(config())
         .watches_stream(made_events, |backup: EtcdBackup| named(&backup, label::SCHEDULE))
         .graceful_shutdown_on(stop.clone())
-        .run(reconcile::schedule::reconcile, error_policy, context.clone())
+        .run(|object, context| confined(reconcile::schedule::reconcile(object, context)), error_policy, context.clone())
         .for_each(log_failure);
-    let of_restores = Controller::for_stream(restore_events, restores)
+    let of_restores = Controller::for_stream(restore_events, context.caches.restores.clone())
         .with_config(config())
         .graceful_shutdown_on(stop)
-        .run(reconcile::restore_request::reconcile, error_policy, context.clone())
+        .run(
+            |object, context| confined(reconcile::restore_request::reconcile(object, context)),
+            error_policy,
+            context.clone(),
+        )
         .for_each(log_failure);
     let controllers = futures::future::join5(ready, of_clusters, of_backups, of_schedules, of_restores);
     tokio::select! {
         _ = controllers => {}
         () = tidy(&context) => {}
+        () = report_faults(&context, health) => {}
     }
 }
 
@@ -128,10 +137,21 @@ fn next_in_turn(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdClust
     })
 }
 
-/// Waits until the caches are complete, and then reports that this replica is ready.
-async fn report_ready(context: &Context, health: Health, stop: impl Future<Output = ()>) {
-    if context.await_caches(stop).await {
-        health.is_ready();
+/// Turns a panic into an error of this reconcile. Otherwise one resource would end the operator for all.
+async fn confined(reconcile: impl Future<Output = Result<Action, Error>>) -> Result<Action, Error> {
+    AssertUnwindSafe(reconcile).catch_unwind().await.unwrap_or(Err(Error::Panicked))
+}
+
+/// Reports undecodable objects and failing watches, as soon as the caches are complete.
+async fn report_faults(context: &Context, health: Health) {
+    if !context.knows_all().await {
+        return std::future::pending().await;
+    }
+    loop {
+        let failing = context.caches.faults.failing();
+        health.set(if failing.is_empty() { State::Ready } else { State::WatchesFail(failing) });
+        reconcile::undecodable::report(context).await;
+        tokio::time::sleep(FAULTS).await;
     }
 }
 
@@ -156,6 +176,7 @@ fn make_context(
         clusters,
         schedules,
         is_complete: SetOnce::new(),
+        site: OnceCell::new(),
         secrets: Secrets::default(),
         backoff: Backoff::default(),
         metrics,
@@ -164,10 +185,12 @@ fn make_context(
     }
 }
 
-/// Logs a failed reconcile at debug level only, because the reconcile has already reported its error.
-async fn log_failure<T, E: std::error::Error + 'static>(result: Result<T, E>) {
-    if let Err(error) = result {
-        tracing::debug!(error = &error as &dyn std::error::Error, "a reconcile failed");
+/// Logs the error of a watch. A failed reconcile has already reported its own.
+async fn log_failure<T>(result: Result<T, controller::Error<Error, watcher::Error>>) {
+    match result {
+        Ok(_) => {}
+        Err(controller::Error::QueueError(error)) => tracing::warn!("a watch failed: {}", act::sentence(&error)),
+        Err(error) => tracing::debug!(error = &error as &dyn std::error::Error, "a reconcile failed"),
     }
 }
 

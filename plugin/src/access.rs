@@ -8,6 +8,7 @@ use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Resource, ResourceExt};
 use quorate_operator::crd::{EtcdCluster, label};
+use quorate_operator::observe::decode::Decoded;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -59,17 +60,19 @@ impl Access {
 
     /// Returns the cluster of this name. If it doesn't exist, the error lists the clusters that do.
     pub async fn cluster(&self, name: &str) -> Result<EtcdCluster, Error> {
-        let found = self.api::<EtcdCluster>().get_opt(name).await;
-        if let Some(cluster) = found.map_err(|error| self.failed::<EtcdCluster>("get", error))? {
-            return Ok(cluster);
+        let clusters = self.api::<Decoded<EtcdCluster>>();
+        if let Some(found) = clusters.get_opt(name).await.map_err(|error| self.failed::<EtcdCluster>("get", error))? {
+            return found
+                .0
+                .map_err(|bad| Error::situation(format!("EtcdCluster {name} can't be decoded"), bad.message()));
         }
-        let there = match self.api::<EtcdCluster>().list(&ListParams::default()).await {
+        let there = match clusters.list(&ListParams::default()).await {
             Ok(list) => list.items.iter().map(ResourceExt::name_any).collect(),
             Err(kube::Error::Api(status)) if status.is_not_found() => return Err(Error::NotInstalled),
             Err(_) => Vec::new(),
         };
         // Looks for the cluster in other namespaces too. Many users aren't allowed to do that, so a failure is ignored.
-        let all: Api<EtcdCluster> = Api::all(self.client.clone());
+        let all: Api<Decoded<EtcdCluster>> = Api::all(self.client.clone());
         let elsewhere = match all.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await {
             Ok(list) => list.items.iter().filter_map(ResourceExt::namespace).collect(),
             Err(_) => Vec::new(),
@@ -94,9 +97,10 @@ impl Access {
         created.map_err(|error| self.failed::<K>("create", error))
     }
 
+    /// Lists the objects of one kind, without those that can't be decoded.
     pub async fn list<K: Kind + Serialize>(&self, parameters: &ListParams) -> Result<Vec<K>, Error> {
-        let list = self.api::<K>().list(parameters).await;
-        list.map(|list| list.items).map_err(|error| self.failed::<K>("list", error))
+        let list = self.api::<Decoded<K>>().list(parameters).await.map_err(|error| self.failed::<K>("list", error))?;
+        Ok(list.items.into_iter().filter_map(|item| item.0.ok()).collect())
     }
 
     /// Returns the objects of one kind that belong to a cluster.

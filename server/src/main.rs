@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use quorate_format::exit::Reason;
 use quorate_server::config::{self, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_server::metrics::Metrics;
 use quorate_server::program::{self, Program};
@@ -140,7 +141,7 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
             // The status is 0, as in etcd, because a supervisor that restarts failed processes must not restart this one.
             tracing::warn!(target: LOG, error = REMOVED, "server error");
             tracing::warn!(target: LOG, "data-dir used by this member must be removed");
-            leave_last_words(&format!("{REMOVED}; the data-dir used by this member must be removed"));
+            leave_reason(Reason::DataLost, &format!("{REMOVED}; the data-dir used by this member must be removed"));
             SUCCESS
         }
         Ok((node::Ended::Failed(reason), _)) => {
@@ -158,7 +159,9 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
         }
         Err(error) => {
             tracing::error!(target: LOG, error = error.as_ref(), fatal = true, "failed to start the member");
-            leave_last_words(&format!("failed to start the member: {}", last_words::chain(error.as_ref())));
+            let is_lost = error.downcast_ref().is_some_and(node::Error::is_loss);
+            let reason = if is_lost { Reason::DataLost } else { Reason::Other };
+            leave_reason(reason, &format!("failed to start the member: {}", last_words::chain(error.as_ref())));
             FAILURE
         }
     }
@@ -179,7 +182,11 @@ fn start_anew() -> i32 {
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 fn leave_last_words(message: &str) {
-    if let Err(error) = last_words::leave(last_words::TERMINATION_LOG.as_ref(), message) {
+    leave_reason(Reason::Other, message);
+}
+
+fn leave_reason(reason: Reason, message: &str) {
+    if let Err(error) = last_words::leave(last_words::TERMINATION_LOG.as_ref(), &reason.before(message)) {
         tracing::warn!(target: LOG, %error, "failed to write the container's termination log");
     }
 }

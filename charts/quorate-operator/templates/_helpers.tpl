@@ -56,10 +56,10 @@ runbook_url: {{ (first .).Values.metrics.rules.runbooks | default "https://githu
 
 {{- /* The rights that the operator needs for the objects of clusters, and no others. It reads Secrets by name and can't list them. */ -}}
 {{- define "operator.rules" -}}
-# Creates and deletes the clusters that test whether a backup can be restored.
+# Creates and deletes the clusters that test whether a backup can be restored. Writes the annotation with the saved state.
 - apiGroups: [quorate.io]
   resources: [etcdclusters]
-  verbs: [get, list, watch, create, delete]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [quorate.io]
   resources: [etcdclusters/status]
   verbs: [patch]
@@ -71,7 +71,7 @@ runbook_url: {{ (first .).Values.metrics.rules.runbooks | default "https://githu
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [quorate.io]
   resources: [etcdbackupschedules, etcdrestores]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, patch]
 - apiGroups: [quorate.io]
   resources: [etcdbackups/status, etcdbackupschedules/status, etcdrestores/status]
   verbs: [patch]
@@ -81,7 +81,7 @@ runbook_url: {{ (first .).Values.metrics.rules.runbooks | default "https://githu
 - apiGroups: [apps]
   resources: [deployments]
   verbs: [get, create, patch, delete]
-# Checks whether a namespace is being deleted.
+# Checks whether a namespace is being deleted, and identifies the Kubernetes cluster by the uid of kube-system.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get]

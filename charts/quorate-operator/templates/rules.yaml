@@ -41,6 +41,20 @@ spec:
           annotations:
             summary: "No replica of the operator is active, and no cluster is repaired"
             {{- include "operator.runbook" (list . "docs/operator/failure-modes.md#the-operator-or-the-api-server-is-gone") | nindent 12 }}
+        - alert: QuorateOperatorNotReady
+          expr: quorate_operator_leads == 1 and quorate_operator_ready == 0
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: "The active replica of the operator can't watch its objects"
+            {{- include "operator.runbook" (list . "docs/operator/failure-modes.md#the-operator-or-the-api-server-is-gone") | nindent 12 }}
+        - alert: QuorateResourceUndecodable
+          expr: max(quorate_operator_undecodable_objects) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The operator ignores a resource that it can't decode"
+            {{- include "operator.runbook" (list . "docs/operator/failure-modes.md#a-resource-cant-be-decoded") | nindent 12 }}
         - alert: QuorateOperatorFails
           expr: sum(rate(quorate_operator_reconciles_total{result="error"}[10m])) > 0.1 * sum(rate(quorate_operator_reconciles_total[10m]))
           for: 15m

@@ -9,7 +9,7 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use super::hold;
-use super::objects::ensure;
+use super::objects::{ensure, is_ending};
 use super::refusal::is_refusal;
 use crate::crd::{EtcdCluster, EtcdMember, label};
 use crate::desired;
@@ -32,11 +32,15 @@ pub async fn secure(client: &Client, namespace: &str, world: &World, member: &Me
     }
 }
 
-/// Retains the member's disk, so that the data survives the deletion of the claim. Returns false if there is no disk, or if the operator
-/// may not change PersistentVolumes.
+/// Retains the member's disk, so that the data survives the deletion of the claim. Returns false if there is no disk, if the namespace
+/// is being deleted, or if the operator may not change PersistentVolumes.
 async fn retain(client: &Client, namespace: &str, member: &Member) -> kube::Result<bool> {
     let claim = member.volume.as_ref().and_then(|claim| claim.spec.as_ref());
     let Some(name) = claim.and_then(|spec| spec.volume_name.as_deref()) else { return Ok(false) };
+    // The member's record is about to be deleted, so nothing would restore the reclaim policy.
+    if is_ending(client, namespace).await {
+        return Ok(false);
+    }
     let disks: Api<PersistentVolume> = Api::all(client.clone());
     let Some(spec) = find(&disks, name).await?.and_then(|disk| disk.spec) else { return Ok(false) };
     // The member's record is updated first. After an interruption, the operator then still knows that it has to release the disk.

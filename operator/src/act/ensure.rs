@@ -7,7 +7,7 @@ use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use super::disk;
-use super::objects::{Error, ensure, update_all};
+use super::objects::{Error, ensure, ensure_own, update_all};
 use super::refusal::Refusals;
 use crate::crd::EtcdMember;
 use crate::crd::label::{self, FIELD_MANAGER};
@@ -15,7 +15,7 @@ use crate::crd::services::Budget;
 use crate::desired;
 use crate::desired::volume::RELEASE;
 use crate::observe::cache::{self, Caches};
-use crate::observe::{Etcd, Member, View, World};
+use crate::observe::{Etcd, Member, World};
 use crate::plan::{claim, detach, presence};
 
 /// Creates and updates all objects of a cluster. If Kubernetes refuses one, the others are still created.
@@ -48,7 +48,7 @@ pub async fn ensure_all(
         }
         if presence::lacks_pod(world, member) {
             let pod = presence::pod_of(world, member);
-            refusals.note_of(&of_pod(&member.name()), ensure(client, namespace, &pod).await)?;
+            refusals.note_of(&of_pod(&member.name()), ensure_own(client, namespace, &pod).await)?;
         }
         if let Some(pod) = member.pod.as_ref().filter(|pod| presence::has_old_files(world, pod)) {
             let hash = &world.certificates.hash;
@@ -65,9 +65,7 @@ pub async fn ensure_all(
     for member in &world.retired {
         refusals.note(disk::tend(client, namespace, world, member).await)?;
     }
-    if let Etcd::Seen(view) = &world.etcd {
-        refusals.note(label_voters(client, namespace, world, view).await)?;
-    }
+    refusals.note(label_voters(client, namespace, world).await)?;
     Ok(())
 }
 
@@ -170,10 +168,14 @@ async fn note_growth(client: &Client, namespace: &str, world: &World, member: &M
 }
 
 /// Labels the pods to which the Service sends clients.
-async fn label_voters(client: &Client, namespace: &str, world: &World, view: &View) -> kube::Result<()> {
+async fn label_voters(client: &Client, namespace: &str, world: &World) -> kube::Result<()> {
     for member in &world.members {
         let Some(pod) = &member.pod else { continue };
-        let takes_clients = presence::takes_clients(world, view, member);
+        let takes_clients = match &world.etcd {
+            Etcd::Seen(view) => presence::takes_clients(world, view, member),
+            Etcd::Silent(silence) if silence.is_cut_off && presence::has_taken_clients(world, member) => true,
+            Etcd::Silent(_) | Etcd::NoMembers => continue,
+        };
         let is_labelled = pod.labels().get(label::VOTER).is_some_and(|value| value == "true");
         if takes_clients != is_labelled {
             let value = if takes_clients { json!("true") } else { json!(null) };

@@ -13,5 +13,5 @@ mod refusal;
 pub use auth::change as change_auth;
 pub use ensure::{ensure_all, keep_pod_monitor, of_pod};
 pub use membership::{Error, leader, perform};
-pub use objects::{Error as ObjectsError, Objects, apply, delete, ensure, gone, would_grow, would_take};
+pub use objects::{Error as ObjectsError, Objects, apply, delete, ensure, gone, is_ending, would_grow, would_take};
 pub use refusal::{Refusals, is_invalid, is_refusal, sentence};

@@ -1,6 +1,6 @@
 //! Creates, updates and deletes Kubernetes objects.
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Client, ResourceExt};
@@ -66,6 +66,26 @@ pub async fn ensure<K: Objects>(client: &Client, namespace: &str, object: &K) ->
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
         Err(error) => Err(error),
     }
+}
+
+/// Does the same as [`ensure`], but returns an error if the existing object belongs to another owner.
+pub async fn ensure_own<K: Objects>(client: &Client, namespace: &str, object: &K) -> Result<(), Error> {
+    let api: Api<K> = Api::namespaced(client.clone(), namespace);
+    let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
+    match api.create(&parameters, object).await {
+        Err(kube::Error::Api(status)) if status.is_already_exists() => {
+            let found = api.get_opt(&object.name_any()).await?;
+            refuse_foreign(found.filter(|found| found.meta().deletion_timestamp.is_none()), object)
+        }
+        made => Ok(made.map(drop)?),
+    }
+}
+
+/// Returns whether the namespace is being deleted, so that nothing can be created in it. Returns false if the operator isn't allowed to
+/// read namespaces.
+pub async fn is_ending(client: &Client, namespace: &str) -> bool {
+    let found = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await;
+    found.is_ok_and(|found| found.is_none_or(|found| found.metadata.deletion_timestamp.is_some()))
 }
 
 /// Deletes the object with this uid. Does nothing if it is gone, or if another object has its name.

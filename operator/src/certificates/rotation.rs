@@ -273,7 +273,8 @@ pub fn client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Result<Option<Ar
     let bad = |reason: String| Error::Secret { secret: name.clone(), reason };
     let secret = match find(secrets, &name) {
         Some(secret) => secret,
-        None if cluster.spec.tls.client.mode == Mode::Disabled => return Ok(None),
+        // A cluster that was created with `paused` has no Secrets yet.
+        None if cluster.spec.tls.client.mode == Mode::Disabled || cluster.spec.paused => return Ok(None),
         None => return Err(bad("it doesn't exist".to_owned())),
     };
     let material = match material::read(secret) {

@@ -99,7 +99,8 @@ pub enum DeletionPolicy {
 
 /// A backup, and the point up to which its data is restored.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[x_kube(validation = Rule::new("[has(self.revision), has(self.time)].filter(given, given).size() <= 1").message("select: give either revision or time"))]
+#[x_kube(validation = Rule::new("[has(self.revision), has(self.time)].filter(given, given).size() <= 1").message("select: give either revision or time"),
+    validation = Rule::new("!has(self.time) || self.time < timestamp('9999-01-01T00:00:00Z')").message("select.time: give a time that has passed, or leave it out for the newest backup"))]
 #[serde(rename_all = "camelCase")]
 pub struct Selection {
     /// Id of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.

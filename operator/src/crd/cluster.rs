@@ -59,7 +59,7 @@ use super::tls::Tls;
     validation = Rule::new("!self.auth.enabled || (self.tls.client.mode != 'Disabled' && !self.tls.client.allowPlaintext)").message("auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext: the operator authenticates by its certificate, and passwords must not be sent in plain text"),
     validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.volumes) || self.storage.medium == 'Disk'").message("bootstrap.volumes needs storage.medium Disk"),
     validation = Rule::new("self.replicas > 0 || self.storage.medium == 'Disk'").message("replicas can't be 0 with storage.medium Memory: all data would be lost"),
-    validation = Rule::new("!has(self.version) || !has(self.image.tag) || !self.image.tag.matches('^v?[0-9]+[.][0-9]+[.][0-9]+') || self.image.tag.matches('^v?' + self.version.replace('.', '[.]') + '([^0-9]|$)')").message("image.tag names another release than version; give one of them"),
+    validation = Rule::new("!has(self.version) || !has(self.image.tag) || !self.image.tag.matches('^v?[0-9]+[.][0-9]+[.][0-9]+') || self.image.tag.matches('^v?' + self.version.replace('v', '').replace('.', '[.]') + '([^0-9]|$)')").message("image.tag names another release than version; give one of them"),
     validation = Rule::new("!has(self.etcd.quotaBackendBytes) || double(self.etcd.quotaBackendBytes) < quantity(self.storage.size).asApproximateFloat()").message("etcd.quotaBackendBytes must be less than storage.size, which holds the log too")
 )]
 #[serde(rename_all = "camelCase")]
@@ -73,7 +73,7 @@ pub struct EtcdClusterSpec {
     /// Release of etcd whose API the members serve, such as `3.7.3`. Defaults to the release of the operator's default image. It may rise
     /// by one minor release at a time, and can't fall below the cluster's current minor release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^3\.[0-9]{1,3}\.[0-9]{1,3}$"), length(max = 16))]
+    #[schemars(regex(pattern = r"^v?3\.[0-9]{1,3}\.[0-9]{1,3}$"), length(max = 16))]
     pub version: Option<String>,
 
     /// Container image of the members.

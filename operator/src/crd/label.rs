@@ -42,5 +42,7 @@ pub const SUCCESSOR: &str = "quorate.io/makes-room-for";
 pub const EVICTABLE: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 /// Annotation with a hash of the object that the operator wanted. The operator applies or replaces an object when this hash changes.
 pub const INTENT: &str = "quorate.io/intent";
+/// Annotation on clusters, schedules, backups and restores: the state that must survive a backup of Kubernetes, as JSON.
+pub const SAVED: &str = "quorate.io/saved-state";
 /// Name of the operator as the manager of the fields that it sets.
 pub const FIELD_MANAGER: &str = "quorate-operator";

@@ -61,7 +61,7 @@ pub enum Updates {
 pub struct Window {
     /// Times at which the window opens: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * 6` is every
     /// Saturday at three.
-    #[schemars(length(min = 9, max = 128))]
+    #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
 
     /// Minutes until the window closes.

@@ -8,12 +8,14 @@
 //! - [`member`]: `EtcdMember`, the operator's own record of one member.
 //! - [`label`]: labels and annotations of the objects that belong to a cluster.
 //! - [`mod@reference`]: the reference page of all fields. [`named`] adds details that the definitions lack. [`values`]: the schema of a chart.
+//! - `bounds`: limits for fields whose types belong to Kubernetes.
 
 #![allow(clippy::duplicated_attributes, reason = "columns of a kind may have one type")]
 
 pub mod auth;
 pub mod backup;
 pub mod bootstrap;
+mod bounds;
 pub mod cluster;
 pub mod condition;
 pub mod label;
@@ -60,28 +62,10 @@ pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
     let versions = definitions.iter_mut().flat_map(|(_, definition)| &mut definition.spec.versions);
     for schema in versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()) {
         terse(schema);
-        check_quantities(schema);
+        bounds::add(schema);
         mark_unobserved(schema);
     }
     definitions
-}
-
-/// Pattern of a quantity, such as `500m` or `1.5Gi`.
-const QUANTITY: &str = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$";
-
-/// Lets the API server refuse malformed quantities in all `resources`. Otherwise they would be noticed only when a pod is created.
-fn check_quantities(schema: &mut JSONSchemaProps) {
-    for (name, property) in schema.properties.iter_mut().flatten() {
-        if matches!(name.as_str(), "limits" | "requests")
-            && let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut property.additional_properties
-        {
-            value.pattern = Some(QUANTITY.to_owned());
-        }
-        check_quantities(property);
-    }
-    if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
-        check_quantities(item);
-    }
 }
 
 /// Lets a resource begin with a status that describes no generation of it. Without any status, tools that wait for resources would take it

@@ -13,7 +13,7 @@ pub const REHEARSED: &str = "Rehearsed";
 #[serde(rename_all = "camelCase")]
 pub struct Rehearsal {
     /// Times of the rehearsals: five cron fields in the schedule's time zone. `0 5 * * 0` is every Sunday at five.
-    #[schemars(length(min = 9, max = 128))]
+    #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
 
     /// Time limit for a rehearsal, in seconds.

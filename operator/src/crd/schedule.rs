@@ -50,8 +50,8 @@ pub struct EtcdBackupScheduleSpec {
     pub cluster_name: String,
 
     /// Times of the backups: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * *` is every day at
-    /// three.
-    #[schemars(length(min = 9, max = 128))]
+    /// three. `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` work too.
+    #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
 
     /// Time zone of the schedule, such as `Europe/Berlin`.
@@ -154,7 +154,7 @@ pub struct Retention {
 
     /// Keeps backups that are younger than this, such as `12h` or `30d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^[0-9]+[smhdw]$"), length(max = 16))]
+    #[schemars(regex(pattern = r"^([0-9]+[smhdw])+$"), length(max = 16))]
     pub keep_for: Option<String>,
 }
 

@@ -116,7 +116,7 @@ pub struct PodMonitor {
 
     /// Time between two scrapes, such as `30s`. Defaults to the setting of Prometheus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^[0-9]+(ms|s|m|h)$"), length(max = 16))]
+    #[schemars(regex(pattern = r"^([0-9]+(ms|s|m|h))+$"), length(max = 16))]
     pub interval: Option<String>,
 
     /// Name of the job. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only jobs whose names contain `etcd`.

@@ -76,7 +76,7 @@ pub struct AutoCompaction {
     pub mode: CompactionMode,
 
     /// Amount of history to keep: for `Periodic` a time such as `5m` or `1h`, or a number of hours; for `Revision` a number of revisions.
-    #[schemars(regex(pattern = r"^[0-9]+(ms|s|m|h)?$"), length(max = 16))]
+    #[schemars(regex(pattern = r"^([0-9]+|([0-9]+(ms|s|m|h))+)$"), length(max = 16))]
     pub retention: String,
 }
 

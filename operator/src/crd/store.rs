@@ -39,7 +39,7 @@ pub struct Store {
 }
 
 /// Pattern of a prefix. No part of the path begins or ends with a dot, so that `..` can't lead out of the prefix.
-const PREFIX: &str = r"^([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*)?$";
+const PREFIX: &str = r"^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$";
 
 fn prefix() -> String {
     "$(NAMESPACE)/$(CLUSTER)".to_owned()

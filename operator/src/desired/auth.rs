@@ -1,4 +1,4 @@
-//! Secret with a generated password for `root`.
+//! Secrets with the password of `root`.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,11 @@ use kube::ResourceExt;
 use super::{member, name};
 use crate::crd::EtcdCluster;
 use crate::crd::auth::PASSWORD;
+
+/// Returns the name of the Secret with which the operator logs in as `root`, if users may have enabled authentication by hand.
+pub fn login_secret(cluster: &EtcdCluster) -> Option<&str> {
+    cluster.spec.auth.root_secret.as_deref().filter(|_| !cluster.spec.auth.enabled)
+}
 
 /// Returns the Secret with this password. The cluster owns it, so it is deleted with the cluster.
 pub fn root_secret(cluster: &EtcdCluster, password: &str) -> Secret {

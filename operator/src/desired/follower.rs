@@ -36,17 +36,17 @@ pub fn recorder(
     schedule: &EtcdBackupSchedule,
     recorder: &Recorder,
     cluster: &EtcdCluster,
-    cluster_id: u64,
+    of: job::Lineage<'_>,
     image: &str,
 ) -> Deployment {
     let spec = &schedule.spec;
     let namespace = schedule.namespace().unwrap_or_default();
     let mut errand = Errand::new("record");
-    errand.flag("cluster-id", format!("{cluster_id:x}"));
+    job::lineage(&mut errand, of);
     let host = format!("{}.{namespace}.svc", name::client(&spec.cluster_name));
     let scheme = name::scheme(cluster.spec.tls.client.mode);
     errand.flag("endpoints", format!("{scheme}://{host}:{}", name::CLIENT_PORT));
-    job::certificates(&mut errand, cluster, "");
+    job::credentials(&mut errand, cluster);
     errand.store(&spec.store, &namespace, &spec.cluster_name);
     errand.recipients(spec.encryption.as_ref());
     errand.identity(spec.encryption.as_ref());

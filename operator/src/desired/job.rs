@@ -11,6 +11,7 @@ use kube::{Resource, ResourceExt};
 use super::origin::{From, Source};
 use super::worker::{self, Errand};
 use super::{fetch, name, pod};
+use crate::crd::auth::{PASSWORD, ROOT};
 use crate::crd::backup::{Compression, EtcdBackup};
 use crate::crd::schedule::Retention;
 use crate::crd::store::Worker;
@@ -30,22 +31,46 @@ pub fn id(backup: &EtcdBackup) -> String {
 }
 
 pub fn name_of_take(backup: &str) -> String {
-    format!("{backup}-take")
+    name_of(backup, "take")
 }
 
 pub fn name_of_delete(backup: &str) -> String {
-    format!("{backup}-delete")
+    name_of(backup, "delete")
 }
 
 pub fn name_of_fetch(restore: &str) -> String {
-    format!("{restore}-fetch")
+    name_of(restore, "fetch")
+}
+
+/// Returns the name of a Job. Kubernetes puts it into a label.
+fn name_of(owner: &str, work: &str) -> String {
+    format!("{}-{work}", name::shortened(owner, name::LABEL_VALUE - work.len() - 1))
 }
 
 /// Adds the client URLs of the members and the client certificate to the command line.
 pub fn reach(errand: &mut Errand, cluster: &EtcdCluster, members: &[EtcdMember]) {
     let endpoints: Vec<String> = members.iter().map(|member| name::client_url(cluster, member)).collect();
     errand.flag("endpoints", endpoints.join(","));
+    credentials(errand, cluster);
+}
+
+/// Adds the client certificate, and the password of `root` if authentication may have been enabled by hand.
+pub fn credentials(errand: &mut Errand, cluster: &EtcdCluster) {
     certificates(errand, cluster, "");
+    if let Some(secret) = super::auth::login_secret(cluster) {
+        errand.variable("ETCDCTL_USER", ROOT.to_owned());
+        errand.secret_variable("ETCDCTL_PASSWORD", secret, PASSWORD, true);
+    }
+}
+
+/// The id of a cluster, and its branch if it may be the copy of another one.
+pub type Lineage<'a> = (u64, Option<&'a str>);
+
+pub fn lineage(errand: &mut Errand, (cluster_id, branch): Lineage<'_>) {
+    errand.flag("cluster-id", format!("{cluster_id:x}"));
+    if let Some(branch) = branch {
+        errand.flag("branch", branch);
+    }
 }
 
 /// Adds the client certificate. `side` is a prefix for the names of the flags.
@@ -61,7 +86,7 @@ pub fn certificates(errand: &mut Errand, cluster: &EtcdCluster, side: &str) {
 pub fn take(
     backup: &EtcdBackup,
     cluster: &EtcdCluster,
-    cluster_id: u64,
+    of: Lineage<'_>,
     members: &[EtcdMember],
     retention: Option<&Retention>,
     image: &str,
@@ -74,7 +99,7 @@ pub fn take(
     if let Some(schedule) = backup.labels().get(label::SCHEDULE) {
         errand.flag("series", schedule);
     }
-    errand.flag("cluster-id", format!("{cluster_id:x}"));
+    lineage(&mut errand, of);
     reach(&mut errand, cluster, members);
     errand.store(&spec.store, &namespace, &spec.cluster_name);
     errand.recipients(spec.encryption.as_ref());
@@ -96,7 +121,8 @@ pub fn delete(backup: &EtcdBackup, image: &str) -> Job {
     let spec = &backup.spec;
     let namespace = backup.namespace().unwrap_or_default();
     let mut errand = Errand::new("delete");
-    errand.flag("id", id(backup));
+    // A restored resource has another uid than the one that took the backup.
+    errand.flag("id", backup.status.as_ref().and_then(|status| status.id.clone()).unwrap_or_else(|| id(backup)));
     errand.store(&spec.store, &namespace, &spec.cluster_name);
     let owner = backup.controller_owner_ref(&());
     let about = About { name: name_of_delete(&backup.name_any()), namespace, owner, label: label::BACKUP };

@@ -29,6 +29,19 @@ pub fn first_under(cluster: &str, uid: &str) -> String {
     format!("{cluster}-{suffix}")
 }
 
+/// Limit on the length of a label's value.
+pub const LABEL_VALUE: usize = 63;
+
+/// Returns the name, or its beginning and a hash if it is longer than `limit`.
+pub fn shortened(name: &str, limit: usize) -> String {
+    if name.len() <= limit {
+        return name.to_owned();
+    }
+    let hash: String = digest::short(name).chars().take(8).collect();
+    let start: String = name.chars().take(limit.saturating_sub(hash.len() + 1)).collect();
+    format!("{}-{hash}", start.trim_end_matches(['.', '-']))
+}
+
 pub fn volume(member: &str) -> String {
     format!("data-{member}")
 }

@@ -354,7 +354,7 @@ fn affinity(cluster: &EtcdCluster) -> Option<Affinity> {
 /// Returns the image that the resource asks for. Missing parts come from the default image.
 pub fn image(cluster: &EtcdCluster, default: &str) -> String {
     let image = &cluster.spec.image;
-    let version = cluster.spec.version.as_ref().map(|version| format!("v{version}"));
+    let version = cluster.spec.version.as_ref().map(|version| format!("v{}", version.trim_start_matches('v')));
     let (default_repository, default_tag) = parts(default);
     let repository = image.repository.as_deref().unwrap_or(default_repository);
     match (&image.digest, image.tag.as_ref().or(version.as_ref())) {

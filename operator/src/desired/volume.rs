@@ -26,7 +26,7 @@ pub const RELEASE: &str = "app.kubernetes.io/instance";
 /// `None` if the data is kept in memory.
 pub fn claim_under(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember) -> Option<PersistentVolumeClaim> {
     let mut claim = claim(cluster, member);
-    claim.labels_mut().insert(label::RESTORE.to_owned(), restore.name_any());
+    claim.labels_mut().insert(label::RESTORE.to_owned(), name::shortened(&restore.name_any(), name::LABEL_VALUE));
     claim.metadata.owner_references = Some(restore.owner_ref(&()).into_iter().collect());
     (cluster.spec.storage.medium == Medium::Disk).then_some(claim)
 }

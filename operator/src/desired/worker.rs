@@ -179,11 +179,11 @@ impl Errand {
         self.flag("store-option", format!("{key}={value}"));
     }
 
-    fn variable(&mut self, name: &str, value: String) {
+    pub fn variable(&mut self, name: &str, value: String) {
         self.environment.push(variable(name, value));
     }
 
-    fn secret_variable(&mut self, name: &str, secret: &str, key: &str, is_optional: bool) {
+    pub fn secret_variable(&mut self, name: &str, secret: &str, key: &str, is_optional: bool) {
         let source =
             SecretKeySelector { name: secret.to_owned(), key: key.to_owned(), optional: is_optional.then_some(true) };
         self.environment.push(EnvVar {
@@ -260,7 +260,7 @@ fn endpoint(s3: &S3) -> Option<String> {
 
 /// Returns the value of `--store`.
 pub fn url(store: &Store, namespace: &str, cluster: &str) -> String {
-    let prefix = store.prefix.replace("$(NAMESPACE)", namespace).replace("$(CLUSTER)", cluster);
+    let prefix = store.prefix.trim_matches('/').replace("$(NAMESPACE)", namespace).replace("$(CLUSTER)", cluster);
     let base = match (&store.s3, &store.gcs, &store.azure) {
         (Some(s3), _, _) => format!("s3://{}", s3.bucket),
         (None, Some(gcs), _) => format!("gs://{}", gcs.bucket),
@@ -283,6 +283,6 @@ pub fn location(store: &Store, namespace: &str, cluster: &str, id: &str) -> Stri
 /// Returns the labels of objects that run `quorate-backup`.
 pub fn labels(key: &str, name: &str) -> BTreeMap<String, String> {
     let name_label = ("app.kubernetes.io/name", "quorate-backup");
-    let pairs = [label::MANAGED_BY, name_label, (key, name)];
+    let pairs = [label::MANAGED_BY, name_label, (key, &super::name::shortened(name, super::name::LABEL_VALUE))];
     pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }

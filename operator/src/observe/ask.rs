@@ -6,7 +6,9 @@ use futures::future::join_all;
 use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
 use rustls::ClientConfig;
 
+use super::auth::Text;
 use super::etcd::{Alarm, Answer, Etcd, Row, Silence, View};
+use crate::crd::auth::ROOT;
 use crate::etcd_client::{Client, Error, Target};
 
 /// Open connections to the members that answered, with their ids.
@@ -15,18 +17,20 @@ pub struct Asked {
     pub clients: Vec<(u64, Client)>,
 }
 
-pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>) -> (Etcd, Asked) {
+/// Logs in as `root` with `password` if a member demands that.
+pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>, password: Option<&Text>) -> (Etcd, Asked) {
     if targets.is_empty() {
         return (Etcd::NoMembers, Asked::default());
     }
-    let answers = join_all(targets.iter().map(|target| ask_one(target, tls.clone()))).await;
+    let answers = join_all(targets.iter().map(|target| ask_one(target, tls.clone(), password))).await;
     let mut asked = Asked::default();
     let mut view = View::default();
     let mut list = None;
     let mut silent = Vec::new();
-    let mut is_cut_off = true;
+    let (mut is_cut_off, mut is_denied) = (true, false);
     for answer in answers {
         is_cut_off &= answer.as_ref().is_err_and(Error::leaves_doubt);
+        is_denied |= answer.as_ref().is_err_and(Error::is_denied);
         match answer {
             Ok((client, status, members)) => {
                 let header = status.header.unwrap_or_default();
@@ -41,7 +45,15 @@ pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>) -> (Etcd, A
         }
     }
     let Some(list) = list else {
-        return (Etcd::Silent(Silence { why: silent.join("; "), answers: view.answers, is_cut_off }), asked);
+        return (
+            Etcd::Silent(Silence {
+                why: silent.join("; "),
+                answers: view.answers,
+                is_cut_off: is_cut_off || is_denied,
+                is_denied,
+            }),
+            asked,
+        );
     };
     view.cluster_id = list.header.map(|header| header.cluster_id).unwrap_or_default();
     let rows = list.members.into_iter().map(|member| Row {
@@ -77,13 +89,25 @@ async fn ask_row(row: &Row, tls: Option<Arc<ClientConfig>>) -> Option<Answer> {
 
 type Answered = (Client, StatusResponse, Result<MemberListResponse, Error>);
 
-async fn ask_one(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Answered, Error> {
-    let client = Client::connect(target, tls.filter(|_| target.is_secured)).await?;
+async fn ask_one(target: &Target, tls: Option<Arc<ClientConfig>>, password: Option<&Text>) -> Result<Answered, Error> {
+    let mut client = Client::connect(target, tls.filter(|_| target.is_secured)).await?;
+    let (status, members) = match (question(&client).await, password) {
+        (Err(error), Some(password)) if error.is_denied() => {
+            client.authenticate(ROOT, &password.0).await?;
+            question(&client).await?
+        }
+        (answers, _) => answers?,
+    };
+    Ok((client, status, members))
+}
+
+async fn question(client: &Client) -> Result<(StatusResponse, Result<MemberListResponse, Error>), Error> {
     // A learner refuses this request, and a member without a quorum can't answer it. During an election, the members answer when they have a
     // leader. So the status comes second: it has to name that leader, and not the former one.
-    let members = client.members().await;
-    let status = client.status().await?;
-    Ok((client, status, members))
+    match client.members().await {
+        Err(error) if error.is_denied() => Err(error),
+        members => Ok((client.status().await?, members)),
+    }
 }
 
 fn of_status(member: &str, status: StatusResponse) -> Answer {
@@ -127,7 +151,7 @@ mod tests {
             is_secured: false,
             has_secured_peers: false,
         };
-        let (etcd, _) = ask(&[target], None).await;
+        let (etcd, _) = ask(&[target], None, None).await;
         assert!(matches!(&etcd, Etcd::Silent(silence) if !silence.is_cut_off), "{etcd:?}");
     }
 }

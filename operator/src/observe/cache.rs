@@ -4,16 +4,20 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use futures::{Stream, StreamExt};
+use futures::future::ready;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::Api;
-use kube::runtime::reflector::{self, Store};
+use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{Predicate, PredicateConfig, WatchStreamExt, predicates, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
+use super::decode::Decoded;
+use super::faults::Faults;
 use super::kubernetes::{Objects, gather};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore, label};
 
@@ -27,6 +31,8 @@ pub struct Caches {
     pub budgets: Store<PodDisruptionBudget>,
     pub backups: Store<EtcdBackup>,
     pub restores: Store<EtcdRestore>,
+    /// What is missing in these caches, and in those of clusters and schedules.
+    pub faults: Arc<Faults>,
 }
 
 impl Caches {
@@ -73,37 +79,53 @@ impl<K> Watched for K where
 {
 }
 
-/// Returns a cache, and the stream that fills it and yields each changed object.
-pub fn watch<K: Watched>(
-    client: &Client,
-    namespace: Option<&str>,
-    which: watcher::Config,
-) -> (Store<K>, impl Stream<Item = Result<K, watcher::Error>> + Send + use<K>) {
-    let (store, writer) = reflector::store();
-    let forget = |object: &mut K| object.managed_fields_mut().clear();
-    let events = watcher(api::<K>(client, namespace), which).modify(forget).default_backoff();
-    (store, events.reflect(writer).touched_objects().boxed())
+/// Starts watches.
+pub struct Watches<'a> {
+    pub client: &'a Client,
+    /// Namespace to watch. `None` means all namespaces.
+    pub namespace: Option<&'a str>,
+    pub faults: &'a Arc<Faults>,
 }
 
-/// Returns the stream of changed objects without a cache.
-pub fn events<K: Watched>(
-    client: &Client,
-    namespace: Option<&str>,
-    which: watcher::Config,
-) -> impl Stream<Item = Result<K, watcher::Error>> + Send + use<K> {
-    watcher(api::<K>(client, namespace), which).default_backoff().touched_objects().boxed()
-}
+/// A stream of changed objects.
+pub type Changes<K> = BoxStream<'static, Result<K, watcher::Error>>;
 
-/// Returns the cache of all clusters and the stream of changed ones. The stream omits changes of the status alone, because the operator
-/// makes these itself.
-pub fn watch_clusters(
-    client: &Client,
-    namespace: Option<&str>,
-) -> (Store<EtcdCluster>, impl Stream<Item = Result<EtcdCluster, watcher::Error>> + Send + use<>) {
-    let (store, writer) = reflector::store();
-    let events = watcher(api::<EtcdCluster>(client, namespace), watcher::Config::default()).default_backoff();
-    let changed = predicates::generation.combine(predicates::annotations);
-    (store, events.reflect(writer).touched_objects().predicate_filter(changed, PredicateConfig::default()).boxed())
+impl Watches<'_> {
+    /// Returns a cache, and the stream that fills it and yields each changed object.
+    pub fn cached<K: Watched>(&self, which: watcher::Config) -> (Store<K>, Changes<K>) {
+        let (store, writer) = reflector::store::<K>();
+        let (faults, reader) = (self.faults.clone(), store.clone());
+        let cached = move |object: &Decoded<K>| {
+            let found = reader.get(&ObjectRef::new(&object.name_any()).within(&object.namespace()?));
+            found.map(Arc::unwrap_or_clone)
+        };
+        let events = self.decoded::<K>(which).filter_map(move |event| {
+            if event.is_err() {
+                faults.failed(&K::kind(&()));
+            }
+            ready(event.map(|event| faults.sort(event, &cached)).transpose())
+        });
+        let forget = |object: &mut K| object.managed_fields_mut().clear();
+        (store, events.modify(forget).reflect(writer).touched_objects().boxed())
+    }
+
+    /// Returns the stream of changed objects without a cache. It omits those that can't be decoded.
+    pub fn changes<K: Watched>(&self, which: watcher::Config) -> Changes<K> {
+        let decoded = |object: Decoded<K>| ready(Ok(object.0.ok()));
+        self.decoded::<K>(which).touched_objects().try_filter_map(decoded).boxed()
+    }
+
+    /// Returns the cache of all clusters and the stream of changed ones. The stream omits changes of the status alone, because the operator
+    /// makes these itself.
+    pub fn clusters(&self) -> (Store<EtcdCluster>, Changes<EtcdCluster>) {
+        let (store, changes) = self.cached(all());
+        let changed = predicates::generation.combine(predicates::annotations);
+        (store, changes.predicate_filter(changed, PredicateConfig::default()).boxed())
+    }
+
+    fn decoded<K: Watched>(&self, which: watcher::Config) -> Changes<watcher::Event<Decoded<K>>> {
+        watcher(api::<Decoded<K>>(self.client, self.namespace), which).default_backoff().boxed()
+    }
 }
 
 /// Returns the API for one namespace, or for all if `namespace` is `None`.

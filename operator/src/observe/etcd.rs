@@ -21,6 +21,8 @@ pub struct Silence {
     pub answers: BTreeMap<u64, Answer>,
     /// Whether the operator could connect to no member, although nothing refused the connections. The members may serve others.
     pub is_cut_off: bool,
+    /// Whether a member refuses the operator because authentication is on. The operator counts as cut off then.
+    pub is_denied: bool,
 }
 
 /// A member list that a quorum agrees with, and the status of each member.

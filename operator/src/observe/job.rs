@@ -47,7 +47,7 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> Outcome {
     };
     let said = pods.iter().filter_map(|pod| Some((made(pod), last_words(pod)?))).max_by_key(|(made, _)| *made);
     let said = said.map(|(_, said)| said);
-    if condition("Complete").is_some() {
+    if condition("Complete").is_some() || pods.iter().any(|pod| exit_code_beside_sidecar(pod) == Some(0)) {
         let report = said.and_then(|said| serde_json::from_str(&said).ok());
         return Outcome::Succeeded(report);
     }
@@ -76,6 +76,14 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> Outcome {
     let said = said.as_deref().and_then(failure).map(|failure| failure.message);
     let trouble = obstacle.or(said).or_else(|| lacks_pod.then(|| refused(job)));
     Outcome::Running { failed, trouble }
+}
+
+/// Returns the exit code of `quorate-backup`, if it has ended while another container of its pod still runs.
+pub fn exit_code_beside_sidecar(pod: &Pod) -> Option<i32> {
+    let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
+    let ended = statuses.iter().find(|status| status.name == CONTAINER)?.state.as_ref()?.terminated.as_ref()?;
+    let runs = |status: &ContainerStatus| status.state.as_ref().is_some_and(|state| state.terminated.is_none());
+    (!pod::has_ended(pod) && statuses.iter().any(runs)).then_some(ended.exit_code)
 }
 
 /// Describes a Job without a pod. Only the events of the Job say whether a quota or a policy refuses it.
@@ -140,6 +148,19 @@ mod tests {
         let report = pod("2026-01-01T00:02:00Z", r#"{"backup": {}}"#);
         assert_eq!(outcome(Some(&done), &[report, last]), Outcome::Succeeded(Some(json!({"backup": {}}))));
         assert_eq!(outcome(None, &[]), Outcome::Absent);
+    }
+
+    #[test]
+    fn a_sidecar_that_never_exits_does_not_hide_the_result() {
+        let beside_sidecar = |code: i32| {
+            let status = |name: &str, state: Value| json!({"name": name, "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state});
+            let ended = status(CONTAINER, json!({"terminated": {"exitCode": code, "message": "{}"}}));
+            let statuses = [status("proxy", json!({"running": {}})), ended];
+            let pod = serde_json::from_value(json!({"status": {"phase": "Running", "containerStatuses": statuses}}));
+            outcome(Some(&job(json!({"active": 1}))), &[pod.unwrap()])
+        };
+        assert_eq!(beside_sidecar(0), Outcome::Succeeded(Some(json!({}))));
+        assert!(matches!(beside_sidecar(1), Outcome::Running { .. }));
     }
 
     #[test]

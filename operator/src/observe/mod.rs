@@ -2,18 +2,23 @@
 //! from [`secrets`], and the rest from its members ([`ask`]).
 //!
 //! - [`world`]: all of this together, as the input of a plan. [`etcd`]: the answers of the members.
+//! - [`decode`]: decodes each object alone. [`faults`]: what the watches can't deliver. [`saved`]: the state that survives a
+//!   backup of Kubernetes.
 //! - [`pod`]: the state of a pod. [`job`]: the result of a Job that works on a backup. [`follower`]: the status of recorders and mirrors.
 //! - [`source`]: the data that a restored cluster starts from. [`auth`]: users, roles and passwords. [`fleet`]: the other clusters.
 
 pub mod ask;
 pub mod auth;
 pub mod cache;
+pub mod decode;
 pub mod etcd;
+pub mod faults;
 pub mod fleet;
 pub mod follower;
 pub mod job;
 pub mod kubernetes;
 pub mod pod;
+pub mod saved;
 pub mod secrets;
 pub mod source;
 pub mod world;

@@ -22,6 +22,8 @@ const EARLY: SignedDuration = SignedDuration::from_secs(60);
 /// Limit on the length of a server's quoted message, in characters.
 const LINE: usize = 300;
 
+const LAST_MESSAGE: &str = "; its last message before it ended: ";
+
 pub fn is_leaving(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
@@ -109,6 +111,18 @@ pub fn last_words(pod: &Pod) -> Option<String> {
     if status.ready { None } else { job::last_message(status) }
 }
 
+/// Returns the message of a server that has ended by itself and hasn't started since. A message of an earlier run says nothing about the
+/// data as it is now.
+pub fn current_exit_message(pod: &Pod) -> Option<String> {
+    let status = container(pod).filter(|_| !is_leaving(pod))?;
+    let state = status.state.as_ref()?;
+    let is_backing_off =
+        state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
+    let ended = if is_backing_off { status.last_state.as_ref()? } else { state }.terminated.as_ref()?;
+    // After a signal, such as that of the OOM killer, the message is only the end of the log.
+    ended.message.as_deref().filter(|_| ended.exit_code < 128).map(secret::urls)
+}
+
 /// Returns whether the server has ended because its disk is full, and doesn't run again.
 pub fn lacks_space(pod: &Pod) -> bool {
     !runs(pod) && last_words(pod).is_some_and(|said| names_full_disk(&said))
@@ -125,7 +139,12 @@ pub fn obstacle(pod: &Pod) -> Option<String> {
     let why = unstarted(pod)?;
     let fetched = fetched(pod).and_then(|said| job::failure(&said)).map(|failure| failure.message);
     let said = fetched.or_else(|| last_words(pod).map(|said| last_line(&said))).filter(|said| !said.is_empty());
-    Some(said.map_or_else(|| why.clone(), |said| format!("{why}; its last message before it ended: {said}")))
+    Some(said.map_or_else(|| why.clone(), |said| format!("{why}{LAST_MESSAGE}{said}")))
+}
+
+/// Returns the part of an [`obstacle`] that is the same for pods with the same problem.
+pub fn cause(obstacle: &str) -> &str {
+    obstacle.split_once(LAST_MESSAGE).map_or(obstacle, |(_, said)| said)
 }
 
 /// Returns the last line of a log, shortened. It contains the reason if the server wrote no termination message.
@@ -286,6 +305,23 @@ mod tests {
         };
         assert!(lacks(json!({"waiting": {"reason": "CrashLoopBackOff"}})));
         assert!(!lacks(json!({"running": {"startedAt": "2026-01-01T12:00:00Z"}})));
+    }
+
+    #[test]
+    fn only_the_message_of_the_current_exit_counts() {
+        let ended = |code: i32, message: &str| json!({"terminated": {"exitCode": code, "message": message}});
+        let message = |state: Value| {
+            let container = json!({"name": CONTAINER, "image": "", "imageID": "", "ready": false, "restartCount": 1,
+                "state": state, "lastState": ended(1, "earlier")});
+            current_exit_message(
+                &serde_json::from_value(json!({"status": {"containerStatuses": [container]}})).unwrap(),
+            )
+        };
+        assert_eq!(message(json!({"waiting": {"reason": "CrashLoopBackOff"}})).as_deref(), Some("earlier"));
+        assert_eq!(message(ended(1, "now")).as_deref(), Some("now"));
+        for state in [json!({"running": {}}), json!({"terminated": {"exitCode": 0}}), ended(137, "the end of a log")] {
+            assert_eq!(message(state), None);
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub fn without_quorum(world: &World) -> String {
     }
     if !recover::has_been_away(world) {
         // The members may only be restarting.
-        return "They are given some time to come back".to_owned();
+        return "The members are given some time to come back".to_owned();
     }
     if world.is_spanning() {
         return "Bring back enough members for a quorum, here or elsewhere. Only if they are lost for good, start the member with the newest log \

@@ -1,11 +1,14 @@
 //! Decides the next action for an `EtcdBackup`. The functions are pure.
 
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
 use super::readiness::{self, Readiness};
 use crate::crd::backup::{COMPLETE, Catalogue, DELETED, DeletionPolicy, EtcdBackup, EtcdBackupStatus, Phase};
+use crate::crd::{EtcdBackupSchedule, label};
 use crate::desired::{job, quantity, worker};
 use crate::observe::job::{Failure, Outcome};
 use kube::ResourceExt;
@@ -15,6 +18,9 @@ const HELD_UP: &str = "HeldUp";
 
 /// Time that a backup waits for another one that uses a different store.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(15);
+
+/// Difference between the clocks of the operator and the API server that is tolerated.
+const SKEW: SignedDuration = SignedDuration::from_secs(10);
 
 /// Reason for a resource whose store or encryption names an object that doesn't exist.
 pub const REFERENCE_MISSING: &str = "ReferenceMissing";
@@ -34,6 +40,8 @@ pub struct Seen<'a> {
     pub delete: Outcome,
     /// Whether the namespace is being deleted. Nothing can be created in it then.
     pub is_ending: bool,
+    /// Whether the resource may be the copy of one that still exists. The data belongs to the original then.
+    pub is_copy: bool,
     pub now: Timestamp,
 }
 
@@ -99,6 +107,77 @@ pub fn next(seen: &Seen<'_>) -> Decision {
             decision
         }
     }
+}
+
+/// Returns the status of an EtcdBackup that a backup of Kubernetes has restored. It must not run again: retention would replace the real
+/// backups by copies of the present data. `saved` is the status of the original. Returns `None` if the backup is new, or never began.
+pub fn restored(
+    backup: &EtcdBackup,
+    saved: Option<EtcdBackupStatus>,
+    schedule: Option<&EtcdBackupSchedule>,
+    now: Timestamp,
+) -> Option<EtcdBackupStatus> {
+    if !matches!(backup.status.as_ref().and_then(|status| status.phase), None | Some(Phase::Pending)) {
+        return None;
+    }
+    let seen = Seen {
+        backup,
+        obstacle: None,
+        take: Outcome::Absent,
+        delete: Outcome::Absent,
+        is_ending: false,
+        is_copy: false,
+        now,
+    };
+    let saved = saved.unwrap_or_default();
+    let message = match saved.phase {
+        Some(phase @ (Phase::Completed | Phase::Failed)) => return Some(ended(&seen, saved, phase).status),
+        Some(Phase::Running) => {
+            "create another EtcdBackup: this one was restored from a backup of Kubernetes while it ran"
+        }
+        _ if is_older(backup, schedule?) => {
+            "use `quorate-backup list` to find the data: this EtcdBackup was restored without its saved state, and doesn't run again"
+        }
+        _ => return None,
+    };
+    Some(say(&seen, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
+}
+
+/// Returns whether the backup was due before it and its schedule were created. The name of a scheduled backup ends with its due time.
+fn is_older(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
+    let due = backup.name_any().rsplit('-').next().and_then(|due| utc("%Y%m%d%H%M%S", due));
+    let created = backup.creation_timestamp().min(schedule.creation_timestamp());
+    due.zip(created).is_some_and(|(due, created)| created.0.duration_since(due) > SKEW)
+}
+
+/// Returns the time at which the backup with this id was created.
+pub fn time_of(id: &str) -> Option<Timestamp> {
+    utc("%Y%m%dT%H%M%SZ", id.split('-').next()?)
+}
+
+fn utc(format: &str, text: &str) -> Option<Timestamp> {
+    TimeZone::UTC.to_timestamp(DateTime::strptime(format, text).ok()?).ok()
+}
+
+/// Returns whether the Job of `backup` has deleted the data of `other`, an earlier backup of its schedule.
+pub fn has_pruned(backup: &EtcdBackup, take: &Outcome, other: &EtcdBackup) -> bool {
+    let Outcome::Succeeded(Some(report)) = take else { return false };
+    let id = other.status.as_ref().and_then(|status| status.id.as_deref());
+    other.labels().get(label::SCHEDULE) == backup.labels().get(label::SCHEDULE)
+        && other.spec.store == backup.spec.store
+        && report["prunedIds"].as_array().into_iter().flatten().any(|pruned| id.is_some_and(|id| pruned == id))
+}
+
+/// Returns why the data of a deleted EtcdBackup stays in its store, although the resource asks for its deletion.
+pub fn data_left(seen: &Seen<'_>) -> Option<String> {
+    let id = seen.backup.status.as_ref()?.id.as_ref()?;
+    let why = match &seen.delete {
+        _ if seen.backup.spec.deletion_policy == DeletionPolicy::Retain => return None,
+        _ if seen.is_copy => "this EtcdBackup was restored, and its original may still exist",
+        Outcome::Failed(failure) => &failure.message,
+        _ => return None,
+    };
+    Some(format!("the data of backup {id} stays in its store ({why}); `quorate-backup delete` deletes it"))
 }
 
 /// Repeats the result of a backup that has ended. Users may still change some fields, so the status has to follow the resource's
@@ -171,7 +250,7 @@ fn leave(seen: &Seen<'_>, status: EtcdBackupStatus, is_protected: bool) -> Decis
     let has_data = status.id.is_some();
     let act = match &seen.delete {
         _ if !is_protected => Act::Nothing,
-        _ if seen.is_ending || !has_data => Act::Release,
+        _ if seen.is_ending || seen.is_copy || !has_data => Act::Release,
         // The Job has to end first. Otherwise it could write more data after the deletion.
         _ if matches!(seen.take, Outcome::Running { .. }) => Act::Stop,
         Outcome::Absent => Act::Delete,

@@ -24,6 +24,7 @@ fn decide(backup: &EtcdBackup, change: impl Fn(&mut Seen<'_>)) -> Decision {
         take: Outcome::Absent,
         delete: Outcome::Absent,
         is_ending: false,
+        is_copy: false,
         now: "2026-11-28T05:00:10Z".parse().unwrap(),
     };
     change(&mut seen);
@@ -122,7 +123,7 @@ fn a_backup_with_a_refused_job_does_not_delay_others() {
             backup(json!({"metadata": {"name": "a", "uid": "another", "creationTimestamp": "2026-11-28T04:00:00Z"}}));
         let now = "2026-11-28T05:00:10Z".parse().unwrap();
         let (take, delete) = (Outcome::Absent, Outcome::Absent);
-        let seen = Seen { backup: &new, obstacle: None, take, delete, is_ending: false, now };
+        let seen = Seen { backup: &new, obstacle: None, take, delete, is_ending: false, is_copy: false, now };
         let status = refused(&seen, is_invalid, "must be less than or equal to memory limit");
         assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(phase), reason));
         assert!(status.message.as_ref().unwrap().ends_with("memory limit"));
@@ -148,4 +149,52 @@ fn a_store_that_never_answers_holds_up_no_backup_that_goes_to_another() {
         assert!(waits(&other("c", phase), "2026-11-28T06:00:00Z"), "it would wait there too");
     }
     assert!(!waits(&other("c", "Completed"), "2026-11-28T05:00:10Z"));
+}
+
+#[test]
+fn a_backup_from_a_backup_of_kubernetes_never_runs_again() {
+    let now = Timestamp::UNIX_EPOCH;
+    let phase = |backup: &EtcdBackup, saved: Value, schedule: Option<&EtcdBackupSchedule>| {
+        restored(backup, serde_json::from_value(saved).unwrap(), schedule, now)
+            .map(|status| (status.phase.unwrap(), status.id))
+    };
+    let (mut new, id) = (backup(json!({})), Some("x".to_owned()));
+    assert_eq!(phase(&new, json!({"phase": "Completed", "id": "x"}), None), Some((Phase::Completed, id.clone())));
+    assert_eq!(phase(&new, json!({"phase": "Running", "id": "x"}), None), Some((Phase::Failed, id)));
+    assert_eq!(phase(&new, json!({"phase": "Pending"}), None), None);
+    let spec = json!({"clusterName": "a", "schedule": "@daily", "store": {"s3": {"bucket": "c"}}});
+    let schedule = serde_json::from_value(json!({"metadata": new.metadata, "spec": spec})).unwrap();
+    for (name, expected) in
+        [("s-20261127000000", Some((Phase::Failed, None))), ("s-20261128050000", None), ("s-gap-7", None)]
+    {
+        new.metadata.name = Some(name.to_owned());
+        assert_eq!(phase(&new, Value::Null, Some(&schedule)), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_copy_leaves_the_data_to_its_original() {
+    let mut copy = backup(json!({"status": {"phase": "Completed", "id": "x"}}));
+    copy.spec.deletion_policy = DeletionPolicy::Delete;
+    copy.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
+    copy.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+    assert_eq!(decide(&copy, |_| {}).act, Act::Delete);
+    assert_eq!(decide(&copy, |seen| seen.is_copy = true).act, Act::Release);
+    assert!(json!(job::delete(&copy, "image")).to_string().contains("\"--id=x\""));
+}
+
+#[test]
+fn only_resources_whose_data_was_pruned_are_deleted() {
+    let take = Outcome::Succeeded(Some(json!({"prunedIds": ["x"]})));
+    let is_pruned = |id: Value| has_pruned(&backup(json!({})), &take, &backup(json!({"status": {"id": id}})));
+    assert!(is_pruned(json!("x")) && !is_pruned(json!("y")) && !is_pruned(Value::Null));
+}
+
+#[test]
+fn long_names_fit_the_labels_of_the_job() {
+    let mut long = backup(json!({}));
+    long.metadata.name = Some("b".repeat(77));
+    let metadata = job::delete(&long, "image").metadata;
+    assert!(metadata.labels.unwrap().into_values().chain(metadata.name).all(|text| text.len() <= 63));
+    assert_ne!(job::name_of_take(&"b".repeat(77)), job::name_of_take(&"b".repeat(78)));
 }

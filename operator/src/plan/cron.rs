@@ -25,11 +25,13 @@ impl<'a> Line<'a> {
             )
         };
         let fields = text.split_whitespace().count();
-        if fields != 5 {
+        if fields != 5 && !text.trim_start().starts_with('@') {
             return Err(bad(format!("it has {fields} fields")));
         }
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
-        let times = parser.parse(text).map_err(|error| bad(error.to_string()))?;
+        // Kubernetes' CronJobs accept `0/6` for `0-23/6`, and `@midnight`.
+        let parser =
+            CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).sloppy_ranges(true).build();
+        let times = parser.parse(&text.replace("@midnight", "@daily")).map_err(|error| bad(error.to_string()))?;
         Ok(Self { field, text, times })
     }
 
@@ -43,5 +45,29 @@ impl<'a> Line<'a> {
     /// Returns the last time until `now`, if there is one.
     pub fn last(&self, now: &Zoned) -> Option<Timestamp> {
         self.times.find_previous_occurrence(now, true).ok().map(|time| time.timestamp())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use super::*;
+
+    #[test]
+    fn lines_are_read_as_by_a_cron_job() {
+        let monday = "2026-01-05T01:30:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::UTC);
+        let next = |text| Ok::<_, String>(Line::parse("spec.schedule", text)?.next(&monday)?.to_string());
+        for (text, time) in [
+            ("@hourly", "01-05T02"),
+            ("@daily", "01-06T00"),
+            ("@midnight", "01-06T00"),
+            ("@weekly", "01-11T00"),
+            ("@monthly", "02-01T00"),
+            ("0 0/6 * * *", "01-05T06"),
+        ] {
+            assert_eq!(next(text), Ok(format!("2026-{time}:00:00Z")), "{text}");
+        }
+        assert!(next("@reboot").is_err() && next("@every 1h").is_err());
     }
 }

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 
 use super::step::{Decision, Situation};
-use super::volume::{PENDING, condition};
+use super::volume::{PENDING, condition, is_infeasible};
 use crate::crd::condition::Reason;
 use crate::crd::label;
 use crate::crd::status::Phase;
@@ -42,7 +42,7 @@ fn noted(member: &Member, key: &str) -> Option<Timestamp> {
 
 /// Returns whether Kubernetes is enlarging the volume itself, and not its file system.
 fn grows(claim: &PersistentVolumeClaim) -> bool {
-    condition(claim, &["Resizing"]).is_some() && condition(claim, &[PENDING]).is_none()
+    condition(claim, &["Resizing"]).is_some() && condition(claim, &[PENDING]).is_none() && !is_infeasible(claim)
 }
 
 /// Returns whether the volume has had enough time to grow while a pod uses it.

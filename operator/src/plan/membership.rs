@@ -58,9 +58,8 @@ fn without_members(world: &World) -> Decision {
             Phase::Forming,
             Reason::UnknownMember,
             format!(
-                "waiting until the EtcdMembers of an earlier EtcdCluster of this name are gone ({}), because its members may still run. If they \
-                 stay, the data still exists: make this EtcdCluster their owner, see docs/operator/failure-modes.md#an-orphaned-cluster. If \
-                 you delete them, their members end, and this cluster starts without data",
+                "waiting until the EtcdMembers of another EtcdCluster of this name are gone ({}), because its members may still run. If you \
+                 delete them, their members end, and this cluster starts without data",
                 world.left.join(", ")
             ),
         )
@@ -72,8 +71,8 @@ fn without_members(world: &World) -> Decision {
             Phase::Unavailable,
             Reason::QuorumLost,
             format!(
-                "all EtcdMembers of cluster {id:x} are gone; the operator forms no new cluster in its place, because volumes with its data may \
-                 be left. Restore the EtcdMembers from a backup of Kubernetes. A new EtcdCluster starts without the data on these volumes"
+                "restore the EtcdMembers from a backup of Kubernetes, or create this EtcdCluster again with bootstrap.volumes: all EtcdMembers \
+                 of cluster {id:x} are gone, and the operator forms no empty cluster in its place"
             ),
         )
         .waiting(),
@@ -84,9 +83,8 @@ fn hibernate(world: &World) -> Decision {
     if let Some(decision) = shrink::before_hibernation(world) {
         return decision;
     }
-    let situation = |message: &str| Situation::new(Phase::Hibernated, Reason::Hibernated, message);
     let pods = || world.members.iter().filter_map(|member| member.pod.as_ref());
-    let stopping = situation("the members stop; their volumes stay");
+    let stopping = Situation::new(Phase::Changing, Reason::Hibernated, "the members stop; their volumes stay");
     match pods().find(|pod| !pod::is_leaving(pod)) {
         Some(pod) => stopping.with(replace::delete_pod(pod)),
         None if pods().any(|pod| !pod::is_out_of_reach(pod, world.now)) => stopping.waiting(),
@@ -125,6 +123,13 @@ fn silent(world: &World, silence: &Silence) -> Decision {
     let why = if silence.why.is_empty() { String::new() } else { format!(" ({})", silence.why) };
     if let Some(decision) = revive::identify(world, &silence.answers) {
         return decision;
+    }
+    if silence.is_denied {
+        let message = format!(
+            "put the password of root under the key `password` of a Secret, and name it in spec.auth.rootSecret: authentication is on, and \
+             the members refuse the operator{why}. They serve clients, but nothing is repaired or backed up"
+        );
+        return Situation::new(Phase::Degraded, Reason::NotRoot, message).waiting();
     }
     if world.cluster_id().is_none() {
         let waiting = grow::form_spanning(world).or_else(|| revive::wait(world, &why));
@@ -192,17 +197,23 @@ fn with_view(world: &World, view: &View) -> Decision {
     steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady(world, view))
 }
 
-/// Lists what prevents members from running, so that the user can fix it.
+/// Lists what prevents members from running, so that the user can fix it. Members with the same problem share one entry.
 fn obstacles(world: &World) -> String {
-    let of = |member: &Member| match member.obstacle(world.now) {
-        Some(why) => Some(format!("{} can't run: {why}", member.name())),
-        None if member.object.spec.leaves.is_none() && claim::has_lost_data(world, member) => {
-            Some(format!("the volume of {} was deleted", member.name()))
+    let mut shared: Vec<(Vec<String>, String)> = Vec::new();
+    let mut deleted = String::new();
+    for member in &world.members {
+        let Some(why) = member.obstacle(world.now) else {
+            if member.object.spec.leaves.is_none() && claim::has_lost_data(world, member) {
+                deleted += &format!("; the volume of {} was deleted", member.name());
+            }
+            continue;
+        };
+        match shared.iter_mut().find(|(_, known)| pod::cause(known) == pod::cause(&why)) {
+            Some((names, _)) => names.push(member.name()),
+            None => shared.push((vec![member.name()], why)),
         }
-        None => None,
-    };
-    let all: Vec<String> = world.members.iter().filter_map(of).collect();
-    if all.is_empty() { String::new() } else { format!("; {}", all.join("; ")) }
+    }
+    shared.iter().map(|(names, why)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
 }
 
 /// Returns the voters because of which the operator doesn't see a quorum, although one has just confirmed the member list: the operator can't
@@ -237,11 +248,11 @@ fn without_quorum(world: &World, what: &str) -> Decision {
     let (obstacles, advice) = (obstacles(world), advice::without_quorum(world));
     if let Some(reason) = roll::interruption(world) {
         let message = format!(
-            "the operator has stopped members, and no client is served until they are back{obstacles}. {advice}"
+            "{advice}. The operator has stopped members, and no client is served until they are back{obstacles}"
         );
         return Situation::new(Phase::Changing, reason, message).waiting();
     }
-    let message = format!("{what}{obstacles}; the members are left as they are. {advice}");
+    let message = format!("{advice}. The members are left as they are: {what}{obstacles}");
     // Full disks may be the cause. Larger ones interrupt nothing.
     match volume::next_growth(world, None) {
         Some((step, growth)) => {
@@ -317,8 +328,7 @@ fn steady(world: &World, view: &View) -> Decision {
         return situation.waiting();
     }
     if let Some(left) = world.members.iter().find(|member| member.row(&view.rows).is_none()) {
-        let message =
-            format!("all {wanted} members serve; waiting for the pod of the former member {} to end", left.name());
+        let message = format!("{}; waiting for the pod of the former member {} to end", all_serve(wanted), left.name());
         return Situation::new(Phase::Changing, Reason::Shrinking, message).waiting();
     }
     if let Some(decision) = migrate::follow(world) {
@@ -341,7 +351,8 @@ fn steady(world: &World, view: &View) -> Decision {
     }
     if recover::has_consent(world) {
         let message = format!(
-            "all {wanted} members serve; spec.recovery is not needed: remove it, or it takes effect if the quorum is lost"
+            "{}; spec.recovery is not needed: remove it, or it takes effect if the quorum is lost",
+            all_serve(wanted)
         );
         return Situation::new(Phase::Running, Reason::AsWanted, message).waiting();
     }
@@ -350,5 +361,9 @@ fn steady(world: &World, view: &View) -> Decision {
     } else {
         String::new()
     };
-    Situation::new(Phase::Running, Reason::AsWanted, format!("all {wanted} members serve{hint}")).waiting()
+    Situation::new(Phase::Running, Reason::AsWanted, all_serve(wanted) + &hint).waiting()
+}
+
+fn all_serve(members: usize) -> String {
+    if members == 1 { "the only member serves".to_owned() } else { format!("all {members} members serve") }
 }

@@ -4,7 +4,7 @@
 //! - [`membership`]: the order of precedence of all steps, and the one that comes next.
 //! - [`grow`], [`shrink`], [`replace`]: the steps of each kind of change. Each can continue a change that was interrupted.
 //! - [`recover`]: a new cluster after a permanent loss of the quorum, if the user consents. [`advice`]: what users are told until then.
-//! - [`revive`]: a new cluster from the volumes of a deleted one.
+//! - [`revive`]: a new cluster from the volumes of a deleted one. [`adopt`]: a cluster that was restored from a backup of Kubernetes.
 //! - [`restore`]: replacement of a running cluster's data by a backup. [`restore_request`]: the `EtcdRestore` that asks for it.
 //! - [`migrate`]: migration from another etcd. [`backup`], [`schedule`]: the resources of these names. [`rehearsal`]: test restores of
 //!   backups.
@@ -14,10 +14,11 @@
 //!   maintenance.
 //! - [`volume`]: larger volumes. [`detach`]: volumes that grow only while their members are stopped. [`quota`]: a larger quota of the database. [`space`]: databases that are full, or have much free space.
 //! - [`claim`]: claims that were deleted while their pods run. [`disk`]: disks that are retained without their claims.
-//! - [`auth`]: users, roles and permissions.
+//! - [`auth`]: users, roles and permissions. [`mistake`]: what is valid, but probably not wanted.
 //! - [`presence`]: which members need a pod and a volume. [`quorum_rules`]: which steps are safe for the quorum.
 //! - [`readiness`]: the conditions that all kinds have. [`step`]: the types of a plan. [`cron`]: cron lines and time zones.
 
+pub mod adopt;
 pub mod advice;
 pub mod auth;
 pub mod backup;
@@ -28,6 +29,7 @@ pub mod disk;
 pub mod grow;
 pub mod membership;
 pub mod migrate;
+pub mod mistake;
 pub mod presence;
 pub mod quorum_rules;
 pub mod quota;

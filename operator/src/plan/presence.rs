@@ -130,10 +130,17 @@ pub fn could_form_again(member: &Member) -> bool {
 /// Returns whether the Service sends clients to the member. Members that have to leave lose their clients first, so that these go to
 /// others.
 pub fn takes_clients(world: &World, view: &View, member: &Member) -> bool {
-    member.object.spec.leaves.is_none()
-        && !migrate::is_under_way(&world.cluster)
-        && !restore::is_provisional(member)
-        && member.row(&view.rows).is_some_and(|row| !row.is_learner && !row.name.is_empty())
+    may_take_clients(world, member) && member.row(&view.rows).is_some_and(|row| !row.is_learner && !row.name.is_empty())
+}
+
+/// Returns whether the member took clients when the operator last got a member list. Its new pod must join the Service even if the operator
+/// gets none now.
+pub fn has_taken_clients(world: &World, member: &Member) -> bool {
+    may_take_clients(world, member) && member.object.spec.begins == Begins::Joined
+}
+
+fn may_take_clients(world: &World, member: &Member) -> bool {
+    member.object.spec.leaves.is_none() && !migrate::is_under_way(&world.cluster) && !restore::is_provisional(member)
 }
 
 /// Returns whether the member hasn't served yet, and so may start without data.

@@ -42,7 +42,7 @@ pub fn offer(world: &World) -> String {
         .map(|given| format!(" (it says {:?}, which is invalid or was used before)", given.consent))
         .unwrap_or_default();
     format!(
-        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the newest log then starts a new \
+        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the highest commit index then starts a new \
          cluster, and everything that only the others had is lost"
     )
 }
@@ -110,7 +110,7 @@ fn begin(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
             None => {
                 let with_data = world.members.iter().filter(|member| has_data(member)).map(Member::name);
                 format!(
-                    "no member answers, so the operator can't tell which one has the newest log: bring one back, or name the survivor in \
+                    "no member answers, so the operator can't tell which one has the highest commit index: bring one back, or name the survivor in \
                      spec.recovery.survivor ({}); everything that only the others had is lost then",
                     with_data.collect::<Vec<_>>().join(", ")
                 )

@@ -3,6 +3,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use quorate_format::exit;
 
 use super::step::{Decision, Situation, Step};
 use super::{quorum_rules, roll};
@@ -12,7 +13,8 @@ use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
 use crate::observe::{Member, Row, View, World, pod};
 
-/// Texts in the last message of a server whose data is missing or unusable. The server's documentation lists its reasons to stop.
+/// Texts in the last message of a server whose data is missing or unusable. They count for servers that name no reason: etcd, and Quorate
+/// 0.1.
 const DATA_LOST: [&str; 5] = [
     "a part of the data folder is gone",
     "the log of this member can't be used",
@@ -20,6 +22,19 @@ const DATA_LOST: [&str; 5] = [
     "has already been bootstrapped",
     "has been permanently removed from the cluster",
 ];
+
+/// Texts by which such a message shows that the data may be intact. The server only can't use it now.
+const PASSING: [&str; 4] = ["(os error", "io error", "permission denied", "no space left on device"];
+
+/// Returns whether the last message of a server says that its data is lost.
+fn names_lost_data(said: &str) -> bool {
+    if let Some(reason) = exit::Reason::of(said) {
+        return reason == exit::Reason::DataLost;
+    }
+    let said = said.to_lowercase();
+    let may_pass = PASSING.iter().any(|text| said.contains(text)) && !said.contains("no such file or directory");
+    DATA_LOST.iter().any(|loss| said.contains(loss)) && !may_pass
+}
 
 pub fn delete_pod(pod: &Pod) -> Step {
     let metadata = &pod.metadata;
@@ -98,11 +113,7 @@ fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<
         return Some(Verdict::DataLost("its data was in memory, and its pod is gone".to_owned()));
     }
     let pod = member.pod.as_ref()?;
-    // If the disk is full, the server can't open its data, but the data is intact.
-    if let Some(said) = pod::last_words(pod)
-        && DATA_LOST.iter().any(|loss| said.contains(loss))
-        && !pod::names_full_disk(&said)
-    {
+    if let Some(said) = pod::current_exit_message(pod).filter(|said| names_lost_data(said)) {
         return Some(Verdict::DataLost(pod::last_line(&said)));
     }
     let limit = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
@@ -122,4 +133,29 @@ fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<
 /// Returns since when the members have served. Without a quorum, no pod is ready. Returns `None` if no pod is ready yet.
 fn served_since(world: &World) -> Option<Timestamp> {
     world.members.iter().filter_map(|member| pod::ready_since(member.pod.as_ref()?)).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lost_data_counts_and_a_named_reason_overrules_the_text() {
+        let unusable = "failed to start the member: the log of this member can't be used";
+        for (said, is_lost) in [
+            (format!("{unusable}: it was cut"), true),
+            (format!("{unusable}: failed to open 0.wal: Permission denied (os error 13)"), false),
+            (format!("{unusable}: failed to read 0.wal: Input/output error (os error 5)"), false),
+            (
+                "the store of this member can't be used: IO error: While lock file: Resource temporarily unavailable"
+                    .to_owned(),
+                false,
+            ),
+            ("the store of this member can't be used: IO error: No such file or directory: 9.sst".to_owned(), true),
+            (exit::Reason::Other.before(unusable), false),
+            (exit::Reason::DataLost.before("any text"), true),
+        ] {
+            assert_eq!(names_lost_data(&said), is_lost, "{said}");
+        }
+    }
 }

@@ -7,6 +7,7 @@ use kube::ResourceExt;
 
 use super::backup::JOB_REFUSED;
 use super::readiness::{self, Readiness};
+use crate::crd::bootstrap::Origin;
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase, RESTORED};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, status};
@@ -90,9 +91,25 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     }
 }
 
+/// Returns the status of a restore that has nothing left to do. One that a backup of Kubernetes has restored never runs again, unless it
+/// hadn't begun. `saved` is the status of its original.
+pub fn result(restore: &EtcdRestore, saved: Option<EtcdRestoreStatus>, now: Timestamp) -> Option<EtcdRestoreStatus> {
+    let own = restore.status.clone().filter(|status| status.phase.is_some());
+    let is_own = own.is_some();
+    let status = own.or(saved)?;
+    match status.phase? {
+        Phase::Completed | Phase::Failed => Some(ended(&EtcdRestore { status: Some(status), ..restore.clone() }, now)),
+        Phase::Checking | Phase::Restoring if !is_own => {
+            let message = "create another EtcdRestore: this one was restored from a backup of Kubernetes while it ran";
+            Some(describe(restore, status, now, Phase::Failed, ("ResultUnknown", message.to_owned())))
+        }
+        Phase::Pending | Phase::Checking | Phase::Restoring => None,
+    }
+}
+
 /// Returns the status of a restore that has ended. Its result stays the same, but the status has to follow the resource's generation: users
 /// may still change some fields.
-pub fn ended(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
+fn ended(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
     let status = restore.status.clone().unwrap_or_default();
     let Some(phase) = status.phase else { return status };
     let restored = status.conditions.iter().find(|condition| condition.type_ == RESTORED);
@@ -307,7 +324,7 @@ fn follow(seen: &Seen<'_>, mut before: EtcdRestoreStatus) -> Decision {
                 "; no volume of the old members is left, because their claims were deleted".to_owned()
             }
         };
-        let message = format!("the cluster has the backup's data{kept}");
+        let message = format!("the cluster has the backup's data{kept}{}", old_users(&spec.origin));
         return Decision { fetch, ..say(seen, before, Phase::Completed, "Completed", message) };
     }
     // The old members come back, as if the EtcdRestore had been deleted. They are retired again when the data has been fetched.
@@ -321,6 +338,16 @@ fn follow(seen: &Seen<'_>, mut before: EtcdRestoreStatus) -> Decision {
     }
     let message = status.message.unwrap_or_else(|| "the data of the cluster is being replaced".to_owned());
     Decision { fetch, ..say(seen, before, Phase::Restoring, "Restoring", message) }
+}
+
+/// Returns the warning for a point-in-time restore, to be appended to a sentence. The recorder sees only changes of keys.
+pub fn old_users(origin: &Origin) -> &'static str {
+    match &origin.select {
+        Some(select) if select.time.is_some() || select.revision.is_some() => {
+            "; check users, roles and passwords: they are as at the backup, so users that were deleted after it exist again"
+        }
+        _ => "",
+    }
 }
 
 fn say(seen: &Seen<'_>, status: EtcdRestoreStatus, phase: Phase, reason: &str, message: String) -> Decision {

@@ -235,3 +235,15 @@ fn a_completed_restore_names_the_kept_volumes() {
     assert!(message(&["data-a-1"]).ends_with("are kept: data-a-1"));
     assert!(message(&[]).contains("no volume of the old members is left"));
 }
+
+#[test]
+fn a_restore_from_a_backup_of_kubernetes_never_runs_again() {
+    let phase = |own: Value, saved: Value| {
+        let restore = restore_with(json!({"confirm": "c1"}), own);
+        result(&restore, serde_json::from_value(saved).unwrap(), Timestamp::UNIX_EPOCH)?.phase
+    };
+    assert_eq!(phase(json!({}), json!({"phase": "Completed"})), Some(Phase::Completed));
+    assert_eq!(phase(json!({}), json!({"phase": "Restoring"})), Some(Phase::Failed));
+    assert_eq!(phase(json!({}), json!({"phase": "Pending"})), None);
+    assert_eq!(phase(json!({"phase": "Restoring"}), Value::Null), None);
+}

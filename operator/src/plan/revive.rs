@@ -82,9 +82,11 @@ fn ambiguous(origins: &BTreeMap<Option<&String>, Vec<&PersistentVolumeClaim>>) -
     let lists = origins.iter().map(|(origin, claims)| {
         let names: Vec<String> = claims.iter().map(|claim| claim.name_any()).collect();
         let what = if origin.is_some() { "of one cluster" } else { "of unknown clusters" };
-        format!("{what}: {}", names.join(", "))
+        let newest = claims.iter().filter_map(|claim| claim.creation_timestamp()).max();
+        let since = newest.map(|time| format!(" (the newest was created at {})", time.0)).unwrap_or_default();
+        format!("{what}: {}{since}", names.join(", "))
     });
-    format!("it isn't clear which claims belong together ({}). {CHOOSE}", lists.collect::<Vec<_>>().join("; "))
+    format!("it isn't clear which claims belong together. {CHOOSE} ({})", lists.collect::<Vec<_>>().join("; "))
 }
 
 /// Returns whether the member has come back, and it isn't known yet whether the cluster still lists it.

@@ -75,7 +75,7 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
     };
     if let Some(other) = world.members.iter().find(is_away) {
         let why = other.pod.as_ref().and_then(pod::obstacle).unwrap_or_else(|| "it is starting".to_owned());
-        let message = format!("{left} members have to restart; waiting for {} to serve ({why})", other.name());
+        let message = format!("restarts left: {left}; waiting for {} to serve ({why})", other.name());
         return Some(rolling(message).waiting());
     }
     if !quorum_rules::can_restart(view, id) {

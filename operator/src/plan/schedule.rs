@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt;
 
-use super::backup::is_stuck;
+use super::backup::{is_stuck, time_of};
 use super::cron;
 use super::readiness::{self, Readiness};
 use crate::crd::backup::{self, EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
@@ -78,7 +78,7 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     if let Some((reason, message)) = &seen.obstacle {
         return end(seen, decision, Phase::Waiting, ("False", reason), message.clone());
     }
-    let note = begin(seen, &times, &mut decision);
+    let note = restart_stuck(seen, &mut decision).or_else(|| begin(seen, &times, &mut decision));
     let until_next = times.next.duration_since(seen.now).unsigned_abs();
     decision.wait = decision.wait.min(until_next + Duration::from_millis(200));
     let is_running = decision.create.is_some() || seen.backups.iter().any(is_unfinished);
@@ -92,6 +92,12 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     };
     let message = note.map_or(message.clone(), |note| format!("{message}; {note}"));
     end(seen, decision, phase, ("True", "AsWanted"), message)
+}
+
+/// Returns the status of a schedule that a backup of Kubernetes has restored. A rehearsal that was running has lost its cluster.
+pub fn restored(mut saved: EtcdBackupScheduleStatus) -> EtcdBackupScheduleStatus {
+    saved.rehearsal.take_if(|rehearsal| rehearsal.phase == RehearsalPhase::Running);
+    EtcdBackupScheduleStatus { phase: Some(Phase::Waiting), ..saved }
 }
 
 /// Due times of backups.
@@ -128,7 +134,8 @@ fn times_of(
     let line = cron::Line::parse(field, text)?;
     let next = line.next(&zoned)?;
     let made = schedule.metadata.creation_timestamp.as_ref();
-    let dealt = dealt.or(made).map_or(now, |time| time.0);
+    // A restored schedule doesn't make up for the time in which it didn't exist.
+    let dealt = dealt.max(made).map_or(now, |time| time.0);
     Ok(Times { due: line.last(&zoned).filter(|last| *last > dealt), next })
 }
 
@@ -142,6 +149,17 @@ fn is_unfinished(backup: &EtcdBackup) -> bool {
     let phase = backup.status.as_ref().and_then(|status| status.phase);
     backup.metadata.deletion_timestamp.is_none()
         && !matches!(phase, Some(backup::Phase::Completed | backup::Phase::Failed))
+}
+
+/// Replaces a backup that can't continue, after a change of the schedule that may have corrected the cause.
+fn restart_stuck(seen: &Seen<'_>, decision: &mut Decision) -> Option<String> {
+    let schedule = seen.schedule;
+    let is_changed = schedule.status.as_ref()?.observed_generation != schedule.metadata.generation;
+    let stuck = seen.backups.iter().find(|backup| is_changed && is_unfinished(backup) && is_stuck(backup))?;
+    let anew = Some(new_backup(schedule, stuck.name_any())).filter(|anew| anew.spec != stuck.spec)?;
+    decision.delete.push(stuck.name_any());
+    decision.create = Some(anew);
+    Some(format!("{} was started again with the changed settings", stuck.name_any()))
 }
 
 /// Starts a backup if one is due. Returns a note for the status message, if there is one.
@@ -270,11 +288,13 @@ fn history(seen: &Seen<'_>, decision: &mut Decision) {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
             // The catalogue lists the backups of one cluster in one store. A restore changes the cluster's id, so older backups aren't in
-            // this list.
+            // this list. An id has the time at which its resource was created, and a backup can be taken much later.
+            let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
                 let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == told.cluster_id;
-                let id = backup.status.as_ref().filter(is_listed).and_then(|status| status.id.as_ref());
-                backup.spec.store == newest.spec.store && id.is_some_and(|id| *id < catalogue.oldest)
+                let finished = backup.status.as_ref().filter(is_listed).and_then(|status| status.finished.as_ref());
+                backup.spec.store == newest.spec.store
+                    && finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
             };
             decision.delete.extend(good.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
         }

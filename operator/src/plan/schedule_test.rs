@@ -318,3 +318,24 @@ fn the_jobs_of_each_backup_have_names_that_kubernetes_takes() {
         }
     }
 }
+
+/// Its id has the time at which the resource was created, which is before that of the oldest backup.
+#[test]
+fn a_delayed_backup_keeps_its_resource() {
+    let mut delayed = good("delayed", "2026-11-28T05:00:00Z", 9);
+    delayed.status.as_mut().unwrap().id = Some("20261128T030000Z".to_owned());
+    let backups = vec![good("other", "2026-11-28T04:00:00Z", 5), delayed];
+    assert!(at(&schedule(json!({}), json!({})), "2026-11-28T04:59:00Z", backups).delete.is_empty());
+}
+
+#[test]
+fn a_stuck_backup_starts_again_when_its_schedule_changes() {
+    let condition = json!({"type": "Complete", "status": "Unknown", "reason": "HeldUp", "message": "", "lastTransitionTime": "2026-11-28T04:30:00Z"});
+    let stuck = backup("s-1", json!({"phase": "Running", "conditions": [condition]}));
+    let mut changed = schedule(json!({"retries": 1}), json!({"observedGeneration": 1}));
+    for (generation, expected) in [(1, None), (2, Some("s-1".to_owned()))] {
+        changed.metadata.generation = Some(generation);
+        let decision = at(&changed, "2026-11-28T04:40:00Z", vec![stuck.clone()]);
+        assert_eq!((created(&decision), decision.delete.first()), (expected.clone(), expected.as_ref()));
+    }
+}

@@ -65,7 +65,7 @@ impl std::fmt::Display for Version {
 }
 
 fn parse(text: &str) -> Option<Version> {
-    let mut numbers = text.split('.').map(str::parse);
+    let mut numbers = text.trim_start_matches('v').split('.').map(str::parse);
     let version = Version { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()?, patch: numbers.next()?.ok()? };
     numbers.next().is_none().then_some(version)
 }

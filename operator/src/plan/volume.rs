@@ -37,13 +37,44 @@ pub fn next_growth(world: &World, quota: Option<i64>) -> Option<(Step, String)> 
         return None;
     }
     let bytes = quantity::bytes(&size)?;
+    let asks = |claim: &PersistentVolumeClaim| requested(claim).and_then(quantity::bytes);
+    if claims(world).any(|claim| is_infeasible(claim) && asks(claim) == Some(bytes)) {
+        return None;
+    }
     let is_small = |claim: &&PersistentVolumeClaim| {
-        let asked = requested(claim).and_then(quantity::bytes);
+        // Kubernetes lets a request that the driver has refused fall to any size above the volume's.
+        let asked = if is_infeasible(claim) { provided(claim).and_then(quantity::bytes) } else { asks(claim) };
         claim.metadata.deletion_timestamp.is_none() && asked.is_some_and(|asked| asked < bytes)
     };
     let volume = claims(world).find(is_small)?.metadata.name.clone().unwrap_or_default();
     let message = format!("{volume} grows to {}", size.0);
     Some((Step::GrowVolume { volume, size }, message))
+}
+
+/// Returns whether the driver has refused the requested size for good, for example because it exceeds its largest disk.
+pub(super) fn is_infeasible(claim: &PersistentVolumeClaim) -> bool {
+    let state = claim.status.as_ref().and_then(|status| status.allocated_resource_statuses.as_ref()?.get("storage"));
+    // Kubernetes wrote `Failed` until release 1.30.
+    state.is_some_and(|state| state.ends_with("Infeasible") || state.ends_with("Failed"))
+}
+
+/// Describes a volume that is smaller than `spec.storage.size`, because its driver has refused that size.
+pub fn refusal(world: &World) -> Option<String> {
+    let size = &world.cluster.spec.storage.size;
+    let is_small = |claim: &PersistentVolumeClaim| provided(claim).and_then(quantity::bytes) < quantity::bytes(size);
+    let claim = claims(world).find(|claim| is_infeasible(claim) && is_small(claim))?;
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    Some(format!(
+        "lower spec.storage.size: the driver can't enlarge {name} to {}{}",
+        requested(claim)?.0,
+        trouble(claim)
+    ))
+}
+
+/// Returns the driver's error in parentheses, or an empty text.
+fn trouble(claim: &PersistentVolumeClaim) -> String {
+    let trouble = condition(claim, &["ControllerResizeError", "NodeResizeError"]);
+    trouble.and_then(|found| Some(format!(" ({})", found.message.as_ref()?))).unwrap_or_default()
 }
 
 fn claims(world: &World) -> impl Iterator<Item = &PersistentVolumeClaim> {
@@ -56,7 +87,13 @@ fn wanted(world: &World, quota: Option<i64>) -> Quantity {
     let Some(limit) = storage.max_size.as_ref().filter(|_| world.refused_sizes.is_empty()) else {
         return storage.size.clone();
     };
-    let present = quantity::largest(claims(world).filter_map(requested).cloned().chain([storage.size.clone()]));
+    let present = quantity::largest(
+        claims(world)
+            .filter(|claim| !is_infeasible(claim))
+            .filter_map(requested)
+            .cloned()
+            .chain([storage.size.clone()]),
+    );
     let more = present.as_ref().filter(|_| is_full(world)).and_then(quantity::bytes);
     let more = more.map(|bytes| quantity::of(bytes * GROWTH));
     // The other half is for the log, and for the copy that a defragmentation makes.
@@ -110,7 +147,8 @@ fn is_growing(world: &World, claim: &PersistentVolumeClaim) -> bool {
     let lacks = provided(claim).zip(requested(claim)).is_some_and(|(has, wanted)| {
         quantity::bytes(has).zip(quantity::bytes(wanted)).is_some_and(|(has, wanted)| has < wanted)
     });
-    condition(claim, &["Resizing", PENDING]).is_some() || lacks && since_growth(world).is_some_and(|time| time < NOTED)
+    let is_noted = condition(claim, &["Resizing", PENDING]).is_some();
+    !is_infeasible(claim) && (is_noted || lacks && since_growth(world).is_some_and(|time| time < NOTED))
 }
 
 /// Describes the growth of a volume that Kubernetes is still enlarging.
@@ -118,9 +156,7 @@ pub fn progress(world: &World) -> Option<String> {
     let claim = claims(world).find(|claim| is_growing(world, claim))?;
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let sizes = provided(claim).zip(requested(claim)).map(|(has, wanted)| format!(" from {} to {}", has.0, wanted.0));
-    let trouble = condition(claim, &["ControllerResizeError", "NodeResizeError"]);
-    let trouble = trouble.and_then(|found| Some(format!(" ({})", found.message.as_ref()?)));
-    Some(format!("Kubernetes enlarges {name}{}{}", sizes.unwrap_or_default(), trouble.unwrap_or_default()))
+    Some(format!("Kubernetes enlarges {name}{}{}", sizes.unwrap_or_default(), trouble(claim)))
 }
 
 /// Reports a volume that Kubernetes is still enlarging.
@@ -148,4 +184,34 @@ fn requested(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
 
 fn provided(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
     claim.status.as_ref()?.capacity.as_ref()?.get("storage")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::fixture::Sim;
+    use crate::plan::next;
+
+    #[test]
+    fn a_size_that_the_driver_refuses_blocks_nothing_and_can_be_lowered() {
+        let mut world = Sim::settled(3).world();
+        let before = world.cluster.spec.storage.size.clone();
+        let claim = world.members[0].volume.as_mut().unwrap();
+        claim.spec.as_mut().unwrap().resources =
+            serde_json::from_value(json!({"requests": {"storage": "100Ti"}})).unwrap();
+        claim.status = serde_json::from_value(json!({"phase": "Bound", "capacity": {"storage": before},
+            "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"}, "conditions": [{"type": "Resizing", "status": "True"}]}))
+        .unwrap();
+        assert_eq!((next(&world).situation.phase, refusal(&world)), (Phase::Running, None));
+        world.cluster.spec.storage.size = Quantity("100Ti".to_owned());
+        assert!(next_growth(&world, None).is_none() && progress(&world).is_none());
+        assert!(refusal(&world).unwrap().starts_with("lower spec.storage.size"));
+        world.cluster.spec.storage.size = Quantity("100Gi".to_owned());
+        let volume = crate::desired::name::volume(&world.members[0].name());
+        assert_eq!(next(&world).step, Some(Step::GrowVolume { volume, size: Quantity("100Gi".to_owned()) }));
+    }
 }

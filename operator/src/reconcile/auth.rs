@@ -16,7 +16,7 @@ use super::Context;
 use crate::act;
 use crate::certificates::rotation;
 use crate::crd::EtcdCluster;
-use crate::crd::auth::{AuthStatus, ROOT};
+use crate::crd::auth::{AuthStatus, PASSWORD, ROOT};
 use crate::crd::condition::{self, Reason};
 use crate::desired::{self, name};
 use crate::digest;
@@ -98,6 +98,16 @@ pub async fn reconcile(world: &World, asked: &Asked, context: &Context) -> kube:
         context.auth.looked(cluster, None);
     }
     Ok(Some(kept))
+}
+
+/// Returns the password of `root` for a cluster whose users may have enabled authentication by hand.
+pub async fn root_password(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Text>> {
+    let Some(name) = desired::auth::login_secret(cluster) else { return Ok(None) };
+    let api: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
+    Ok(match password(api.get_opt(name).await?.as_slice(), name, PASSWORD) {
+        Password::Given { text, .. } => Some(text),
+        Password::None | Password::Missing(_) => None,
+    })
 }
 
 /// Disables authentication. Users and roles stay, so that it can be enabled again.

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
-use super::{Context, Error, TROUBLED, WAITING, backups_of, find, fresh, outcome, write_status};
+use super::job::{Followed, follow};
+use super::saved::{recall, write_and_save};
+use super::{Context, Error, TROUBLED, WAITING, backups_of, find, fresh};
 use crate::act;
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
-use crate::crd::label;
+use crate::crd::{EtcdBackupSchedule, label};
 use crate::desired::job;
 use crate::events;
 use crate::observe::job::Outcome;
@@ -29,27 +30,19 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
     let Some(backup) = fresh(&context.client, &*backup).await? else { return Ok(Action::await_change()) };
     let (name, uid) = (backup.name_any(), backup.uid().unwrap_or_default());
     let phase = backup.status.as_ref().and_then(|status| status.phase);
-    let is_leaving = backup.metadata.deletion_timestamp.is_some();
-    let is_wanted = !is_leaving && !matches!(phase, Some(Phase::Completed | Phase::Failed));
-    let mut seen = Seen {
-        backup: &backup,
-        obstacle: None,
-        take: Outcome::Absent,
-        delete: Outcome::Absent,
-        is_ending: false,
-        now: Timestamp::now(),
-    };
-    // Nothing else is observed for a backup that has ended.
-    if is_wanted {
-        seen.take = outcome(&context.client, &namespace, &job::name_of_take(&name), &uid).await?;
-        if seen.take == Outcome::Absent {
-            seen.obstacle = obstacle(&backup, &namespace, &context).await?;
-        }
-    } else if is_leaving {
-        seen.take = outcome(&context.client, &namespace, &job::name_of_take(&name), &uid).await?;
-        seen.delete = outcome(&context.client, &namespace, &job::name_of_delete(&name), &uid).await?;
-        seen.is_ending = is_ending(&context, &namespace).await;
+    let (saved, schedule) = (recall(&backup), schedule_of(&backup, &context));
+    if let Some(status) = backup::restored(&backup, saved, schedule.as_deref(), Timestamp::now()) {
+        write_and_save(&context, &backup, backup.status.as_ref(), &status).await?;
+        return Ok(Action::requeue(WAITING));
     }
+    let is_leaving = backup.metadata.deletion_timestamp.is_some();
+    // Nothing is observed for a backup that has ended.
+    let take = if is_leaving || !matches!(phase, Some(Phase::Completed | Phase::Failed)) {
+        follow(&context.client, &namespace, &job::name_of_take(&name), &uid).await?
+    } else {
+        Followed::absent()
+    };
+    let seen = observe(&backup, take.outcome.clone(), &context).await?;
     let Decision { mut act, mut status } = backup::next(&seen);
     let mut is_held_back = false;
     match act_on(act, &backup, &namespace, &context).await {
@@ -68,17 +61,16 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
     if status.phase != phase && status.phase.is_some() {
         publish_event(&backup, status.phase, status.message.as_deref().unwrap_or_default(), &context).await;
     }
-    if let (Act::Release, Outcome::Failed(failure)) = (act, &seen.delete) {
-        let id = status.id.as_deref().unwrap_or_default();
-        let message = format!(
-            "the data of backup {id} couldn't be deleted from its store ({}); delete it with `quorate-backup delete`",
-            failure.message
-        );
+    if let Some(message) = backup::data_left(&seen).filter(|_| act == Act::Release) {
         let event = events::event(EventType::Warning, "BackupDataLeft", "Delete", &message, None);
         context.events.publish_about(&backup.object_ref(&()), vec![event]).await;
     }
+    delete_pruned(&backup, &seen.take, &context).await?;
     context.metrics.backup_seen(&backup, &status, phase);
-    write_status(&context.client, &backup, backup.status.as_ref(), &status).await?;
+    write_and_save(&context, &backup, backup.status.as_ref(), &status).await?;
+    if status.phase == Some(Phase::Completed) {
+        take.end(&context.client, &namespace).await?;
+    }
     Ok(match (status.phase, act) {
         (_, Act::Protect | Act::Release | Act::Take | Act::Delete | Act::Stop) => Action::requeue(WAITING),
         (Some(Phase::Pending), _) => Action::requeue(TROUBLED),
@@ -87,6 +79,39 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
         _ if is_leaving => Action::requeue(WAITING),
         _ => Action::await_change(),
     })
+}
+
+async fn observe<'a>(backup: &'a EtcdBackup, take: Outcome, context: &Context) -> Result<Seen<'a>, Error> {
+    let (namespace, uid) = (backup.namespace().unwrap_or_default(), backup.uid().unwrap_or_default());
+    let has_ended =
+        matches!(backup.status.as_ref().and_then(|status| status.phase), Some(Phase::Completed | Phase::Failed));
+    let is_copy = context.branch(backup).await?.is_some();
+    let now = Timestamp::now();
+    let mut seen = Seen { backup, obstacle: None, take, delete: Outcome::Absent, is_ending: false, is_copy, now };
+    if backup.metadata.deletion_timestamp.is_some() {
+        seen.delete =
+            follow(&context.client, &namespace, &job::name_of_delete(&backup.name_any()), &uid).await?.outcome;
+        seen.is_ending = act::is_ending(&context.client, &namespace).await;
+    } else if !has_ended && seen.take == Outcome::Absent {
+        seen.obstacle = obstacle(backup, &namespace, context).await?;
+    }
+    Ok(seen)
+}
+
+fn schedule_of(backup: &EtcdBackup, context: &Context) -> Option<Arc<EtcdBackupSchedule>> {
+    find(&context.schedules, &backup.namespace()?, backup.labels().get(label::SCHEDULE)?)
+}
+
+/// Deletes the EtcdBackups of the same schedule whose data the Job has deleted from the store.
+async fn delete_pruned(backup: &EtcdBackup, take: &Outcome, context: &Context) -> kube::Result<()> {
+    let namespace = backup.namespace().unwrap_or_default();
+    for other in backups_of(context, &namespace, &backup.spec.cluster_name) {
+        if backup::has_pruned(backup, take, &other) {
+            let uid = other.uid().unwrap_or_default();
+            act::delete::<EtcdBackup>(&context.client, &namespace, &other.name_any(), &uid).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn act_on(act: Act, backup: &EtcdBackup, namespace: &str, context: &Context) -> Result<(), Error> {
@@ -117,11 +142,12 @@ async fn act_on(act: Act, backup: &EtcdBackup, namespace: &str, context: &Contex
         Act::Take => {
             let Some(cluster) = context.cluster(namespace, &backup.spec.cluster_name) else { return Ok(()) };
             let Some(id) = cluster.formed_id() else { return Ok(()) };
-            let schedule = backup.labels().get(label::SCHEDULE);
-            let schedule = schedule.and_then(|name| find(&context.schedules, namespace, name));
+            let schedule = schedule_of(backup, context);
             let retention = schedule.as_ref().and_then(|schedule| schedule.spec.retention.as_ref());
             let members = job::candidates(cache::of(&context.caches.members, &cluster), &cluster);
-            let taking = job::take(backup, &cluster, id, &members, retention, &context.worker_image);
+            let branch = context.branch(&*cluster).await?;
+            let taking =
+                job::take(backup, &cluster, (id, branch.as_deref()), &members, retention, &context.worker_image);
             act::ensure(&context.client, namespace, &context.platform.fit(taking)).await?;
         }
     }
@@ -154,14 +180,6 @@ async fn obstacle(
     let earlier = others.iter().find(|other| backup::waits_for(backup, other, Timestamp::now()));
     Ok(earlier
         .map(|other| ("WaitingForAnother", format!("waiting for EtcdBackup {} of the same cluster", other.name_any()))))
-}
-
-/// Returns whether the namespace is being deleted, so that nothing can be created in it. Returns false if the operator isn't allowed to
-/// read namespaces.
-async fn is_ending(context: &Context, namespace: &str) -> bool {
-    let namespaces: Api<Namespace> = Api::all(context.client.clone());
-    let found = namespaces.get_metadata_opt(namespace).await;
-    found.is_ok_and(|found| found.is_none_or(|found| found.metadata.deletion_timestamp.is_some()))
 }
 
 /// Publishes an event that says why the data can't be deleted yet, unless the status has said the same before.

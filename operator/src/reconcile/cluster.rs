@@ -5,12 +5,15 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use kube::api::{Api, ListParams};
+use kube::api::ListParams;
 use kube::runtime::controller::Action;
 use rand::seq::IndexedRandom;
 use serde_json::json;
 
-use super::{Context, Error, TROUBLED, WAITING, active_restore, auth, backups_of, fresh, migration, write_status};
+use super::{
+    AFTER_STEP, Context, Error, TROUBLED, WAITING, active_restore, adopt, auth, backups_of, fresh, migration, saved,
+    write_status,
+};
 use crate::act::{self, Refusals};
 use crate::certificates::{Certificates, issuer, rotation};
 use crate::crd::status::Phase;
@@ -19,12 +22,11 @@ use crate::desired::name;
 use crate::events;
 use crate::observe::ask::Asked;
 use crate::observe::kubernetes::Objects;
-use crate::observe::{self, Etcd, Member, RestoreRequest, World, ask, source, world};
+use crate::observe::saved::{Saved, new_branch};
+use crate::observe::{self, Etcd, Member, RestoreRequest, World, ask, decode, source, world};
 use crate::plan::{self, Decision, Step, detach, presence};
 use crate::status;
 
-/// Time until the next reconcile after a step. Its effect should be visible by then.
-const AFTER_STEP: Duration = Duration::from_millis(200);
 /// Number of consecutive failures after which the conditions of a cluster count as unknown.
 const LASTING: u32 = 3;
 /// Number of consecutive refusals by the members that aren't reported, about one a second. Members refuse changes for some seconds after
@@ -48,10 +50,14 @@ pub async fn reconcile(cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Resu
         // The cluster owns all its objects, so Kubernetes deletes them, except for the volumes that outlive it.
         return Ok(Action::await_change());
     }
-    let (is_observed, done) = match observe_and_plan(&cluster, &context).await {
-        Ok(None) => return Ok(Action::await_change()),
-        Ok(Some(observation)) => (true, carry_out(observation, &context).await),
-        Err(error) => (false, Err(error)),
+    let (is_observed, done) = match adopt::run(&cluster, &context).await {
+        Ok(None) => match observe_and_plan(&cluster, &context).await {
+            Ok(None) => return Ok(Action::await_change()),
+            Ok(Some(observation)) => (true, carry_out(observation, &context).await),
+            Err(error) => (false, Err(error)),
+        },
+        Ok(Some(delay)) => (false, Ok(Action::requeue(delay))),
+        Err(error) => (false, Err(error.into())),
     };
     context.metrics.reconciled(done.is_ok(), started.elapsed());
     match &done {
@@ -171,7 +177,8 @@ async fn ensure(
     // The first member isn't created while other owners have objects with the names that the cluster needs.
     let is_in_the_way = world.members.is_empty() && refusals.has_foreign();
     let decision = if taken && !is_in_the_way { decision } else { decision.hold() };
-    let (words, small) = (refusals.into_words(), small.into_words());
+    let (words, mut small) = (refusals.into_words(), small.into_words());
+    small.extend(plan::volume::refusal(world));
     Ok((decision.despite(&words).with_small_volumes(&small), !words.is_empty() || !small.is_empty()))
 }
 
@@ -226,9 +233,8 @@ async fn find_restore(
     if !afresh || !(is_known || has_retired) {
         return Ok(active_restore(&all, namespace.as_deref(), &name));
     }
-    let restores: Api<EtcdRestore> = Api::namespaced(context.client.clone(), namespace.as_deref().unwrap_or_default());
-    let fresh: Vec<Arc<EtcdRestore>> =
-        restores.list(&ListParams::default()).await?.items.into_iter().map(Arc::new).collect();
+    let fresh = decode::list(&context.client, namespace.as_deref().unwrap_or_default(), &ListParams::default()).await?;
+    let fresh: Vec<Arc<EtcdRestore>> = fresh.into_iter().map(Arc::new).collect();
     Ok(active_restore(&fresh, namespace.as_deref(), &name))
 }
 
@@ -266,7 +272,8 @@ async fn observe(
     };
     let tls = rotation::client_tls(cluster, &secrets)?;
     context.secrets.store(cluster, secrets);
-    let (mut etcd, asked) = ask::ask(&targets, tls.clone()).await;
+    let (mut etcd, asked) =
+        ask::ask(&targets, tls.clone(), auth::root_password(cluster, context).await?.as_ref()).await;
     if let Etcd::Seen(view) = &mut etcd {
         view.leaving = world::leaving(&members, &view.rows);
     }
@@ -375,9 +382,18 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     context.metrics.observed(&world.cluster, &status);
     let mut events = events::of(&world.cluster, decision, &status);
     events.extend(world.auth.as_ref().and_then(events::of_auth));
+    events.extend(events::of_mistakes(world, decision));
     context.events.publish(&world.cluster, events).await;
     let cluster = &world.cluster;
-    Ok(write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?)
+    write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
+    let mut saved = Saved::new(cluster, &status, context.site().await?);
+    saved.members =
+        world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
+    if cluster.spec.kept_volumes().is_some() && cluster.formed_id().is_none() {
+        // The volumes may be copies of those of a running cluster.
+        saved.branch = Some(new_branch(cluster));
+    }
+    Ok(saved::save(context, cluster, &saved).await?)
 }
 
 /// Reports an error in the status, and which conditions are unknown because of it.

@@ -75,6 +75,7 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         budgets: cache(Vec::new()),
         backups: cache(Vec::new()),
         restores: cache(Vec::new()),
+        faults: Arc::default(),
     };
     Arc::new(Context {
         events: Events::new(client.clone(), "test"),
@@ -89,6 +90,7 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         clusters,
         schedules: cache(Vec::new()),
         is_complete: SetOnce::new(),
+        site: Some("here".to_owned()).into(),
         secrets: Secrets::default(),
         backoff: Backoff::default(),
         metrics: Arc::default(),

@@ -1,16 +1,21 @@
 //! Reconciles the resources, with one file for each kind. A reconcile observes the state, plans the next action, carries it out and updates
 //! the status. [`cluster`] does this for an `EtcdCluster`; [`backup`], [`schedule`] and [`restore_request`] (an `EtcdRestore`) work in the same way.
+//! [`undecodable`] reports the resources that no reconcile gets.
 
+mod adopt;
 mod auth;
 pub mod backup;
 pub mod cluster;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod job;
 mod migration;
 mod rehearsal;
 pub mod restore_request;
+mod saved;
 pub mod schedule;
 mod turns;
+pub mod undecodable;
 
 pub use auth::Looks;
 pub use turns::Turns;
@@ -22,27 +27,24 @@ use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::SetOnce;
+use tokio::sync::{OnceCell, SetOnce};
 
 use crate::act;
 use crate::backoff::Backoff;
 use crate::certificates::rotation;
-use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore};
+use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::platform::Platform;
 use crate::digest;
 use crate::events::Events;
 use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
 use crate::observe::fleet::Fleet;
-use crate::observe::job::{self, Outcome};
 use crate::observe::secrets::Secrets;
 use crate::unwatched::Unwatched;
 
@@ -50,6 +52,8 @@ use crate::unwatched::Unwatched;
 pub const TROUBLED: Duration = Duration::from_secs(5);
 /// Time until the next check of something that causes no event, such as the progress of a learner.
 const WAITING: Duration = Duration::from_secs(2);
+/// Time until the next reconcile after a step. Its effect should be visible by then.
+const AFTER_STEP: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -61,6 +65,8 @@ pub enum Error {
     Act(#[from] act::Error),
     #[error(transparent)]
     Certificates(#[from] rotation::Error),
+    #[error("the reconcile panicked")]
+    Panicked,
 }
 
 /// Everything that the reconciles share.
@@ -81,6 +87,8 @@ pub struct Context {
     pub schedules: Store<EtcdBackupSchedule>,
     /// True when all caches are complete, or false if the operator stops before that.
     pub is_complete: SetOnce<bool>,
+    /// Id of this Kubernetes cluster, once it has been read.
+    pub site: OnceCell<Option<String>>,
     pub secrets: Secrets,
     pub backoff: Backoff,
     pub events: Events,
@@ -117,7 +125,7 @@ impl Context {
     /// kube's `wait_until_ready` wakes only the task that has called it last, and each reconcile is a task. So no reconcile calls it,
     /// and this function runs in the task of the controllers, which call it too.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
-        let Caches { members, pods, volumes, services, budgets, backups, restores } = &self.caches;
+        let Caches { members, pods, volumes, services, budgets, backups, restores, faults: _ } = &self.caches;
         let all = async {
             tokio::try_join!(
                 self.clusters.wait_until_ready(),
@@ -176,16 +184,6 @@ fn uids<K: Resource<DynamicType = ()> + Clone + 'static>(store: &Store<K>) -> Ha
     store.state().iter().filter_map(|object| object.uid()).collect()
 }
 
-/// Returns the result of the Job with this name, if the object with the uid `owner` owns it.
-async fn outcome(client: &Client, namespace: &str, name: &str, owner: &str) -> kube::Result<Outcome> {
-    let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
-    let is_ours = |job: &Job| job.owner_references().iter().any(|found| found.uid == owner);
-    let Some(job) = jobs.get_opt(name).await?.filter(is_ours) else { return Ok(Outcome::Absent) };
-    let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let of_job = ListParams::default().labels(&format!("{}={name}", job::LABEL));
-    Ok(job::outcome(Some(&job), &pods.list(&of_job).await?.items))
-}
-
 /// Writes a status, if it has changed.
 async fn write_status<K, S>(client: &Client, object: &K, before: Option<&S>, status: &S) -> kube::Result<()>
 where
@@ -237,8 +235,12 @@ async fn keep_deployment(
             act::apply(&context.client, namespace, wanted).await?;
         }
         None => {
-            let found = api.get_opt(name).await?;
-            if found.is_some_and(|found| found.owner_references().iter().any(|owner| owner.uid == uid)) {
+            // A backup of Kubernetes restores the Deployment without its owner.
+            let is_ours = |found: Deployment| match found.owner_references() {
+                [] => found.labels().get(label::MANAGED_BY.0).is_some_and(|by| by == label::MANAGED_BY.1),
+                owners => owners.iter().any(|owner| owner.uid == uid),
+            };
+            if api.get_opt(name).await?.is_some_and(is_ours) {
                 api.delete(name, &DeleteParams::default()).await?;
             }
         }

@@ -11,11 +11,13 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Client, Resource, ResourceExt};
 
-use super::{Context, Error, TROUBLED, WAITING, fresh, outcome, write_status};
+use super::job::follow;
+use super::saved::{recall, write_and_save};
+use super::{Context, Error, TROUBLED, WAITING, fresh};
 use crate::act;
-use crate::crd::EtcdCluster;
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase};
 use crate::crd::storage::Medium;
+use crate::crd::{EtcdBackup, EtcdCluster};
 use crate::desired::origin::{Lack, Source};
 use crate::desired::{job, member, name, origin, volume};
 use crate::events;
@@ -28,29 +30,30 @@ pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Resu
     }
     let namespace = restore.namespace().unwrap_or_default();
     let Some(restore) = fresh(&context.client, &*restore).await? else { return Ok(Action::await_change()) };
-    let before = restore.status.as_ref().and_then(|status| status.phase);
-    if matches!(before, Some(Phase::Completed | Phase::Failed)) {
-        return rest(&restore, &context).await;
+    if let Some(status) = restore_request::result(&restore, recall(&restore), Timestamp::now()) {
+        write_and_save(&context, &restore, restore.status.as_ref(), &status).await?;
+        return Ok(Action::await_change());
     }
+    advance(restore, &namespace, &context).await
+}
+
+/// Continues a restore that hasn't ended.
+async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Result<Action, Error> {
+    let before = restore.status.as_ref().and_then(|status| status.phase);
     let (name, uid) = (restore.name_any(), restore.uid().unwrap_or_default());
     let cluster_name = &restore.spec.cluster_name;
-    let cluster = context.cluster(&namespace, cluster_name);
-    let backup = source::backup(&context.client, &namespace, &restore.spec.origin, Some(&restore)).await?;
-    let found = match &cluster {
-        Some(cluster) => Source::of(&restore.spec.origin, cluster, backup.as_ref()),
-        None => Err(Lack::until_made("the cluster is missing".to_owned())),
-    };
-    let missing = match &found {
-        Ok(source) => source::missing(&context.client, &namespace, &source.store, source.encryption.as_ref())
-            .await?
-            .map(Lack::until_made),
-        Err(lack) => Some(lack.clone()),
-    };
-    let fetch = outcome(&context.client, &namespace, &job::name_of_fetch(&name), &uid).await?;
+    if context.caches.faults.is_undecodable::<EtcdCluster>(namespace, cluster_name) {
+        // The cluster would count as deleted, and the restore would fail.
+        return Ok(Action::requeue(TROUBLED));
+    }
+    let cluster = context.cluster(namespace, cluster_name);
+    let backup = source::backup(&context.client, namespace, &restore.spec.origin, Some(&restore)).await?;
+    let (found, missing) = find_source(&restore, cluster.as_deref(), backup.as_ref(), context).await?;
+    let followed = follow(&context.client, namespace, &job::name_of_fetch(&name), &uid).await?;
     let members = cluster.as_deref().map(|cluster| context.caches.objects(cluster).members).unwrap_or_default();
     let copy = match &cluster {
         Some(cluster) if cluster.spec.storage.medium == Medium::Disk => {
-            find_copy(&context.client, &namespace, &restore, &members).await?
+            find_copy(&context.client, namespace, &restore, &members).await?
         }
         _ => Copy::Held,
     };
@@ -59,34 +62,37 @@ pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Resu
     let seen = Seen {
         restore: &restore,
         cluster: cluster.as_deref(),
-        other: find_other(&restore, &context),
+        other: find_other(&restore, context),
         missing,
         source: backup.as_ref().and_then(origin::noted),
-        fetch,
+        fetch: followed.outcome.clone(),
         copy,
         retired: members.iter().filter(|member| member.is_retired()).count(),
         ending: ending.map(|member| name::volume(&member.name())).collect(),
-        unused: cluster.as_deref().map(|cluster| unused(cluster, &members, &context)).unwrap_or_default(),
+        unused: cluster.as_deref().map(|cluster| unused(cluster, &members, context)).unwrap_or_default(),
         now: Timestamp::now(),
     };
     let Decision { fetch, mut status } = restore_request::next(&seen);
-    if let (Fetch::Begin, Ok(source), Some(cluster)) = (fetch, found, &cluster)
-        && let Err(error) = begin_fetch(&restore, cluster, source, &context).await
+    if let (Fetch::Begin, Some(source), Some(cluster)) = (fetch, found, &cluster)
+        && let Err(error) = begin_fetch(&restore, cluster, source, context).await
     {
         status = refused(&seen, error)?;
     }
     if fetch == Fetch::Discard {
-        let jobs: Api<Job> = Api::namespaced(context.client.clone(), &namespace);
+        let jobs: Api<Job> = Api::namespaced(context.client.clone(), namespace);
         // With foreground deletion, the Job exists until its pods are gone, which may hold the volume.
         act::gone(jobs.delete(&job::name_of_fetch(&name), &DeleteParams::foreground()).await)?;
     }
     if status.phase == Some(Phase::Failed) {
-        discard(&context.client, &namespace, &name::first_under(cluster_name, &uid)).await?;
+        discard(&context.client, namespace, &name::first_under(cluster_name, &uid)).await?;
     }
     if status.phase != before {
-        publish_event(&restore, status.phase, status.message.as_deref().unwrap_or_default(), &context).await;
+        publish_event(&restore, status.phase, status.message.as_deref().unwrap_or_default(), context).await;
     }
-    write_status(&context.client, &restore, restore.status.as_ref(), &status).await?;
+    write_and_save(context, &restore, restore.status.as_ref(), &status).await?;
+    if status.phase == Some(Phase::Restoring) {
+        followed.end(&context.client, namespace).await?;
+    }
     Ok(match status.phase {
         Some(Phase::Completed | Phase::Failed) => Action::await_change(),
         Some(Phase::Pending) | None => Action::requeue(TROUBLED),
@@ -94,11 +100,20 @@ pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Resu
     })
 }
 
-/// Keeps the status of a restore that has ended up to date.
-async fn rest(restore: &EtcdRestore, context: &Context) -> Result<Action, Error> {
-    let status = restore_request::ended(restore, Timestamp::now());
-    write_status(&context.client, restore, restore.status.as_ref(), &status).await?;
-    Ok(Action::await_change())
+/// Returns the source of the data, and what is missing to fetch it.
+async fn find_source(
+    restore: &EtcdRestore,
+    cluster: Option<&EtcdCluster>,
+    backup: Option<&EtcdBackup>,
+    context: &Context,
+) -> kube::Result<(Option<Source>, Option<Lack>)> {
+    let Some(cluster) = cluster else { return Ok((None, Some(Lack::until_made("the cluster is missing".to_owned())))) };
+    let found = match Source::of(&restore.spec.origin, cluster, backup) {
+        Ok(found) => found,
+        Err(lack) => return Ok((None, Some(lack))),
+    };
+    let missing = source::missing(&context.client, &found.namespace, &found.store, found.encryption.as_ref()).await?;
+    Ok((Some(found), missing.map(Lack::until_made)))
 }
 
 /// Returns the state of the volume for the first new member.

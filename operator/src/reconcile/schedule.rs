@@ -9,7 +9,8 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 
-use super::{Context, Error, TROUBLED, WAITING, backups_of, fresh, keep_deployment, rehearsal, write_status};
+use super::saved::{recall, write_and_save};
+use super::{AFTER_STEP, Context, Error, TROUBLED, WAITING, backups_of, fresh, keep_deployment, rehearsal};
 use crate::act;
 use crate::crd::backup::EtcdBackup;
 use crate::crd::schedule::EtcdBackupSchedule;
@@ -27,6 +28,11 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     }
     let namespace = schedule.namespace().unwrap_or_default();
     let Some(schedule) = fresh(&context.client, &*schedule).await? else { return Ok(Action::await_change()) };
+    let has_status = schedule.status.as_ref().is_some_and(|status| status.phase.is_some());
+    if let Some(saved) = recall(&schedule).filter(|_| !has_status) {
+        write_and_save(&context, &schedule, schedule.status.as_ref(), &schedule::restored(saved)).await?;
+        return Ok(Action::requeue(AFTER_STEP));
+    }
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
     // A recorder or a rehearsal that Kubernetes refuses must not prevent the backups.
     let recorder = match record(&schedule, cluster.as_deref(), &namespace, &context).await {
@@ -55,11 +61,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     context.metrics.schedule_seen(&schedule, &status, seen.recorder.as_ref().and_then(|told| told.as_ref().ok()));
     let backups: Api<EtcdBackup> = Api::namespaced(context.client.clone(), &namespace);
     for name in &delete {
-        match backups.delete(name, &DeleteParams::default()).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(status)) if status.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
+        act::gone(backups.delete(name, &DeleteParams::default()).await)?;
     }
     let has_begun = create.is_some();
     if let Some(backup) = create {
@@ -75,7 +77,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         }
     }
     warn(&schedule, &status, &context).await;
-    write_status(&context.client, &schedule, schedule.status.as_ref(), &status).await?;
+    write_and_save(&context, &schedule, schedule.status.as_ref(), &status).await?;
     Ok(Action::requeue(if has_begun { WAITING } else { wait }))
 }
 
@@ -96,7 +98,14 @@ async fn record(
     let name = schedule.name_any();
     let wanted = match (&schedule.spec.recorder, cluster, cluster.and_then(EtcdCluster::formed_id)) {
         (Some(recorder), Some(cluster), Some(id)) if !schedule.spec.suspend => {
-            Some(context.platform.fit(follower::recorder(schedule, recorder, cluster, id, &context.worker_image)))
+            let branch = context.branch(cluster).await?;
+            Some(context.platform.fit(follower::recorder(
+                schedule,
+                recorder,
+                cluster,
+                (id, branch.as_deref()),
+                &context.worker_image,
+            )))
         }
         _ => None,
     };

@@ -6,9 +6,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod, Secret};
 use kube::ResourceExt;
 use kube::api::ListParams;
-use quorate_operator::crd::{EtcdCluster, EtcdMember};
+use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember};
 
 use super::gauges::{self, Gauges};
+use super::operator;
 use crate::Error;
 use crate::access::Access;
 
@@ -23,6 +24,11 @@ pub struct Found {
     pub pods: Vec<Pod>,
     pub volumes: Vec<PersistentVolumeClaim>,
     pub secrets: Vec<Secret>,
+    /// Schedules and backups of the whole namespace.
+    pub schedules: Vec<EtcdBackupSchedule>,
+    pub backups: Vec<EtcdBackup>,
+    /// Whether an operator runs. `None` if that is unknown.
+    pub has_operator: Option<bool>,
     /// Events of the whole namespace.
     pub events: Vec<Event>,
     /// Metrics of the members, by name.
@@ -43,6 +49,12 @@ pub async fn read(access: &Access, name: &str) -> Result<Found, Error> {
         access.list_of::<Secret>(name),
         access.list::<Event>(&all),
     );
+    let every = ListParams::default();
+    let (schedules, backups, has_operator) = tokio::join!(
+        access.list::<EtcdBackupSchedule>(&every),
+        access.list::<EtcdBackup>(&every),
+        operator::runs(access)
+    );
     let mut notes = Vec::new();
     let pods = or_note(pods, "restarts", &mut notes);
     let gauges = match gauges::read(access, &running(&pods)).await {
@@ -58,6 +70,9 @@ pub async fn read(access: &Access, name: &str) -> Result<Found, Error> {
         pods,
         volumes: or_note(volumes, "volumes", &mut notes),
         secrets: or_note(secrets, "certificates", &mut notes),
+        schedules: or_note(schedules, "schedules", &mut notes),
+        backups: or_note(backups, "backups", &mut notes),
+        has_operator,
         events: or_note(events, "events", &mut notes),
         gauges,
         notes,

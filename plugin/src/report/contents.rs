@@ -14,6 +14,7 @@ use quorate_operator::desired::name;
 use quorate_operator::desired::pod::CONTAINER;
 use serde::Serialize;
 
+use super::backups::{self, Backups};
 use super::certificate::{self, Certificate};
 use crate::observe::{Found, Gauges};
 
@@ -31,6 +32,8 @@ pub struct Report {
     pub message: String,
     /// Whether the operator hasn't seen the last change of the resource yet.
     pub is_behind: bool,
+    /// Whether an operator runs. `None` if that is unknown.
+    pub has_operator: Option<bool>,
     /// Number of wanted members.
     pub replicas: i32,
     /// Serving and wanted numbers of voting members, such as `2/3`.
@@ -51,6 +54,7 @@ pub struct Report {
     /// Conditions that show a problem.
     pub conditions: Vec<Condition>,
     pub members: Vec<Member>,
+    pub backups: Vec<Backups>,
     pub certificates: Vec<Certificate>,
     /// Volumes of members that don't exist any more.
     pub unused_volumes: Vec<Volume>,
@@ -106,7 +110,20 @@ pub struct Happened {
 }
 
 pub fn report(found: &Found) -> Report {
-    let Found { cluster, members: _, pods: _, volumes: _, secrets, events, gauges, notes, now } = found;
+    let Found {
+        cluster,
+        members: _,
+        pods: _,
+        volumes: _,
+        secrets,
+        schedules: _,
+        backups: _,
+        has_operator,
+        events,
+        gauges,
+        notes,
+        now,
+    } = found;
     let status = cluster.status.clone().unwrap_or_default();
     let unseen = cluster.metadata.generation > status.observed_generation;
     let message = status.message.unwrap_or_else(|| "no operator has looked at it yet; is one running?".to_owned());
@@ -120,6 +137,7 @@ pub fn report(found: &Found) -> Report {
         phase: status.phase,
         message,
         is_behind: status.phase.is_some() && unseen,
+        has_operator: *has_operator,
         replicas: cluster.spec.replicas,
         ready: status.ready.unwrap_or_else(|| format!("0/{}", cluster.spec.replicas)),
         leader: status.leader,
@@ -134,6 +152,7 @@ pub fn report(found: &Found) -> Report {
         step: status.step,
         conditions: status.conditions.into_iter().filter(|condition| !is_fine(condition)).collect(),
         members: members(found, status.members),
+        backups: backups::of(found),
         certificates,
         unused_volumes: unused.iter().copied().map(describe).collect(),
         events: last_events(found, events),
@@ -255,8 +274,14 @@ fn last_events(found: &Found, events: &[Event]) -> Vec<Happened> {
         }
     };
     let mut ours: Vec<&Event> = events.iter().filter(is_ours).collect();
-    ours.sort_by_key(|event| time_of(event));
-    ours.split_off(ours.len().saturating_sub(EVENTS)).into_iter().map(happened).collect()
+    // Each start of a pod causes several normal events, which would displace the others.
+    let is_notable = |event: &Event| {
+        event.type_.as_deref() == Some("Warning") || event.involved_object.kind.as_deref() == Some("EtcdCluster")
+    };
+    ours.sort_by_key(|event| (is_notable(event), time_of(event)));
+    let mut shown = ours.split_off(ours.len().saturating_sub(EVENTS));
+    shown.sort_by_key(|event| time_of(event));
+    shown.into_iter().map(happened).collect()
 }
 
 /// Returns the time of an event. The list contains events of both versions of the events API, which have different fields for the time and

@@ -96,6 +96,9 @@ fn found() -> Found {
             from(volume("sample-old", "1Gi", "1Gi")),
         ],
         secrets: vec![certificate(), from(json!({"metadata": {"name": "no-certificate"}}))],
+        schedules: Vec::new(),
+        backups: Vec::new(),
+        has_operator: Some(true),
         events: vec![
             from(event("Pod", "somebody-else", json!({"lastTimestamp": "2026-11-23T11:59:00Z"}))),
             from(event(
@@ -232,4 +235,26 @@ fn only_the_last_events_are_shown_and_in_order() {
     found.events = many.collect();
     let counts: Vec<i32> = report(&found).events.iter().map(|event| event.count).collect();
     assert_eq!(counts, [12, 13, 14, 15, 16, 17, 18, 19]);
+}
+
+#[test]
+fn backups_and_a_missing_operator_are_shown() {
+    let (mut found, store) = (found(), json!({"s3": {"bucket": "b"}}));
+    let backup = |finished: &str| {
+        from(
+            json!({"metadata": {"labels": {"quorate.io/schedule": "nightly"}}, "spec": {"clusterName": "sample", "store": store},
+            "status": {"phase": "Completed", "clusterId": "cdf8", "finished": finished}}),
+        )
+    };
+    found.backups = vec![backup("2026-11-22T03:00:00Z"), backup("2026-11-23T03:00:00Z")];
+    let mut schedule = json!({"metadata": {"name": "nightly"}, "spec": {"clusterName": "sample", "schedule": "@daily", "store": store},
+        "status": {"phase": "Running", "message": "its pod waits", "nextTime": "2026-11-24T00:00:00Z"}});
+    found.schedules = vec![from(schedule.clone())];
+    found.has_operator = Some(false);
+    let shown = text::text(&report(&found));
+    let window = "2026-11-24T00:00:00Z  2 backups from 2026-11-22T03:00:00Z to 2026-11-23T03:00:00Z";
+    assert!(["No operator runs", window, "nightly  its pod waits"].iter().all(|part| shown.contains(part)), "{shown}");
+    schedule["status"]["recorder"] = json!({"phase": "Recording"});
+    found.schedules = vec![from(schedule)];
+    assert!(text::text(&report(&found)).contains("from 2026-11-22T03:00:00Z to now"));
 }

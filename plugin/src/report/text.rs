@@ -2,7 +2,9 @@
 
 use comfy_table::{ContentArrangement, Table, presets};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::backups::Backups;
 use super::contents::{Happened, Member, Report, Volume};
 use super::{amount, certificate::Certificate};
 
@@ -29,6 +31,10 @@ pub fn text(report: &Report) -> String {
     section("Members", &header, report.members.iter().map(member).collect());
     let said = report.members.iter().filter_map(|member| Some(vec![member.name.clone(), member.message.clone()?]));
     section("Messages about members", &["NAME", "MESSAGE"], said.collect());
+    let header = ["SCHEDULE", "PHASE", "LAST SUCCESS", "NEXT RUN", "RESTORABLE"];
+    section("Backups", &header, report.backups.iter().map(|one| backups(one, now)).collect());
+    let said = report.backups.iter().filter_map(|one| Some(vec![one.schedule.clone()?, one.message.clone()?]));
+    section("Messages about schedules", &["NAME", "MESSAGE"], said.collect());
     let certificates = report.certificates.iter().map(|one| certificate(one, now));
     section("Certificates", &["SECRET", "ENDS"], certificates.collect());
     let volumes = report.unused_volumes.iter().map(|one| unused(one, now));
@@ -45,7 +51,9 @@ fn head(report: &Report) -> String {
     let now = report.now.0;
     let phase = report.phase.map_or_else(|| "Unknown".to_owned(), |phase| format!("{phase:?}"));
     let mut text = format!("{}/{}: {phase}\n  {}\n", report.namespace, report.name, report.message);
-    if report.is_behind {
+    if report.has_operator == Some(false) {
+        text += "  No operator runs: start or install it. This status is old, and nothing is repaired or backed up.\n";
+    } else if report.is_behind {
         text += "  The operator has not seen the last change of the resource yet.\n";
     }
     let doing = report.step.as_ref().map(|step| {
@@ -113,6 +121,27 @@ fn member(member: &Member) -> Vec<String> {
         or_none(volume.map(|volume| volume.name.clone())),
         or_none(size),
     ]
+}
+
+fn backups(backups: &Backups, now: Timestamp) -> Vec<String> {
+    let shown = |time: &Time| time.0.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let restorable = match (&backups.recorded_from, backups.oldest.as_ref().zip(backups.last_success.as_ref())) {
+        (Some(from), _) => Some(format!("from {} to now", shown(from))),
+        (None, Some((only, _))) if backups.completed == 1 => Some(format!("1 backup of {}", shown(only))),
+        (None, Some((from, to))) => {
+            Some(format!("{} backups from {} to {}", backups.completed, shown(from), shown(to)))
+        }
+        (None, None) => None,
+    };
+    let last = backups.last_success.as_ref().map(|time| format!("{} ago", amount::age(time.0, now)));
+    let cells = [
+        backups.schedule.clone(),
+        backups.phase.map(|phase| format!("{phase:?}")),
+        last,
+        backups.next.as_ref().map(shown),
+        restorable,
+    ];
+    cells.map(|cell| cell.unwrap_or_else(|| NONE.to_owned())).to_vec()
 }
 
 fn certificate(certificate: &Certificate, now: Timestamp) -> Vec<String> {

@@ -34,3 +34,14 @@ pub enum Error {
     #[error("cannot serve as a proxy")]
     Serve(#[from] grpc::Error),
 }
+
+impl Error {
+    /// Returns whether the member's data is missing or damaged, so that no restart helps.
+    pub fn is_loss(&self) -> bool {
+        match self {
+            Self::Recovery(error) => error.is_loss(),
+            Self::Bootstrap(error) => matches!(error, bootstrap::Error::AlreadyBootstrapped(_)),
+            _ => false,
+        }
+    }
+}

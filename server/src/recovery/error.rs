@@ -86,6 +86,34 @@ pub enum Error {
     Membership(#[from] raft::MembershipError),
 }
 
+impl Error {
+    /// Returns whether the member's data is missing or damaged. Errors that can pass, such as a missing permission, don't count.
+    pub fn is_loss(&self) -> bool {
+        match self {
+            Self::Wal(error) => error.is_loss(),
+            Self::Store(error) => error.is_loss(),
+            Self::Bootstrap(error) => matches!(error, bootstrap::Error::AlreadyBootstrapped(_)),
+            Self::LogDamaged(_)
+            | Self::LogMissing { .. }
+            | Self::LogBehindStore { .. }
+            | Self::StoreTooOld { .. }
+            | Self::Recorded(_)
+            | Self::OthersUnknown(_)
+            | Self::Policy(_) => true,
+            Self::Folder(_)
+            | Self::DiskFull(_)
+            | Self::OthersLost { .. }
+            | Self::FolderCopied { .. }
+            | Self::DamagedCopy { .. }
+            | Self::ForceRefused(_)
+            | Self::ClusterRuns(_)
+            | Self::Force(_)
+            | Self::FollowStore(_)
+            | Self::Membership(_) => false,
+        }
+    }
+}
+
 /// Returns the message of a member that isn't replaced because of its flag.
 pub fn stopped_by_policy(reason: &str) -> String {
     format!(

@@ -128,7 +128,9 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                   rootSecret:
-                    description: Secret with the password of the user `root` under the key `password`. If not given, the operator creates one.
+                    description: |-
+                      Secret with the password of the user `root` under the key `password`. If not given, the operator creates one. If
+                      `enabled` is false and you have enabled authentication by hand, the operator and its backups log in with it.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -324,13 +326,29 @@ spec:
                                 type: array
                               limits:
                                 additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
                                   pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                  x-kubernetes-int-or-string: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                 type: object
                               requests:
                                 additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
                                   pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                  x-kubernetes-int-or-string: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                 type: object
                             type: object
                           serviceAccountName:
@@ -439,11 +457,14 @@ spec:
                             description: Time up to which changes are restored, by the clock of the recorder.
                             format: date-time
                             nullable: true
+                            pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
                             type: string
                         type: object
                         x-kubernetes-validations:
                         - message: 'select: give either revision or time'
                           rule: '[has(self.revision), has(self.time)].filter(given, given).size() <= 1'
+                        - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
+                          rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                       snapshot:
                         description: |-
                           File below the prefix of `store` that `etcdctl snapshot save` of any etcd has written, to restore in place of a backup. An
@@ -510,7 +531,7 @@ spec:
                             default: $(NAMESPACE)/$(CLUSTER)
                             description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
                             maxLength: 512
-                            pattern: ^([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*)?$
+                            pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                             type: string
                           s3:
                             description: Amazon S3, or another service with the same protocol.
@@ -709,13 +730,29 @@ spec:
                                 type: array
                               limits:
                                 additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
                                   pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                  x-kubernetes-int-or-string: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                 type: object
                               requests:
                                 additionalProperties:
+                                  maxItems: 0
+                                  maxProperties: 0
+                                  not:
+                                    enum:
+                                    - true
+                                    - false
+                                    - []
+                                    - {}
                                   pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                  x-kubernetes-int-or-string: true
+                                  x-kubernetes-preserve-unknown-fields: true
                                 type: object
                             type: object
                           serviceAccountName:
@@ -939,7 +976,7 @@ spec:
                       retention:
                         description: 'Amount of history to keep: for `Periodic` a time such as `5m` or `1h`, or a number of hours; for `Revision` a number of revisions.'
                         maxLength: 16
-                        pattern: ^[0-9]+(ms|s|m|h)?$
+                        pattern: ^([0-9]+|([0-9]+(ms|s|m|h))+)$
                         type: string
                     required:
                     - retention
@@ -1181,7 +1218,7 @@ spec:
                             Times at which the window opens: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * 6` is every
                             Saturday at three.
                           maxLength: 128
-                          minLength: 9
+                          minLength: 1
                           type: string
                       required:
                       - minutes
@@ -1202,7 +1239,7 @@ spec:
                         description: Time between two scrapes, such as `30s`. Defaults to the setting of Prometheus.
                         maxLength: 16
                         nullable: true
-                        pattern: ^[0-9]+(ms|s|m|h)$
+                        pattern: ^([0-9]+(ms|s|m|h))+$
                         type: string
                       job:
                         description: Name of the job. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only jobs whose names contain `etcd`.
@@ -1273,6 +1310,8 @@ spec:
                                   type: object
                                 weight:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                               required:
                               - preference
@@ -1394,6 +1433,8 @@ spec:
                                   type: object
                                 weight:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                               required:
                               - podAffinityTerm
@@ -1540,6 +1581,8 @@ spec:
                                   type: object
                                 weight:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                               required:
                               - podAffinityTerm
@@ -1760,6 +1803,8 @@ spec:
                                     path:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                     scheme:
                                       type: string
@@ -1779,6 +1824,8 @@ spec:
                                     host:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                   required:
                                   - port
@@ -1812,6 +1859,8 @@ spec:
                                     path:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                     scheme:
                                       type: string
@@ -1831,6 +1880,8 @@ spec:
                                     host:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                   required:
                                   - port
@@ -1850,11 +1901,15 @@ spec:
                               type: object
                             failureThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             grpc:
                               properties:
                                 port:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                                 service:
                                   type: string
@@ -1880,6 +1935,8 @@ spec:
                                 path:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                                 scheme:
                                   type: string
@@ -1888,18 +1945,26 @@ spec:
                               type: object
                             initialDelaySeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             periodSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             successThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             tcpSocket:
                               properties:
                                 host:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                               required:
                               - port
@@ -1909,6 +1974,8 @@ spec:
                               type: integer
                             timeoutSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                           type: object
                         name:
@@ -1918,11 +1985,15 @@ spec:
                             properties:
                               containerPort:
                                 format: int32
+                                maximum: 2147483647.0
+                                minimum: -2147483648.0
                                 type: integer
                               hostIP:
                                 type: string
                               hostPort:
                                 format: int32
+                                maximum: 2147483647.0
+                                minimum: -2147483648.0
                                 type: integer
                               name:
                                 type: string
@@ -1943,11 +2014,15 @@ spec:
                               type: object
                             failureThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             grpc:
                               properties:
                                 port:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                                 service:
                                   type: string
@@ -1973,6 +2048,8 @@ spec:
                                 path:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                                 scheme:
                                   type: string
@@ -1981,18 +2058,26 @@ spec:
                               type: object
                             initialDelaySeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             periodSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             successThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             tcpSocket:
                               properties:
                                 host:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                               required:
                               - port
@@ -2002,6 +2087,8 @@ spec:
                               type: integer
                             timeoutSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                           type: object
                         resizePolicy:
@@ -2031,13 +2118,29 @@ spec:
                               type: array
                             limits:
                               additionalProperties:
+                                maxItems: 0
+                                maxProperties: 0
+                                not:
+                                  enum:
+                                  - true
+                                  - false
+                                  - []
+                                  - {}
                                 pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                x-kubernetes-int-or-string: true
+                                x-kubernetes-preserve-unknown-fields: true
                               type: object
                             requests:
                               additionalProperties:
+                                maxItems: 0
+                                maxProperties: 0
+                                not:
+                                  enum:
+                                  - true
+                                  - false
+                                  - []
+                                  - {}
                                 pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                x-kubernetes-int-or-string: true
+                                x-kubernetes-preserve-unknown-fields: true
                               type: object
                           type: object
                         restartPolicy:
@@ -2123,11 +2226,15 @@ spec:
                               type: object
                             failureThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             grpc:
                               properties:
                                 port:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                                 service:
                                   type: string
@@ -2153,6 +2260,8 @@ spec:
                                 path:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                                 scheme:
                                   type: string
@@ -2161,18 +2270,26 @@ spec:
                               type: object
                             initialDelaySeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             periodSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             successThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             tcpSocket:
                               properties:
                                 host:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                               required:
                               - port
@@ -2182,6 +2299,8 @@ spec:
                               type: integer
                             timeoutSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                           type: object
                         stdin:
@@ -2368,6 +2487,8 @@ spec:
                                     path:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                     scheme:
                                       type: string
@@ -2387,6 +2508,8 @@ spec:
                                     host:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                   required:
                                   - port
@@ -2420,6 +2543,8 @@ spec:
                                     path:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                     scheme:
                                       type: string
@@ -2439,6 +2564,8 @@ spec:
                                     host:
                                       type: string
                                     port:
+                                      maximum: 2147483647.0
+                                      minimum: -2147483648.0
                                       x-kubernetes-int-or-string: true
                                   required:
                                   - port
@@ -2458,11 +2585,15 @@ spec:
                               type: object
                             failureThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             grpc:
                               properties:
                                 port:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                                 service:
                                   type: string
@@ -2488,6 +2619,8 @@ spec:
                                 path:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                                 scheme:
                                   type: string
@@ -2496,18 +2629,26 @@ spec:
                               type: object
                             initialDelaySeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             periodSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             successThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             tcpSocket:
                               properties:
                                 host:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                               required:
                               - port
@@ -2517,6 +2658,8 @@ spec:
                               type: integer
                             timeoutSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                           type: object
                         name:
@@ -2526,11 +2669,15 @@ spec:
                             properties:
                               containerPort:
                                 format: int32
+                                maximum: 2147483647.0
+                                minimum: -2147483648.0
                                 type: integer
                               hostIP:
                                 type: string
                               hostPort:
                                 format: int32
+                                maximum: 2147483647.0
+                                minimum: -2147483648.0
                                 type: integer
                               name:
                                 type: string
@@ -2551,11 +2698,15 @@ spec:
                               type: object
                             failureThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             grpc:
                               properties:
                                 port:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                                 service:
                                   type: string
@@ -2581,6 +2732,8 @@ spec:
                                 path:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                                 scheme:
                                   type: string
@@ -2589,18 +2742,26 @@ spec:
                               type: object
                             initialDelaySeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             periodSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             successThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             tcpSocket:
                               properties:
                                 host:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                               required:
                               - port
@@ -2610,6 +2771,8 @@ spec:
                               type: integer
                             timeoutSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                           type: object
                         resizePolicy:
@@ -2639,13 +2802,29 @@ spec:
                               type: array
                             limits:
                               additionalProperties:
+                                maxItems: 0
+                                maxProperties: 0
+                                not:
+                                  enum:
+                                  - true
+                                  - false
+                                  - []
+                                  - {}
                                 pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                x-kubernetes-int-or-string: true
+                                x-kubernetes-preserve-unknown-fields: true
                               type: object
                             requests:
                               additionalProperties:
+                                maxItems: 0
+                                maxProperties: 0
+                                not:
+                                  enum:
+                                  - true
+                                  - false
+                                  - []
+                                  - {}
                                 pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                x-kubernetes-int-or-string: true
+                                x-kubernetes-preserve-unknown-fields: true
                               type: object
                           type: object
                         restartPolicy:
@@ -2731,11 +2910,15 @@ spec:
                               type: object
                             failureThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             grpc:
                               properties:
                                 port:
                                   format: int32
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   type: integer
                                 service:
                                   type: string
@@ -2761,6 +2944,8 @@ spec:
                                 path:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                                 scheme:
                                   type: string
@@ -2769,18 +2954,26 @@ spec:
                               type: object
                             initialDelaySeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             periodSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             successThreshold:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             tcpSocket:
                               properties:
                                 host:
                                   type: string
                                 port:
+                                  maximum: 2147483647.0
+                                  minimum: -2147483648.0
                                   x-kubernetes-int-or-string: true
                               required:
                               - port
@@ -2790,6 +2983,8 @@ spec:
                               type: integer
                             timeoutSeconds:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                           type: object
                         stdin:
@@ -2998,9 +3193,13 @@ spec:
                           type: array
                         maxSkew:
                           format: int32
+                          maximum: 2147483647.0
+                          minimum: -2147483648.0
                           type: integer
                         minDomains:
                           format: int32
+                          maximum: 2147483647.0
+                          minimum: -2147483648.0
                           type: integer
                         nodeAffinityPolicy:
                           type: string
@@ -3027,6 +3226,8 @@ spec:
                               type: string
                             partition:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             readOnly:
                               type: boolean
@@ -3111,6 +3312,8 @@ spec:
                           properties:
                             defaultMode:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             items:
                               items:
@@ -3119,6 +3322,8 @@ spec:
                                     type: string
                                   mode:
                                     format: int32
+                                    maximum: 2147483647.0
+                                    minimum: -2147483648.0
                                     type: integer
                                   path:
                                     type: string
@@ -3160,6 +3365,8 @@ spec:
                           properties:
                             defaultMode:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             items:
                               items:
@@ -3175,6 +3382,8 @@ spec:
                                     type: object
                                   mode:
                                     format: int32
+                                    maximum: 2147483647.0
+                                    minimum: -2147483648.0
                                     type: integer
                                   path:
                                     type: string
@@ -3215,12 +3424,14 @@ spec:
                                       type: object
                                     creationTimestamp:
                                       format: date-time
+                                      pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
                                       type: string
                                     deletionGracePeriodSeconds:
                                       format: int64
                                       type: integer
                                     deletionTimestamp:
                                       format: date-time
+                                      pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
                                       type: string
                                     finalizers:
                                       items:
@@ -3252,6 +3463,7 @@ spec:
                                             type: string
                                           time:
                                             format: date-time
+                                            pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
                                             type: string
                                         type: object
                                       type: array
@@ -3324,13 +3536,29 @@ spec:
                                       properties:
                                         limits:
                                           additionalProperties:
+                                            maxItems: 0
+                                            maxProperties: 0
+                                            not:
+                                              enum:
+                                              - true
+                                              - false
+                                              - []
+                                              - {}
                                             pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                            x-kubernetes-int-or-string: true
+                                            x-kubernetes-preserve-unknown-fields: true
                                           type: object
                                         requests:
                                           additionalProperties:
+                                            maxItems: 0
+                                            maxProperties: 0
+                                            not:
+                                              enum:
+                                              - true
+                                              - false
+                                              - []
+                                              - {}
                                             pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                                            x-kubernetes-int-or-string: true
+                                            x-kubernetes-preserve-unknown-fields: true
                                           type: object
                                       type: object
                                     selector:
@@ -3375,6 +3603,8 @@ spec:
                               type: string
                             lun:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             readOnly:
                               type: boolean
@@ -3422,6 +3652,8 @@ spec:
                               type: string
                             partition:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             pdName:
                               type: string
@@ -3485,6 +3717,8 @@ spec:
                               type: string
                             lun:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             portals:
                               items:
@@ -3553,6 +3787,8 @@ spec:
                           properties:
                             defaultMode:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             sources:
                               items:
@@ -3602,6 +3838,8 @@ spec:
                                               type: string
                                             mode:
                                               format: int32
+                                              maximum: 2147483647.0
+                                              minimum: -2147483648.0
                                               type: integer
                                             path:
                                               type: string
@@ -3633,6 +3871,8 @@ spec:
                                               type: object
                                             mode:
                                               format: int32
+                                              maximum: 2147483647.0
+                                              minimum: -2147483648.0
                                               type: integer
                                             path:
                                               type: string
@@ -3662,6 +3902,8 @@ spec:
                                               type: string
                                             mode:
                                               format: int32
+                                              maximum: 2147483647.0
+                                              minimum: -2147483648.0
                                               type: integer
                                             path:
                                               type: string
@@ -3775,6 +4017,8 @@ spec:
                           properties:
                             defaultMode:
                               format: int32
+                              maximum: 2147483647.0
+                              minimum: -2147483648.0
                               type: integer
                             items:
                               items:
@@ -3783,6 +4027,8 @@ spec:
                                     type: string
                                   mode:
                                     format: int32
+                                    maximum: 2147483647.0
+                                    minimum: -2147483648.0
                                     type: integer
                                   path:
                                     type: string
@@ -3912,13 +4158,29 @@ spec:
                     type: array
                   limits:
                     additionalProperties:
+                      maxItems: 0
+                      maxProperties: 0
+                      not:
+                        enum:
+                        - true
+                        - false
+                        - []
+                        - {}
                       pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                      x-kubernetes-int-or-string: true
+                      x-kubernetes-preserve-unknown-fields: true
                     type: object
                   requests:
                     additionalProperties:
+                      maxItems: 0
+                      maxProperties: 0
+                      not:
+                        enum:
+                        - true
+                        - false
+                        - []
+                        - {}
                       pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                      x-kubernetes-int-or-string: true
+                      x-kubernetes-preserve-unknown-fields: true
                     type: object
                 type: object
               services:
@@ -4267,7 +4529,7 @@ spec:
                   by one minor release at a time, and can't fall below the cluster's current minor release.
                 maxLength: 16
                 nullable: true
-                pattern: ^3\.[0-9]{1,3}\.[0-9]{1,3}$
+                pattern: ^v?3\.[0-9]{1,3}\.[0-9]{1,3}$
                 type: string
             type: object
             x-kubernetes-validations:
@@ -4292,7 +4554,7 @@ spec:
             - message: 'replicas can''t be 0 with storage.medium Memory: all data would be lost'
               rule: self.replicas > 0 || self.storage.medium == 'Disk'
             - message: image.tag names another release than version; give one of them
-              rule: '!has(self.version) || !has(self.image.tag) || !self.image.tag.matches(''^v?[0-9]+[.][0-9]+[.][0-9]+'') || self.image.tag.matches(''^v?'' + self.version.replace(''.'', ''[.]'') + ''([^0-9]|$)'')'
+              rule: '!has(self.version) || !has(self.image.tag) || !self.image.tag.matches(''^v?[0-9]+[.][0-9]+[.][0-9]+'') || self.image.tag.matches(''^v?'' + self.version.replace(''v'', '''').replace(''.'', ''[.]'') + ''([^0-9]|$)'')'
             - message: etcd.quotaBackendBytes must be less than storage.size, which holds the log too
               rule: '!has(self.etcd.quotaBackendBytes) || double(self.etcd.quotaBackendBytes) < quantity(self.storage.size).asApproximateFloat()'
           status:

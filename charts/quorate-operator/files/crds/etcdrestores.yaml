@@ -119,11 +119,14 @@ spec:
                         description: Time up to which changes are restored, by the clock of the recorder.
                         format: date-time
                         nullable: true
+                        pattern: ([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$
                         type: string
                     type: object
                     x-kubernetes-validations:
                     - message: 'select: give either revision or time'
                       rule: '[has(self.revision), has(self.time)].filter(given, given).size() <= 1'
+                    - message: 'select.time: give a time that has passed, or leave it out for the newest backup'
+                      rule: '!has(self.time) || self.time < timestamp(''9999-01-01T00:00:00Z'')'
                   snapshot:
                     description: |-
                       File below the prefix of `store` that `etcdctl snapshot save` of any etcd has written, to restore in place of a backup. An
@@ -190,7 +193,7 @@ spec:
                         default: $(NAMESPACE)/$(CLUSTER)
                         description: Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
                         maxLength: 512
-                        pattern: ^([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*)?$
+                        pattern: ^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$
                         type: string
                       s3:
                         description: Amazon S3, or another service with the same protocol.
@@ -389,13 +392,29 @@ spec:
                             type: array
                           limits:
                             additionalProperties:
+                              maxItems: 0
+                              maxProperties: 0
+                              not:
+                                enum:
+                                - true
+                                - false
+                                - []
+                                - {}
                               pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                              x-kubernetes-int-or-string: true
+                              x-kubernetes-preserve-unknown-fields: true
                             type: object
                           requests:
                             additionalProperties:
+                              maxItems: 0
+                              maxProperties: 0
+                              not:
+                                enum:
+                                - true
+                                - false
+                                - []
+                                - {}
                               pattern: ^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
-                              x-kubernetes-int-or-string: true
+                              x-kubernetes-preserve-unknown-fields: true
                             type: object
                         type: object
                       serviceAccountName:

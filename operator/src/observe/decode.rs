@@ -1,0 +1,133 @@
+//! Decodes each object of a list or a watch alone. The API server accepts values that our types can't hold, and one such object would fail
+//! the whole list.
+
+use std::borrow::Cow;
+use std::fmt::Debug;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::{Api, ListParams};
+use kube::{Client, Resource};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::cache::Watched;
+
+/// Limit on the length of a decoder's message, in characters. It can quote a value of any length.
+const QUOTED: usize = 200;
+
+/// An object of the kind `K`, or the reason why it can't be decoded.
+#[derive(Clone, Debug)]
+pub struct Decoded<K>(pub Result<K, Box<Undecodable>>);
+
+#[derive(Clone, Debug)]
+pub struct Undecodable {
+    pub metadata: ObjectMeta,
+    /// The object's status, or null.
+    pub status: Value,
+    /// Path of the field, such as `spec.bootstrap.restore.select.time`.
+    pub field: String,
+    pub why: String,
+}
+
+impl Undecodable {
+    /// Returns the text for the user.
+    pub fn message(&self) -> String {
+        format!(
+            "correct {}: the operator can't decode it, and ignores this resource until then ({})",
+            self.field, self.why
+        )
+    }
+}
+
+impl<'de, K: DeserializeOwned> Deserialize<'de> for Decoded<K> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let object = Value::deserialize(deserializer)?;
+        let error = match serde_path_to_error::deserialize(&object) {
+            Ok(decoded) => return Ok(Self(Ok(decoded))),
+            Err(error) => error,
+        };
+        Ok(Self(Err(Box::new(Undecodable {
+            metadata: identity(&object["metadata"]).map_err(D::Error::custom)?,
+            status: object["status"].clone(),
+            field: error.path().to_string(),
+            why: error.inner().to_string().chars().take(QUOTED).collect(),
+        }))))
+    }
+}
+
+/// Returns the metadata without times. Users can write the times of `managedFields`, so these can be the undecodable part.
+fn identity(metadata: &Value) -> serde_json::Result<ObjectMeta> {
+    let fields = ["name", "namespace", "uid", "resourceVersion", "generation", "labels"];
+    let kept = fields.into_iter().filter_map(|field| Some((field.to_owned(), metadata.get(field)?.clone())));
+    serde_json::from_value(Value::Object(kept.collect()))
+}
+
+impl<K: Resource> Resource for Decoded<K> {
+    type DynamicType = K::DynamicType;
+    type Scope = K::Scope;
+
+    fn kind(dynamic: &Self::DynamicType) -> Cow<'_, str> {
+        K::kind(dynamic)
+    }
+
+    fn group(dynamic: &Self::DynamicType) -> Cow<'_, str> {
+        K::group(dynamic)
+    }
+
+    fn version(dynamic: &Self::DynamicType) -> Cow<'_, str> {
+        K::version(dynamic)
+    }
+
+    fn plural(dynamic: &Self::DynamicType) -> Cow<'_, str> {
+        K::plural(dynamic)
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        match &self.0 {
+            Ok(object) => object.meta(),
+            Err(undecodable) => &undecodable.metadata,
+        }
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        match &mut self.0 {
+            Ok(object) => object.meta_mut(),
+            Err(undecodable) => &mut undecodable.metadata,
+        }
+    }
+}
+
+/// Lists the objects of a namespace, without those that can't be decoded.
+pub async fn list<K: Watched>(client: &Client, namespace: &str, which: &ListParams) -> kube::Result<Vec<K>> {
+    let api: Api<Decoded<K>> = Api::namespaced(client.clone(), namespace);
+    Ok(api.list(which).await?.items.into_iter().filter_map(|item| item.0.ok()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use kube::core::ObjectList;
+    use serde_json::json;
+
+    use super::*;
+    use crate::crd::EtcdCluster;
+
+    #[test]
+    fn an_undecodable_object_names_its_field_and_does_not_fail_the_list() {
+        let cluster = |name: &str, spec: Value| json!({"metadata": {"name": name}, "spec": spec});
+        let late = json!({"bootstrap": {"restore": {"backupName": "b", "select": {"time": "9999-12-31T23:59:59Z"}}}});
+        let port =
+            json!({"podTemplate": {"containers": [{"name": "s", "ports": [{"containerPort": 99_999_999_999_i64}]}]}});
+        let mut managed = cluster("d", json!({}));
+        managed["metadata"]["managedFields"] = json!([{"time": "9999-12-31T23:59:59Z"}]);
+        let list = json!({"metadata": {}, "items": [cluster("a", late), cluster("b", json!({})), cluster("c", port), managed]});
+        let list: ObjectList<Decoded<EtcdCluster>> = serde_json::from_value(list).unwrap();
+        let fields: Vec<_> = list.items.iter().map(|item| Some(item.0.as_ref().err()?.field.as_str())).collect();
+        let port = "spec.podTemplate.containers[0].ports[0].containerPort";
+        let managed = "metadata.managedFields[0].time";
+        assert_eq!(fields, [Some("spec.bootstrap.restore.select.time"), None, Some(port), Some(managed)]);
+        assert_eq!(list.items[0].meta().name.as_deref(), Some("a"));
+    }
+}

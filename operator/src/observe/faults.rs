@@ -1,0 +1,149 @@
+//! What the watches can't deliver: objects that can't be decoded, and kinds whose watches keep failing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kube::Resource;
+use kube::api::ApiResource;
+use kube::runtime::watcher::Event;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::cache::Watched;
+use super::decode::{Decoded, Undecodable};
+
+/// Number of consecutive errors after which a watch counts as failing. Single errors are normal, such as an expired resource version.
+const LASTING: u32 = 3;
+/// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. A watch that works again reports
+/// nothing until an object changes.
+const BACKOFF: Duration = Duration::from_secs(65);
+
+/// Kind, namespace and name.
+type Key = (String, String, String);
+
+#[derive(Default)]
+pub struct Faults {
+    undecodable: Mutex<BTreeMap<Key, (ApiResource, Undecodable)>>,
+    /// Number of consecutive errors and time of the last one, by kind.
+    errors: Mutex<BTreeMap<String, (u32, Instant)>>,
+}
+
+impl Faults {
+    /// Returns the event for the cache. An undecodable object leaves the cache, and is noted here. `cached` returns the last decoded
+    /// version of an object.
+    pub fn sort<K: Watched>(
+        &self,
+        event: Event<Decoded<K>>,
+        cached: impl Fn(&Decoded<K>) -> Option<K>,
+    ) -> Option<Event<K>> {
+        let kind = K::kind(&()).into_owned();
+        // kube sends `Init` before each attempt to list, also one that fails.
+        if !matches!(event, Event::Init) {
+            self.errors.lock().remove(&kind);
+        }
+        match event {
+            Event::Init => {
+                self.undecodable.lock().retain(|(of, _, _), _| *of != kind);
+                Some(Event::Init)
+            }
+            Event::InitDone => Some(Event::InitDone),
+            Event::InitApply(object) => self.note(object).map(Event::InitApply),
+            Event::Apply(object) => {
+                let last = object.0.is_err().then(|| cached(&object)).flatten();
+                self.note(object).map(Event::Apply).or(last.map(Event::Delete))
+            }
+            Event::Delete(object) => {
+                self.undecodable.lock().remove(&key(&object));
+                cached(&object).or(object.0.ok()).map(Event::Delete)
+            }
+        }
+    }
+
+    fn note<K: Watched>(&self, object: Decoded<K>) -> Option<K> {
+        let (key, mut undecodable) = (key(&object), self.undecodable.lock());
+        match object.0 {
+            Ok(object) => {
+                undecodable.remove(&key);
+                Some(object)
+            }
+            Err(object) => {
+                undecodable.insert(key, (ApiResource::erase::<K>(&()), *object));
+                None
+            }
+        }
+    }
+
+    /// Counts an error of the watch of this kind.
+    pub fn failed(&self, kind: &str) {
+        let (now, mut errors) = (Instant::now(), self.errors.lock());
+        let before = errors.get(kind).filter(|(_, last)| now.duration_since(*last) < BACKOFF);
+        let count = before.map_or(1, |(count, _)| count.saturating_add(1));
+        errors.insert(kind.to_owned(), (count, now));
+    }
+
+    /// Returns the kinds whose watches keep failing.
+    pub fn failing(&self) -> Vec<String> {
+        let errors = self.errors.lock();
+        let failing = errors.iter().filter(|(_, (count, last))| *count >= LASTING && last.elapsed() < BACKOFF);
+        failing.map(|(kind, _)| kind.clone()).collect()
+    }
+
+    pub fn undecodable(&self) -> Vec<(ApiResource, Undecodable)> {
+        self.undecodable.lock().values().cloned().collect()
+    }
+
+    pub fn is_undecodable<K: Watched>(&self, namespace: &str, name: &str) -> bool {
+        self.undecodable.lock().contains_key(&(K::kind(&()).into_owned(), namespace.to_owned(), name.to_owned()))
+    }
+}
+
+fn key<K: Watched>(object: &Decoded<K>) -> Key {
+    let metadata = object.meta();
+    (
+        K::kind(&()).into_owned(),
+        metadata.namespace.clone().unwrap_or_default(),
+        metadata.name.clone().unwrap_or_default(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::crd::EtcdCluster;
+
+    fn cluster(replicas: i64) -> Decoded<EtcdCluster> {
+        serde_json::from_value(json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {"replicas": replicas}}))
+            .unwrap()
+    }
+
+    #[test]
+    fn an_object_leaves_the_cache_while_it_is_undecodable() {
+        let faults = Faults::default();
+        let cached = |_: &Decoded<EtcdCluster>| cluster(3).0.ok();
+        assert!(faults.sort(Event::InitApply(cluster(i64::MAX)), cached).is_none());
+        assert!(matches!(faults.sort(Event::Apply(cluster(i64::MAX)), cached), Some(Event::Delete(_))));
+        assert!(faults.is_undecodable::<EtcdCluster>("ns", "a"));
+        for end in [Event::Apply(cluster(3)), Event::Delete(cluster(i64::MAX)), Event::Init] {
+            faults.sort(Event::Apply(cluster(i64::MAX)), cached);
+            faults.sort(end, cached);
+            assert!(faults.undecodable().is_empty());
+        }
+    }
+
+    #[test]
+    fn a_watch_fails_after_several_errors_and_until_it_delivers() {
+        let faults = Faults::default();
+        for _ in 0..LASTING {
+            assert!(faults.failing().is_empty());
+            faults.sort::<EtcdCluster>(Event::Init, |_| None);
+            faults.failed("EtcdCluster");
+        }
+        assert_eq!(faults.failing(), ["EtcdCluster"]);
+        faults.sort::<EtcdCluster>(Event::InitDone, |_| None);
+        assert!(faults.failing().is_empty());
+    }
+}

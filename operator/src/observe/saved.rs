@@ -1,0 +1,131 @@
+//! The part of a resource's state that must survive a backup of Kubernetes. Velero and `kubectl apply` restore a resource without its
+//! status, uid and owners, but with its annotations.
+
+use std::collections::BTreeMap;
+
+use kube::{Resource, ResourceExt};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMemberSpec, EtcdRestore, label};
+
+/// Value of the annotation [`label::SAVED`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Saved {
+    pub uid: String,
+    pub namespace: String,
+    pub name: String,
+    /// Uid of the namespace `kube-system`, which identifies the Kubernetes cluster. `None` if the operator may not read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    /// Set if the resource may be a copy whose original still exists. The backups of a cluster's branch have their own retention, and an
+    /// EtcdBackup with a branch never deletes its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub branch: Option<String>,
+    pub status: Map<String, Value>,
+    /// Specs of a cluster's EtcdMembers, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: BTreeMap<String, EtcdMemberSpec>,
+}
+
+impl Saved {
+    /// Reads the annotation. Under another name, the resource has only been used as a template for a new one.
+    pub fn of(resource: &impl Resource) -> Option<Self> {
+        let saved: Self = serde_json::from_str(resource.annotations().get(label::SAVED)?).ok()?;
+        (saved.name == resource.name_any()).then_some(saved)
+    }
+
+    /// Returns the state of the resource from which this one was restored, until this one has saved its own.
+    pub fn of_original(resource: &impl Resource) -> Option<Self> {
+        Self::of(resource).filter(|saved| Some(&saved.uid) != resource.meta().uid.as_ref())
+    }
+
+    /// Returns what the resource has to save if it has this status.
+    pub fn new<K: Durable>(resource: &K, status: &impl Serialize, site: Option<&str>) -> Self {
+        let Value::Object(mut status) = json!(status) else { return Self::default() };
+        let has_ended = matches!(status.get("phase").and_then(Value::as_str), Some("Completed" | "Failed"));
+        status.retain(|field, _| K::is_durable(field, has_ended));
+        Self {
+            uid: resource.uid().unwrap_or_default(),
+            namespace: resource.namespace().unwrap_or_default(),
+            name: resource.name_any(),
+            site: site.map(str::to_owned),
+            branch: branch(resource, site),
+            status,
+            members: BTreeMap::new(),
+        }
+    }
+}
+
+/// Returns the branch of a resource in the Kubernetes cluster `site`. A restored resource gets a new one, unless it provably takes the place
+/// of its original.
+pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
+    let saved = Saved::of(resource)?;
+    let is_in_place =
+        site.is_some() && saved.site.as_deref() == site && Some(&saved.namespace) == resource.meta().namespace.as_ref();
+    if is_in_place || Some(&saved.uid) == resource.meta().uid.as_ref() {
+        saved.branch
+    } else {
+        Some(new_branch(resource))
+    }
+}
+
+pub fn new_branch(resource: &impl Resource) -> String {
+    resource.uid().unwrap_or_default().chars().filter(char::is_ascii_alphanumeric).take(8).collect()
+}
+
+/// A kind whose status has fields that the operator can't observe again.
+pub trait Durable: Resource {
+    /// Returns whether a field of the status is saved. `has_ended` is true in the phases `Completed` and `Failed`.
+    fn is_durable(field: &str, has_ended: bool) -> bool;
+}
+
+impl Durable for EtcdCluster {
+    fn is_durable(field: &str, _: bool) -> bool {
+        let identity =
+            ["clusterId", "voters", "replicasBeforeHibernation", "version", "image", "volumeSize", "clientSecret"];
+        let history = ["maintenance", "update", "recovery", "restored", "migration", "auth"];
+        identity.contains(&field) || history.contains(&field)
+    }
+}
+
+impl Durable for EtcdBackupSchedule {
+    fn is_durable(field: &str, _: bool) -> bool {
+        ["lastTime", "lastSuccess", "lastFailure", "successes", "backups", "storedSize", "rehearsal"].contains(&field)
+    }
+}
+
+impl Durable for EtcdBackup {
+    fn is_durable(field: &str, has_ended: bool) -> bool {
+        if has_ended { field != "observedGeneration" } else { ["phase", "id"].contains(&field) }
+    }
+}
+
+impl Durable for EtcdRestore {
+    fn is_durable(field: &str, has_ended: bool) -> bool {
+        if has_ended { !["observedGeneration", "source"].contains(&field) } else { field == "phase" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use super::*;
+
+    #[test]
+    fn a_restored_resource_keeps_its_branch_only_in_the_place_of_its_original() {
+        let saved = json!({"uid": "old", "namespace": "ns", "name": "a", "site": "here"});
+        let of = |uid: &str, namespace: &str, name: &str, site: Option<&str>| {
+            let metadata = json!({"uid": uid, "namespace": namespace, "name": name, "annotations": {label::SAVED: saved.to_string()}});
+            branch(&serde_json::from_value::<EtcdCluster>(json!({"metadata": metadata, "spec": {}})).unwrap(), site)
+        };
+        assert_eq!(of("old", "ns", "a", None), None);
+        assert_eq!(of("new", "ns", "a", Some("here")), None);
+        assert_eq!(of("new", "ns", "from-template", Some("there")), None);
+        for (namespace, site) in [("ns", Some("there")), ("ns", None), ("other", Some("here"))] {
+            assert_eq!(of("1234-5678-9", namespace, "a", site).as_deref(), Some("12345678"));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Decides how a cluster gets back the objects that have lost their owners: after a restore from a backup of Kubernetes, or after
+//! `kubectl delete --cascade=orphan`. The functions are pure.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{Resource, ResourceExt};
+
+use crate::crd::tls::Mode;
+use crate::crd::{EtcdCluster, EtcdMember, label};
+use crate::desired::{member, name};
+use crate::observe::saved::Saved;
+
+/// Time in which a tool restores the objects of a namespace. If the operator created one of them first, the tool would report a conflict.
+const ALL_OBJECTS: SignedDuration = SignedDuration::from_secs(60);
+/// Time for those objects that the operator doesn't wait for, such as pods and Services.
+const OTHER_OBJECTS: SignedDuration = SignedDuration::from_secs(5);
+
+/// Returns the saved state of a cluster that was restored without its status. In another namespace, the members would have other DNS names,
+/// so the resource counts as a new cluster there.
+pub fn original(cluster: &EtcdCluster) -> Option<Saved> {
+    let is_usable = |saved: &Saved| {
+        saved.status.contains_key("clusterId") && Some(&saved.namespace) == cluster.metadata.namespace.as_ref()
+    };
+    Saved::of_original(cluster).filter(|saved| cluster.formed_id().is_none() && is_usable(saved))
+}
+
+/// Objects of a restored cluster that exist.
+pub struct Restored<'a> {
+    pub records: &'a [EtcdMember],
+    pub claims: &'a [PersistentVolumeClaim],
+    pub has_client_secret: bool,
+    pub now: Timestamp,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum Return {
+    /// The text says for what.
+    Wait(String),
+    /// Create these EtcdMembers, and then write the saved status.
+    Resume(Vec<EtcdMember>),
+}
+
+/// Decides whether a restored cluster can resume. It never starts without its data.
+pub fn resume(cluster: &EtcdCluster, saved: &Saved, found: &Restored<'_>) -> Return {
+    let age = found.now.duration_since(cluster.creation_timestamp().map_or(found.now, |time| time.0));
+    let has_record = |member: &String| found.records.iter().any(|record| record.name_any() == *member);
+    let has_claim = |member: &String| found.claims.iter().any(|claim| claim.name_any() == name::volume(member));
+    if !saved.members.keys().any(has_claim) {
+        let claims: Vec<String> = saved.members.keys().map(|member| name::volume(member)).collect();
+        return Return::Wait(format!(
+            "restore the PVCs {}: this resource is a copy of a cluster whose data is on them. To start without that data, remove the \
+             annotation {}",
+            claims.join(", "),
+            label::SAVED
+        ));
+    }
+    let is_complete = saved.members.keys().all(|member| has_record(member) && has_claim(member))
+        && (found.has_client_secret || !saved.status.contains_key("clientSecret"));
+    if age < if is_complete { OTHER_OBJECTS } else { ALL_OBJECTS } {
+        return Return::Wait("waiting for the other objects of this restored cluster".to_owned());
+    }
+    let missing = saved.members.iter().filter(|(member, _)| !has_record(member));
+    Return::Resume(
+        missing.map(|(name, spec)| EtcdMember { spec: spec.clone(), ..member::first(cluster, name) }).collect(),
+    )
+}
+
+/// Returns whether the operator has made the object for a cluster of this name, and nothing owns it.
+pub fn is_orphan(cluster: &EtcdCluster, object: &impl Resource) -> bool {
+    let has = |key: &str, value: &str| object.labels().get(key).is_some_and(|found| found == value);
+    object.owner_references().is_empty()
+        && object.meta().deletion_timestamp.is_none()
+        && has(label::MANAGED_BY.0, label::MANAGED_BY.1)
+        && has(label::CLUSTER, &cluster.name_any())
+}
+
+pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
+    record.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
+}
+
+/// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own adopts none: they have other data.
+pub fn records<'a>(cluster: &EtcdCluster, records: &'a [EtcdMember]) -> Vec<&'a EtcdMember> {
+    let own_token = member::first(cluster, "").spec.token;
+    let own: Vec<&EtcdMember> = records.iter().filter(|record| is_own(cluster, record)).collect();
+    let is_related = |record: &EtcdMember| {
+        record.spec.token == own_token || own.is_empty() || own.iter().any(|own| own.spec.token != own_token)
+    };
+    let is_reachable = |record: &EtcdMember| {
+        [Mode::Auto, Mode::Disabled]
+            .into_iter()
+            .any(|mode| name::peer_url(cluster, &record.name_any(), mode) == record.spec.peer_url)
+    };
+    records.iter().filter(|record| is_orphan(cluster, *record) && is_reachable(record) && is_related(record)).collect()
+}
+
+/// Returns the owner that a pod, a Service or a PodDisruptionBudget has to get: its member, or the cluster if it belongs to no member.
+pub fn owner(cluster: &EtcdCluster, records: &[EtcdMember], object: &impl Resource) -> Option<OwnerReference> {
+    if !is_orphan(cluster, object) {
+        return None;
+    }
+    let mut own = records.iter().filter(|record| is_own(cluster, record));
+    match object.labels().get(label::MEMBER) {
+        Some(member) => own.find(|record| record.name_any() == *member)?.controller_owner_ref(&()),
+        None => member::owner(cluster),
+    }
+}
+
+#[cfg(test)]
+#[path = "adopt_test.rs"]
+mod adopt_test;

@@ -1,0 +1,68 @@
+//! Finds what is valid, but probably not what the user wants. The functions are pure.
+
+use k8s_openapi::api::core::v1::ResourceRequirements;
+use kube::ResourceExt;
+
+use super::restore_request::old_users;
+use super::step::{Decision, Step};
+use crate::crd::condition;
+use crate::crd::status::EtcdClusterStatus;
+use crate::observe::World;
+
+/// Returns a reason and a sentence for each mistake that this reconcile is the first to see.
+pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
+    let (cluster, mut found) = (&world.cluster, Vec::new());
+    let is_seen = |status: &EtcdClusterStatus| {
+        status.observed_generation == cluster.metadata.generation
+            && status.conditions.iter().any(|one| one.type_ == condition::AVAILABLE)
+    };
+    if !cluster.status.as_ref().is_some_and(is_seen) {
+        found.extend(millibytes(&cluster.spec.resources).map(|note| ("SuspiciousQuantity", note)));
+    }
+    let begins =
+        world.members.is_empty() && cluster.formed_id().is_none() && matches!(decision.step, Some(Step::Intend(_)));
+    if begins && cluster.spec.bootstrap.is_none() && !world.kept.is_empty() {
+        let claims: Vec<String> = world.kept.iter().map(ResourceExt::name_any).collect();
+        let note = format!(
+            "this cluster starts empty. To use the data of an earlier one, delete this EtcdCluster and create it with bootstrap.volumes; its \
+             PVCs are {}",
+            claims.join(", ")
+        );
+        found.push(("KeptVolumes", note));
+    }
+    if let Some(warning) = cluster.spec.origin().map(old_users).filter(|warning| begins && !warning.is_empty()) {
+        found.push(("PointInTime", format!("the keys are restored to the selected point{warning}")));
+    }
+    found
+}
+
+/// Returns a warning if an amount of memory has the suffix `m`, which means a thousandth of a byte.
+fn millibytes(resources: &ResourceRequirements) -> Option<String> {
+    [("requests", &resources.requests), ("limits", &resources.limits)].into_iter().find_map(|(field, amounts)| {
+        let number = amounts.as_ref()?.get("memory")?.0.strip_suffix('m')?;
+        Some(format!("write {number}Mi in spec.resources.{field}.memory: {number}m means thousandths of a byte"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::fixture::Sim;
+
+    #[test]
+    fn millibytes_and_an_empty_start_beside_kept_volumes_get_warnings() {
+        let reasons = |world: &World| {
+            find(world, &crate::plan::next(world)).into_iter().map(|(reason, _)| reason).collect::<Vec<_>>()
+        };
+        let mut world = Sim::new(3).world();
+        assert!(reasons(&world).is_empty());
+        world.kept = Sim::settled(1).volumes.into_values().collect();
+        world.cluster.spec.resources =
+            serde_json::from_value(json!({"limits": {"memory": "512m", "cpu": "500m"}})).unwrap();
+        assert_eq!(reasons(&world), ["SuspiciousQuantity", "KeptVolumes"]);
+    }
+}

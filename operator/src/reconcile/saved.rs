@@ -1,0 +1,71 @@
+//! Writes the [saved state](crate::observe::saved) of resources, and gives restored resources their status back.
+
+use k8s_openapi::api::core::v1::Namespace;
+use kube::ResourceExt;
+use kube::api::{Api, Patch, PatchParams};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::Context;
+use crate::act::{self, Objects};
+use crate::crd::label;
+use crate::observe::saved::{self, Durable, Saved};
+
+impl Context {
+    /// Returns the id of this Kubernetes cluster, or `None` if the operator may not read it.
+    pub(super) async fn site(&self) -> kube::Result<Option<&str>> {
+        let read = async || match Api::<Namespace>::all(self.client.clone()).get_metadata_opt("kube-system").await {
+            Err(error) if act::is_refusal(&error) => Ok(None),
+            found => found.map(|found| found?.metadata.uid),
+        };
+        Ok(self.site.get_or_try_init(read).await?.as_deref())
+    }
+
+    pub(super) async fn branch(&self, resource: &impl Objects) -> kube::Result<Option<String>> {
+        Ok(saved::branch(resource, self.site().await?))
+    }
+}
+
+/// Writes a status, and saves its durable fields.
+pub(super) async fn write_and_save<K, S>(
+    context: &Context,
+    resource: &K,
+    before: Option<&S>,
+    status: &S,
+) -> kube::Result<()>
+where
+    K: Objects + Durable,
+    S: Serialize + PartialEq,
+{
+    super::write_status(&context.client, resource, before, status).await?;
+    save(context, resource, &Saved::new(resource, status, context.site().await?)).await
+}
+
+/// Writes the annotation, if it has changed.
+pub(super) async fn save<K: Objects>(context: &Context, resource: &K, saved: &Saved) -> kube::Result<()> {
+    let (uid, text) = (resource.uid().unwrap_or_default(), json!(saved).to_string());
+    if resource.annotations().get(label::SAVED) == Some(&text) {
+        return Ok(());
+    }
+    let api: Api<K> = Api::namespaced(context.client.clone(), &resource.namespace().unwrap_or_default());
+    // With the uid, Kubernetes refuses the patch for another resource of the same name.
+    let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: text}}}));
+    match api.patch_metadata(&resource.name_any(), &PatchParams::default(), &patch).await {
+        // Users who write the operator's RBAC rules themselves may not have added this right. Everything else still works.
+        Err(error) if act::is_refusal(&error) => {
+            if context.unwatched.is_due(&uid, label::SAVED, "") {
+                let (name, namespace, why) = (resource.name_any(), resource.namespace(), act::sentence(&error));
+                tracing::warn!(name, namespace, "this resource won't survive a backup of Kubernetes: {why}");
+                context.unwatched.made(&uid, label::SAVED, String::new());
+            }
+            Ok(())
+        }
+        done => act::gone(done),
+    }
+}
+
+/// Returns the saved status of the resource from which this one was restored.
+pub(super) fn recall<S: DeserializeOwned>(resource: &impl Objects) -> Option<S> {
+    serde_json::from_value(Saved::of_original(resource)?.status.into()).ok()
+}

@@ -1,0 +1,38 @@
+//! Finds out whether an operator is responsible for a namespace, by its Lease.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{Api, ListParams};
+use quorate_operator::lead;
+
+use crate::access::Access;
+
+/// Time after its last renewal from which a Lease may be abandoned.
+const STALE: SignedDuration = SignedDuration::from_secs(15);
+/// Time in which a running operator renews its Lease.
+const RENEWED: Duration = Duration::from_secs(3);
+
+/// Returns whether an operator holds a Lease. Returns `None` if the user may not list Leases, or if there is none: an operator can run
+/// without one.
+pub async fn runs(access: &Access) -> Option<bool> {
+    let before = renewals(access).await?;
+    let Some(last) = before.iter().flatten().max() else { return Some(false) };
+    if Timestamp::now().duration_since(*last) < STALE {
+        return Some(true);
+    }
+    // The clock of this machine may differ from the operator's.
+    tokio::time::sleep(RENEWED).await;
+    Some(renewals(access).await? != before)
+}
+
+/// Returns the time of the last renewal of each Lease. A released one has none.
+async fn renewals(access: &Access) -> Option<Vec<Option<Timestamp>>> {
+    let api: Api<Lease> = Api::all(access.client.clone());
+    let mut leases = Vec::new();
+    for name in [lead::lease(None), lead::lease(Some(&access.namespace))] {
+        leases.extend(api.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await.ok()?);
+    }
+    (!leases.is_empty()).then(|| leases.into_iter().map(|lease| Some(lease.spec?.renew_time?.0)).collect())
+}

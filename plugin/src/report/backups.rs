@@ -1,0 +1,66 @@
+//! The backups of a cluster, by schedule.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
+use quorate_operator::crd::backup::{EtcdBackupStatus, Phase};
+use quorate_operator::crd::schedule::{self, EtcdBackupSchedule, RecorderPhase};
+use quorate_operator::crd::{EtcdBackup, condition, label};
+use serde::Serialize;
+
+use crate::observe::Found;
+
+/// The backups of one schedule, or those of none.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backups {
+    pub schedule: Option<String>,
+    pub phase: Option<schedule::Phase>,
+    pub last_success: Option<Time>,
+    /// Due time of the next backup.
+    pub next: Option<Time>,
+    /// Number of completed EtcdBackups, and the time at which the oldest one finished.
+    pub completed: usize,
+    pub oldest: Option<Time>,
+    /// Time from which the recorder has the changes of this cluster, if it is recording.
+    pub recorded_from: Option<Time>,
+    /// What the schedule is doing, unless it only waits for the next backup.
+    pub message: Option<String>,
+}
+
+pub fn of(found: &Found) -> Vec<Backups> {
+    let cluster = found.cluster.name_any();
+    let schedules: Vec<_> = found.schedules.iter().filter(|schedule| schedule.spec.cluster_name == cluster).collect();
+    let completed = |schedule: Option<&String>| -> Vec<&EtcdBackupStatus> {
+        let is_of = |backup: &&EtcdBackup| {
+            let exists = |name: &&String| schedules.iter().any(|schedule| schedule.name_any() == **name);
+            backup.spec.cluster_name == cluster && backup.labels().get(label::SCHEDULE).filter(exists) == schedule
+        };
+        let statuses = found.backups.iter().filter(is_of).filter_map(|backup| backup.status.as_ref());
+        statuses.filter(|status| status.phase == Some(Phase::Completed)).collect()
+    };
+    let scheduled =
+        schedules.iter().map(|schedule| scheduled(found, schedule, &completed(schedule.metadata.name.as_ref())));
+    scheduled.chain(Some(summary(&completed(None))).filter(|others| others.completed > 0)).collect()
+}
+
+fn summary(completed: &[&EtcdBackupStatus]) -> Backups {
+    let times = || completed.iter().filter_map(|status| status.finished.clone());
+    Backups { last_success: times().max(), completed: completed.len(), oldest: times().min(), ..Backups::default() }
+}
+
+fn scheduled(found: &Found, schedule: &EtcdBackupSchedule, completed: &[&EtcdBackupStatus]) -> Backups {
+    let (status, summary) = (schedule.status.clone().unwrap_or_default(), summary(completed));
+    let is_recording = status.recorder.is_some_and(|one| one.phase == RecorderPhase::Recording && one.gap.is_none());
+    let id = found.cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref());
+    let continued = completed.iter().filter(|backup| is_recording && backup.cluster_id.as_ref() == id);
+    let is_ready = status.conditions.iter().any(|one| one.type_ == condition::READY && one.status == "True");
+    Backups {
+        schedule: Some(schedule.name_any()),
+        phase: status.phase,
+        last_success: status.last_success.map(|success| success.finished).or(summary.last_success.clone()),
+        next: status.next_time.and_then(|time| time.parse().ok()).map(Time),
+        recorded_from: continued.filter_map(|backup| backup.finished.clone()).min(),
+        message: status.message.filter(|_| !is_ready || status.phase != Some(schedule::Phase::Waiting)),
+        ..summary
+    }
+}
