@@ -73,13 +73,16 @@ pub struct Target {
     pub has_secured_peers: bool,
 }
 
+/// The token of a user who has logged in.
+pub type Token = AsciiMetadataValue;
+
 /// A connection to one member.
 #[derive(Clone, Debug)]
 pub struct Client {
     member: String,
     channel: Channel,
     is_secured: bool,
-    token: Option<AsciiMetadataValue>,
+    token: Option<Token>,
 }
 
 impl Client {

@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::{CHANGE, Client, Error, QUESTION};
+use super::{CHANGE, Client, Error, QUESTION, Token};
 
 impl Client {
     fn auth(&self) -> AuthClient<Channel> {
@@ -22,13 +22,18 @@ impl Client {
         answer.map(Response::into_inner).map_err(|status| self.refused(status))
     }
 
-    /// Logs in. All later requests carry the token.
-    pub async fn authenticate(&mut self, user: &str, password: &str) -> Result<(), Error> {
+    /// Logs in. Returns `None` if the token isn't valid in a header.
+    pub async fn authenticate(&self, user: &str, password: &str) -> Result<Option<Token>, Error> {
         let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
-        let token = self.answer(self.auth().authenticate(self.within(QUESTION, request)).await)?.token;
-        self.token = token.parse().ok();
-        self.token.iter_mut().for_each(|token| token.set_sensitive(true));
-        Ok(())
+        let answer = self.answer(self.auth().authenticate(self.within(QUESTION, request)).await)?;
+        let mut token: Option<Token> = answer.token.parse().ok();
+        token.iter_mut().for_each(|token| token.set_sensitive(true));
+        Ok(token)
+    }
+
+    /// Returns a client whose requests carry this token.
+    pub fn with_token(self, token: Option<Token>) -> Self {
+        Self { token, ..self }
     }
 
     pub async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {

@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use super::auth::Text;
 use super::etcd::{Alarm, Answer, Etcd, Row, Silence, View};
 use crate::crd::auth::ROOT;
-use crate::etcd_client::{Client, Error, Target};
+use crate::etcd_client::{Client, Error, Target, Token};
 
 /// Open connections to the members that answered, with their ids.
 #[derive(Debug, Default)]
@@ -22,7 +22,16 @@ pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>, password: O
     if targets.is_empty() {
         return (Etcd::NoMembers, Asked::default());
     }
-    let answers = join_all(targets.iter().map(|target| ask_one(target, tls.clone(), password))).await;
+    let mut answers = ask_all(targets, tls.as_ref(), None).await;
+    let is_denied = answers.iter().any(|answer| answer.as_ref().is_err_and(Error::is_denied));
+    if let Some(password) = password.filter(|_| is_denied) {
+        // A learner refuses to log in, but accepts the token of a voter.
+        for target in targets {
+            let Some(token) = log_in(target, tls.clone(), password).await else { continue };
+            answers = ask_all(targets, tls.as_ref(), Some(&token)).await;
+            break;
+        }
+    }
     let mut asked = Asked::default();
     let mut view = View::default();
     let mut list = None;
@@ -89,25 +98,29 @@ async fn ask_row(row: &Row, tls: Option<Arc<ClientConfig>>) -> Option<Answer> {
 
 type Answered = (Client, StatusResponse, Result<MemberListResponse, Error>);
 
-async fn ask_one(target: &Target, tls: Option<Arc<ClientConfig>>, password: Option<&Text>) -> Result<Answered, Error> {
-    let mut client = Client::connect(target, tls.filter(|_| target.is_secured)).await?;
-    let (status, members) = match (question(&client).await, password) {
-        (Err(error), Some(password)) if error.is_denied() => {
-            client.authenticate(ROOT, &password.0).await?;
-            question(&client).await?
-        }
-        (answers, _) => answers?,
-    };
-    Ok((client, status, members))
+async fn ask_all(
+    targets: &[Target],
+    tls: Option<&Arc<ClientConfig>>,
+    token: Option<&Token>,
+) -> Vec<Result<Answered, Error>> {
+    join_all(targets.iter().map(|target| ask_one(target, tls.cloned(), token))).await
 }
 
-async fn question(client: &Client) -> Result<(StatusResponse, Result<MemberListResponse, Error>), Error> {
+async fn log_in(target: &Target, tls: Option<Arc<ClientConfig>>, password: &Text) -> Option<Token> {
+    let client = Client::connect(target, tls.filter(|_| target.is_secured)).await.ok()?;
+    client.authenticate(ROOT, &password.0).await.ok()?
+}
+
+async fn ask_one(target: &Target, tls: Option<Arc<ClientConfig>>, token: Option<&Token>) -> Result<Answered, Error> {
+    let client = Client::connect(target, tls.filter(|_| target.is_secured)).await?.with_token(token.cloned());
     // A learner refuses this request, and a member without a quorum can't answer it. During an election, the members answer when they have a
     // leader. So the status comes second: it has to name that leader, and not the former one.
-    match client.members().await {
-        Err(error) if error.is_denied() => Err(error),
-        members => Ok((client.status().await?, members)),
-    }
+    let members = match client.members().await {
+        Err(error) if error.is_denied() => return Err(error),
+        members => members,
+    };
+    let status = client.status().await?;
+    Ok((client, status, members))
 }
 
 fn of_status(member: &str, status: StatusResponse) -> Answer {

@@ -3,7 +3,7 @@
 //!
 //! - [`world`]: all of this together, as the input of a plan. [`etcd`]: the answers of the members.
 //! - [`decode`]: decodes each object alone. [`faults`]: what the watches can't deliver. [`saved`]: the state that survives a
-//!   backup of Kubernetes.
+//!   backup of Kubernetes. [`named`]: objects that users name.
 //! - [`pod`]: the state of a pod. [`job`]: the result of a Job that works on a backup. [`follower`]: the status of recorders and mirrors.
 //! - [`source`]: the data that a restored cluster starts from. [`auth`]: users, roles and passwords. [`fleet`]: the other clusters.
 
@@ -17,6 +17,7 @@ pub mod fleet;
 pub mod follower;
 pub mod job;
 pub mod kubernetes;
+pub mod named;
 pub mod pod;
 pub mod saved;
 pub mod secrets;

@@ -8,6 +8,7 @@ use kube::api::Api;
 use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 
+use super::named;
 use crate::certificates::wanted::{self, Kind};
 use crate::crd::EtcdCluster;
 use crate::desired::name;
@@ -42,7 +43,7 @@ impl Secrets {
         let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.namespace().unwrap_or_default());
         let mut secrets = Vec::new();
         for name in &names {
-            secrets.extend(api.get_opt(name).await?);
+            secrets.extend(named::get(&api, name).await?);
         }
         self.kept.lock().insert(uid, Kept { read: Instant::now(), names, secrets: secrets.clone() });
         Ok(secrets)

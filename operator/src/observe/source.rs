@@ -4,7 +4,8 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Client;
 use kube::api::Api;
 
-use super::Member;
+use super::decode::Decoded;
+use super::{Member, named};
 use crate::crd::bootstrap::Origin;
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
@@ -58,8 +59,9 @@ pub async fn backup(
     if let Some(noted) = restore.and_then(origin::recalled) {
         return Ok(Some(noted));
     }
-    let backups: Api<EtcdBackup> = Api::namespaced(client.clone(), namespace);
-    backups.get_opt(name).await
+    let backups: Api<Decoded<EtcdBackup>> = Api::namespaced(client.clone(), namespace);
+    let found = named::get(&backups, name).await?;
+    Ok(found.and_then(|backup| backup.0.ok()))
 }
 
 /// Returns which Secret or claim of a store doesn't exist. Without this check, the pod would wait for it and report nothing.
@@ -86,7 +88,7 @@ pub async fn missing(
     }
     let Some(volume) = &store.volume else { return Ok(None) };
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let found = claims.get_opt(&volume.claim_name).await?;
+    let found = named::get(&claims, &volume.claim_name).await?;
     Ok(found.is_none().then(|| {
         format!("store.volume.claimName: there is no PersistentVolumeClaim {} in this namespace", volume.claim_name)
     }))
@@ -95,11 +97,11 @@ pub async fn missing(
 /// A field, the Secret that it names, and the keys that the Secret must have.
 type Named<'a> = (&'a str, Option<&'a str>, &'a [&'a str]);
 
-async fn missing_secret(client: &Client, namespace: &str, named: &[Named<'_>]) -> kube::Result<Option<String>> {
+async fn missing_secret(client: &Client, namespace: &str, wanted: &[Named<'_>]) -> kube::Result<Option<String>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
-    for (field, name, keys) in named {
+    for (field, name, keys) in wanted {
         let Some(name) = name else { continue };
-        let Some(secret) = secrets.get_opt(name).await? else {
+        let Some(secret) = named::get(&secrets, name).await? else {
             return Ok(Some(format!("{field}: there is no Secret {name} in this namespace")));
         };
         let has = |key: &&&str| secret.data.as_ref().is_some_and(|data| data.contains_key(**key));

@@ -24,7 +24,7 @@ use crate::etcd_client::{self, Client};
 use crate::observe::ask::Asked;
 use crate::observe::auth::{Password, Text, found, password};
 use crate::observe::world::Authentication;
-use crate::observe::{Etcd, World};
+use crate::observe::{Etcd, World, named};
 use crate::plan::auth::{self, Change, DeclaredAccounts};
 
 /// Length of a generated password. It has 190 bits of randomness.
@@ -104,7 +104,7 @@ pub async fn reconcile(world: &World, asked: &Asked, context: &Context) -> kube:
 pub async fn root_password(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Text>> {
     let Some(name) = desired::auth::login_secret(cluster) else { return Ok(None) };
     let api: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
-    Ok(match password(api.get_opt(name).await?.as_slice(), name, PASSWORD) {
+    Ok(match password(named::get(&api, name).await?.as_slice(), name, PASSWORD) {
         Password::Given { text, .. } => Some(text),
         Password::None | Password::Missing(_) => None,
     })
@@ -194,7 +194,7 @@ impl Site<'_> {
         let names: HashSet<&str> = given.map(|secret| secret.name.as_str()).chain([root_secret]).collect();
         let mut secrets = Vec::new();
         for name in names {
-            let mut found = api.get_opt(name).await?;
+            let mut found = named::get(&api, name).await?;
             if found.is_none() && name == root_secret && cluster.spec.auth.root_secret.is_none() {
                 let made = desired::auth::root_secret(cluster, &random());
                 match act::ensure(&self.context.client, &namespace, &made).await {
@@ -202,7 +202,7 @@ impl Site<'_> {
                     Err(error) if act::is_refusal(&error) => tracing::warn!(name, "{}", act::sentence(&error)),
                     made => made?,
                 }
-                found = api.get_opt(name).await?;
+                found = named::get(&api, name).await?;
             }
             secrets.extend(found);
         }
