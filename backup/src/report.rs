@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::path::Path;
 
-pub use quorate_format::error_chain as sentence;
 use quorate_format::secret;
+pub use quorate_format::short_error_chain as sentence;
 use serde::{Deserialize, Serialize};
 
 /// Reason of a failure, as a word that programs can check.

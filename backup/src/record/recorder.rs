@@ -91,7 +91,7 @@ impl Recorder {
                     self.board.watch_failed();
                     self.board.trouble(Source::Cluster, Some(words));
                     self.endpoint += 1;
-                    // The cluster may be lost, and then nobody else has these changes.
+                    // The cluster may be lost, and then only the recorder has these changes.
                     self.push_without_ttls();
                     self.write_until(Outbox::is_empty, Some(Instant::now() + FLUSH_LIMIT)).await;
                 }
