@@ -73,7 +73,7 @@ pub struct Target {
     pub has_secured_peers: bool,
 }
 
-/// The token of a user who has logged in.
+/// The token that a user gets by logging in.
 pub type Token = AsciiMetadataValue;
 
 /// A connection to one member.

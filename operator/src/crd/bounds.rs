@@ -40,7 +40,7 @@ fn bound(schema: &mut JSONSchemaProps) {
     }
 }
 
-/// Returns the schema of a string or a number, as pods accept `cpu: 0.5`. A definition can't name two types, so this names none and excludes
+/// Returns the schema of a string or a number, as pods accept `cpu: 0.5`. A definition can't name two types, so this has no type and excludes
 /// the others.
 fn quantity() -> JSONSchemaProps {
     let others = [json!(true), json!(false), json!([]), json!({})].map(JSON);

@@ -54,12 +54,14 @@ pub fn reach(errand: &mut Errand, cluster: &EtcdCluster, members: &[EtcdMember])
     credentials(errand, cluster);
 }
 
-/// Adds the client certificate, and the password of `root` if authentication may have been enabled by hand.
+/// Adds the client certificate. Without TLS, adds the password of `root` if authentication may have been enabled by hand.
 pub fn credentials(errand: &mut Errand, cluster: &EtcdCluster) {
     certificates(errand, cluster, "");
-    if let Some(secret) = super::auth::login_secret(cluster) {
-        errand.variable("ETCDCTL_USER", ROOT.to_owned());
-        errand.secret_variable("ETCDCTL_PASSWORD", secret, PASSWORD, true);
+    if let Some(secret) = super::auth::login_secret(cluster).filter(|_| cluster.spec.tls.client.mode == Mode::Disabled)
+    {
+        // Without the Secret, Kubernetes leaves the reference as it is. A wrong password does no harm while authentication is off.
+        errand.secret_variable("ROOT_PASSWORD", secret, PASSWORD, true);
+        errand.variable("ETCDCTL_USER", format!("{ROOT}:$(ROOT_PASSWORD)"));
     }
 }
 

@@ -31,7 +31,7 @@ pub struct Caches {
     pub budgets: Store<PodDisruptionBudget>,
     pub backups: Store<EtcdBackup>,
     pub restores: Store<EtcdRestore>,
-    /// What is missing in these caches, and in those of clusters and schedules.
+    /// Objects and kinds that are missing in these caches, and in those of clusters and schedules.
     pub faults: Arc<Faults>,
 }
 

@@ -49,9 +49,11 @@ pub fn resume(cluster: &EtcdCluster, saved: &Saved, found: &Restored<'_>) -> Ret
     if !saved.members.keys().any(has_claim) {
         let claims: Vec<String> = saved.members.keys().map(|member| name::volume(member)).collect();
         return Return::Wait(format!(
-            "restore the PVCs {}: this resource is a copy of a cluster whose data is on them. To start without that data, remove the \
-             annotation {}",
+            "restore the PVCs {}: this resource is a copy of a cluster whose data is on them. To start without that data, delete it and the \
+             objects with the label {}={}, and create it without the annotation {}",
             claims.join(", "),
+            label::CLUSTER,
+            cluster.name_any(),
             label::SAVED
         ));
     }
@@ -79,7 +81,8 @@ pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
     record.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
 }
 
-/// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own adopts none: they have other data.
+/// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own doesn't adopt those of an
+/// earlier one: they have other data.
 pub fn records<'a>(cluster: &EtcdCluster, records: &'a [EtcdMember]) -> Vec<&'a EtcdMember> {
     let own_token = member::first(cluster, "").spec.token;
     let own: Vec<&EtcdMember> = records.iter().filter(|record| is_own(cluster, record)).collect();

@@ -134,7 +134,7 @@ pub fn takes_clients(world: &World, view: &View, member: &Member) -> bool {
 }
 
 /// Returns whether the member took clients when the operator last got a member list. Its new pod must join the Service even if the operator
-/// gets none now.
+/// gets no list now.
 pub fn has_taken_clients(world: &World, member: &Member) -> bool {
     may_take_clients(world, member) && member.object.spec.begins == Begins::Joined
 }

@@ -52,7 +52,7 @@ pub(super) async fn save<K: Objects>(context: &Context, resource: &K, saved: &Sa
     // With the uid, Kubernetes refuses the patch for another resource of the same name.
     let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: text}}}));
     match api.patch_metadata(&resource.name_any(), &PatchParams::default(), &patch).await {
-        // Users who write the operator's RBAC rules themselves may not have added this right. Everything else still works.
+        // RBAC rules that were written by hand for an earlier release lack this right. Everything else still works.
         Err(error) if act::is_refusal(&error) => {
             if context.unwatched.is_due(&uid, label::SAVED, "") {
                 let (name, namespace, why) = (resource.name_any(), resource.namespace(), act::sentence(&error));

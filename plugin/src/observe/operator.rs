@@ -14,7 +14,7 @@ const STALE: SignedDuration = SignedDuration::from_secs(15);
 /// Time in which a running operator renews its Lease.
 const RENEWED: Duration = Duration::from_secs(3);
 
-/// Returns whether an operator holds a Lease. Returns `None` if the user may not list Leases, or if there is none: an operator can run
+/// Returns whether an operator holds a Lease. Returns `None` if the user may not list Leases, or if there is no Lease: an operator can run
 /// without one.
 pub async fn runs(access: &Access) -> Option<bool> {
     let before = renewals(access).await?;
@@ -27,7 +27,7 @@ pub async fn runs(access: &Access) -> Option<bool> {
     Some(renewals(access).await? != before)
 }
 
-/// Returns the time of the last renewal of each Lease. A released one has none.
+/// Returns the time of the last renewal of each Lease. A released Lease has no time.
 async fn renewals(access: &Access) -> Option<Vec<Option<Timestamp>>> {
     let api: Api<Lease> = Api::all(access.client.clone());
     let mut leases = Vec::new();

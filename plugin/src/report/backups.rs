@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::observe::Found;
 
-/// The backups of one schedule, or those of none.
+/// The backups of one schedule, or those without a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Backups {
