@@ -330,6 +330,8 @@ fn is_at_rest(Observation { world, decision, .. }: &Observation) -> bool {
         && world.certificates.trouble.is_none()
         && world.restore.is_none()
         && world.retired.is_empty()
+        // The cached cluster may lack the branch that its adoption has just saved.
+        && Saved::of(&world.cluster).is_some()
         && !world.members.iter().any(lacks_something)
 }
 
