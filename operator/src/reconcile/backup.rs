@@ -173,6 +173,10 @@ async fn obstacle(
     if cluster.spec.replicas == 0 {
         return Ok(Some(("ClusterHibernated", format!("EtcdCluster {} is hibernated", spec.cluster_name))));
     }
+    // A cluster gets its id before its first member does, and a Job keeps the endpoints with which it was created.
+    if job::candidates(cache::of(&context.caches.members, &cluster), &cluster).is_empty() {
+        return Ok(Some(("ClusterNotFormed", format!("EtcdCluster {} has no member yet", spec.cluster_name))));
+    }
     if let Some(missing) = source::missing(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await? {
         return Ok(Some((REFERENCE_MISSING, missing)));
     }
@@ -211,6 +215,16 @@ mod tests {
 
     use super::*;
     use crate::reconcile::fixture;
+
+    #[tokio::test]
+    async fn a_backup_waits_until_its_cluster_has_a_member() {
+        let cluster = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {}, "status": {"clusterId": "c1"}});
+        let clusters = fixture::cache(vec![serde_json::from_value(cluster).unwrap()]);
+        let context = fixture::context(fixture::api(|_, sent| (200, sent)).0, clusters);
+        let backup = json!({"metadata": {}, "spec": {"clusterName": "a", "store": {"s3": {"bucket": "c"}}}});
+        let found = obstacle(&serde_json::from_value(backup).unwrap(), "ns", &context).await.unwrap();
+        assert_eq!(found.map(|(reason, _)| reason), Some("ClusterNotFormed"));
+    }
 
     /// A quota of the namespace allows no more Jobs.
     #[tokio::test]
