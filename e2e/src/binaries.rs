@@ -81,9 +81,14 @@ pub fn image(name: &str) -> Result<PathBuf, Error> {
     present(images_dir().join(format!("{name}.tar")), remedy)
 }
 
-/// Returns the folder of the charts of an earlier release. Only checkouts with history have it.
+/// Returns the folder of the first release's charts. Only checkouts with history have it.
 pub fn earlier_charts() -> Option<PathBuf> {
-    Some(own_dir().join("earlier-charts")).filter(|folder| folder.is_dir())
+    Some(own_dir().join("earlier-operator/charts")).filter(|folder| folder.is_dir())
+}
+
+/// Returns the folder of the previous release's charts. Only checkouts with history have it.
+pub fn previous_charts() -> Option<PathBuf> {
+    Some(own_dir().join("previous/charts")).filter(|folder| folder.is_dir())
 }
 
 /// Returns the path of the previous release's server, which `cargo xtask previous` builds. Only checkouts with history have it.
@@ -124,7 +129,7 @@ fn tools_dir() -> PathBuf {
 }
 
 /// Returns the folder of the images: `QUORATE_IMAGES`, or `bin/images/` in the checkout.
-fn images_dir() -> PathBuf {
+pub fn images_dir() -> PathBuf {
     std::env::var_os("QUORATE_IMAGES").map_or_else(|| repository().join("bin/images"), PathBuf::from)
 }
 

@@ -23,32 +23,49 @@ const FIRST: Release = Release {
     programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "earlier",
 };
+/// The part of the first release that the operator's tests need. Its server takes longer to compile than both of these programs.
+const FIRST_OPERATOR: Release =
+    Release { commit: FIRST.commit, programs: &["quorate-backup", "quorate-operator"], link: "earlier-operator" };
 /// The release before this one. Its members and ours form one cluster during a rolling upgrade.
 const PREVIOUS: Release = Release {
     commit: "90d04af5273ab521890a6f203ec40206875d4e9e",
-    programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup"],
+    programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "previous",
 };
 /// Dependencies of which this checkout uses more features than a release.
 const GROWN: [&str; 3] = ["aws-lc-sys", "libmimalloc-sys", "tonic"];
-/// Name of the operator's image.
-const IMAGE: &str = "earlier-operator";
 
-/// Builds the first release's programs and its operator's image unless the cache has them. Links the image in `bin/images/`, and the
-/// release's charts as `bin/earlier-charts`. A checkout without history does without them, and the test says so.
+/// Builds all programs of the first release, and the images of both releases.
 pub fn build(place: &Place) -> Result<(), Failure> {
-    if !FIRST.is_in_history(place) {
+    if FIRST.is_in_history(place) {
+        programs(place)?;
+    }
+    images(place)
+}
+
+/// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in `bin/images/`. A checkout
+/// without history does without them, and the test says so.
+pub fn images(place: &Place) -> Result<(), Failure> {
+    if !FIRST.is_in_history(place) || !PREVIOUS.is_in_history(place) {
         return Ok(());
     }
-    let release = programs(place)?;
-    let image = clients::complete(FIRST.cache(place).join("image"), |folder| {
-        images::lay_out(place, &release, &folder.join("context"))?;
-        images::archive(place, &place.checkout.join("Dockerfile"), "operator", IMAGE, folder)?;
+    let (first, previous) = (FIRST_OPERATOR.provide(place)?, PREVIOUS.provide(place)?);
+    let dockerfile = place.checkout.join("Dockerfile");
+    let built = clients::complete(PREVIOUS.cache(place).join("images"), |folder| {
+        let context = folder.join("context");
+        images::lay_out(place, &previous, &context)?;
+        images::archive(place, &dockerfile, "server", "previous-server", folder)?;
+        images::archive(place, &dockerfile, "operator", "previous-operator", folder)?;
+        // The operator's images of both releases differ only in their programs.
+        for program in FIRST_OPERATOR.programs {
+            let place_in_image = context.join("image/operator/usr/local/bin").join(program);
+            std::fs::copy(first.join(program), place_in_image).map_err(Failure::io(format!("copying {program}")))?;
+        }
+        images::archive(place, &dockerfile, "operator", "earlier-operator", folder)?;
         images::clear(folder)
     })?;
-    run::link(&release.join("charts"), &place.bin(), "earlier-charts")?;
-    let file = format!("{IMAGE}.tar");
-    run::link(&image.join(&file), &place.images(), &file)
+    let archives = ["previous-server.tar", "previous-operator.tar", "earlier-operator.tar"];
+    archives.into_iter().try_for_each(|file| run::link(&built.join(file), &place.images(), file))
 }
 
 /// Builds the first release's programs unless the cache has them. Links their folder as `bin/earlier`, and returns it.
@@ -77,7 +94,9 @@ impl Release {
     }
 
     fn provide(&self, place: &Place) -> Result<PathBuf, Failure> {
-        let folder = clients::complete(self.cache(place).join("programs"), |folder| self.make(place, folder))?;
+        // The name has all programs, so that a cached folder with other programs isn't used.
+        let folder = self.cache(place).join(self.programs.join("+"));
+        let folder = clients::complete(folder, |folder| self.make(place, folder))?;
         run::link(&folder, &place.bin(), self.link)?;
         Ok(folder)
     }

@@ -7,7 +7,7 @@
 //! - [`release`] makes packages, archives and images for users, for each [`processor`].
 //! - [`debian`] makes a Debian in which the tests install our package.
 //! - [`images`] builds archives of the container images for the tests' Kubernetes.
-//! - [`earlier`] builds the programs of earlier releases, and an operator's image.
+//! - [`earlier`] builds the programs of earlier releases, and their images.
 //! - [`mod@test`] runs the tests in groups, and [`count`] counts them and lists the slowest.
 //! - [`verify`] runs the checks that a commit must pass, and repairs what can be repaired automatically.
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input.
@@ -73,7 +73,7 @@ enum Task {
     Debian,
     /// Builds archives of the container images from bin/ and bin/tools/, and links them in bin/images/.
     Images,
-    /// Builds the programs of an earlier release, and its operator's image. Links them in bin/earlier/ and bin/images/.
+    /// Builds the programs of the first release, and the images of earlier releases. Links them in bin/earlier/ and bin/images/.
     Earlier,
     /// Builds the programs of the previous release, and links them in bin/previous/.
     Previous,

@@ -131,9 +131,15 @@ fn build_everything(place: &Place) {
             let _ = schemathesis::build(place);
             let _ = azurite::build(place);
         });
+        scope.spawn(|| debian::build(place));
         let _ = build::binaries(place, &[]);
         let _ = run::run(run::cargo(place, &simulation));
         let _ = run::run(run::cargo(place, &tests));
+    });
+    // Our images need the programs and the tools. buildah uses one processor, and so does the compiler for much of an earlier release.
+    std::thread::scope(|scope| {
+        scope.spawn(|| images::build(place));
+        let _ = earlier::images(place);
     });
 }
 
@@ -153,7 +159,7 @@ fn prepare(place: &Place, group: Group) -> Result<Command, Failure> {
         }
         Group::Kubernetes => {
             images::build(place)?;
-            earlier::build(place)?;
+            earlier::images(place)?;
         }
         Group::Install => {
             images::build(place)?;

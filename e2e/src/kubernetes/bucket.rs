@@ -7,6 +7,10 @@ use super::Image;
 /// Images that the store's pod needs.
 pub const IMAGES: [Image; 2] = [Image::Versitygw, Image::Debug];
 
+/// Credentials of the store, as in its manifest.
+pub const KEY_ID: &str = "quorate";
+pub const KEY: &str = "not-a-secret";
+
 /// Manifest of the store. The bucket is a folder in its pod, and the container `shell` can access the same folder.
 pub const MANIFEST: &str = r#"
 apiVersion: v1

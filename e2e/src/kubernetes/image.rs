@@ -16,8 +16,12 @@ pub enum Image {
     Debug,
     /// Our operator.
     Operator,
-    /// The operator of an earlier release. Only checkouts with history have it.
+    /// The operator of the first release. Only checkouts with history have images of earlier releases.
     EarlierOperator,
+    /// The operator of the previous release.
+    PreviousOperator,
+    /// The server of the previous release.
+    PreviousServer,
     /// All images of a release, in one archive. The name is the server's.
     Released,
     /// Upstream's etcd and etcdctl, at the same paths as in our image.
@@ -45,6 +49,8 @@ impl Image {
             Image::Debug => "debug",
             Image::Operator => "operator",
             Image::EarlierOperator => "earlier-operator",
+            Image::PreviousOperator => "previous-operator",
+            Image::PreviousServer => "previous-server",
             Image::Released => "quorate",
             Image::UpstreamEtcd => "upstream-etcd",
             Image::Pause => "pause",
@@ -73,7 +79,8 @@ impl Image {
             Image::UpstreamEtcd => vec![format!("quorate.test/{}:{SERVED}", self.stem())],
             // The archive has all names.
             Image::Released => Vec::new(),
-            Image::EarlierOperator | Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),
+            Image::EarlierOperator | Image::PreviousOperator | Image::PreviousServer => Vec::new(),
+            Image::Debug | Image::Pause | Image::Coredns | Image::Versitygw => Vec::new(),
         }
     }
 

@@ -6,6 +6,7 @@
 //!   - [`datastore`]: the etcd for its objects. [`access`]: certificates, tokens and kubeconfigs.
 //!   - [`control_plane`]: API server, controllers and scheduler. [`api`]: plain HTTP calls to the API server.
 //!   - [`node`]: containerd, kubelet and kube-proxy, configured by [`settings`]. [`image`]: images for pods.
+//!     [`image_cache`]: images that containerd has imported.
 //!   - [`inside`]: code of a test that runs in the control plane's network.
 //!   - [`dns`]: the name server. [`volumes`]: a provisioner of volumes.
 //! - [`openshift`]: rules of another platform for the pods of a complete Kubernetes.
@@ -19,6 +20,7 @@ pub mod control_plane;
 pub mod datastore;
 mod dns;
 pub mod image;
+mod image_cache;
 mod inside;
 mod network;
 pub mod node;

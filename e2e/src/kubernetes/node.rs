@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::access::{Access, User, write};
 use super::image::Image;
+use super::image_cache;
 use super::network::{self, Stack, Version};
 use super::sandbox::{self, Kind, Sandbox, run};
 use super::{settings, volumes};
@@ -113,9 +114,23 @@ impl Node {
     }
 
     /// Returns the folder with the node's volumes, as a path outside the node.
-    pub(super) fn volumes(&self) -> PathBuf {
+    pub fn volumes(&self) -> PathBuf {
         let inside = volumes::FOLDER.trim_start_matches("/var/lib/");
         self.disk().join(inside)
+    }
+
+    /// Starts the machine for the first time, with these images.
+    pub(super) async fn boot_with(&mut self, control_plane: &Sandbox, images: &[Image]) -> Result<(), Error> {
+        let (cached, root) = (image_cache::Entry::of(images)?, self.disk().join("containerd"));
+        if !cached.restore(&root)? {
+            self.boot(control_plane).await?;
+            for image in images {
+                self.load(*image).await?;
+            }
+            self.lose(control_plane)?;
+            cached.save(&root)?;
+        }
+        self.boot(control_plane).await
     }
 
     /// Starts the machine and containerd, and connects the node to the control plane's network.

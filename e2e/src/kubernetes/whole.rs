@@ -109,7 +109,7 @@ impl Builder {
 
         let mut images = vec![Image::Pause, Image::Coredns];
         images.extend(self.images);
-        let boots = try_join_all(nodes.iter_mut().map(|node| boot(node, &sandbox, &images)));
+        let boots = try_join_all(nodes.iter_mut().map(|node| node.boot_with(&sandbox, &images)));
         let control = start_control_plane(self.datastore, &sandbox, &access, folder.path(), &logs);
         let (_, (members, control_plane)) = tokio::try_join!(boots, control)?;
 
@@ -147,14 +147,6 @@ fn addresses(stack: Stack) -> String {
         script += &version.add_route(&format!("default dev {}", network::BRIDGE));
     }
     script
-}
-
-async fn boot(node: &mut Node, control_plane: &Sandbox, images: &[Image]) -> Result<(), Error> {
-    node.boot(control_plane).await?;
-    for image in images {
-        node.load(*image).await?;
-    }
-    Ok(())
 }
 
 async fn start_control_plane(

@@ -9,20 +9,19 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use quorate_e2e::ctl::Output;
 use quorate_e2e::kubernetes::operated::LIMIT;
-use quorate_e2e::kubernetes::{Operated, bucket};
+use quorate_e2e::kubernetes::{Kubernetes, Operated, bucket};
 use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
 use crate::etcdctl;
+use crate::namespace::{Namespace, is_current, items, resource, single, text};
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
 fn cluster(name: &str, more: Value) -> Value {
-    let mut spec = json!({"replicas": 1, "image": {"pullPolicy": "Never"}, "storage": {"size": "1Gi"}});
-    spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": {"name": name}, "spec": spec})
+    resource("EtcdCluster", name, single(more))
 }
 
 fn role(prefix: &str) -> Value {
@@ -228,4 +227,44 @@ async fn users_come_back_with_a_backup_and_passwords_are_those_of_the_secrets() 
     refused(&site, "again", "stranger", &["--user=app:one", "get", "app/a"], "authentication failed").await;
     let root = String::from_utf8(secret(&site, "again-root", "password").await).unwrap();
     allowed(&site, "again", "stranger", &[&format!("--user=root:{root}"), "user", "list"]).await;
+}
+
+/// Charts of several applications expect a password for `root` and no certificates.
+pub async fn a_cluster_without_tls_serves_after_authentication_was_enabled_by_hand(kubernetes: &Kubernetes) {
+    const CLUSTER: &str = "etcdclusters/sample";
+    let namespace = Namespace::create(kubernetes, "password").await;
+    let cluster = namespace.cluster("sample", json!({"tls": {"client": {"mode": "Disabled"}}})).await;
+    let endpoints = "--endpoints=http://sample-client.password.svc:2379";
+    let etcdctl = async |arguments: &[&str]| {
+        let arguments = [&[endpoints, "--dial-timeout=60s", "--command-timeout=60s"], arguments].concat();
+        kubernetes.tool("etcdctl").unwrap().run(&arguments).await.unwrap().success().unwrap()
+    };
+    etcdctl(&["put", "greeting", "hello"]).await;
+    etcdctl(&["user", "add", "root:secret"]).await;
+    etcdctl(&["auth", "enable"]).await;
+
+    let member = text(&cluster["status"]["members"][0]["name"]);
+    namespace.delete(&format!("pods/{member}")).await;
+    let asks_for_the_password = |cluster: &Value| text(&cluster["status"]["message"]).contains("spec.auth.rootSecret");
+    let told = namespace.until("a word about the password", CLUSTER, asks_for_the_password).await;
+    let status = told["status"].to_string();
+    assert!(!status.contains("QuorumLost") && !status.contains("recovery.consent"), "{told:#}");
+    let uid = namespace.until("a new pod", &format!("pods/{member}"), |_| true).await["metadata"]["uid"].take();
+    let serves = |slices: &Value| {
+        let mut endpoints = items(slices).iter().filter_map(|slice| slice["endpoints"].as_array()).flatten();
+        endpoints.any(|endpoint| endpoint["targetRef"]["uid"] == uid && endpoint["conditions"]["ready"] == true)
+    };
+    let slices = "endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dsample-client";
+    namespace.until("the new pod in the client Service", slices, serves).await;
+    assert_eq!(etcdctl(&["--user=root:secret", "get", "greeting"]).await, "greeting\nhello\n");
+
+    // With the password, the operator can add a member and take backups.
+    namespace.post("secrets", json!({"metadata": {"name": "root"}, "stringData": {"password": "secret"}})).await;
+    namespace.change(CLUSTER, json!({"replicas": 2, "auth": {"rootSecret": "root"}})).await;
+    let has_grown = |cluster: &Value| is_current(cluster) && cluster["status"]["ready"] == "2/2";
+    namespace.until("two members", CLUSTER, has_grown).await;
+    namespace.ready(CLUSTER).await;
+    assert_eq!(namespace.back_up("now").await["status"]["revision"], 2);
+    let status = etcdctl(&["--user=root:secret", "auth", "status"]).await;
+    assert!(status.contains("Authentication Status: true"), "{status}");
 }

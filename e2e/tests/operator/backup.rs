@@ -3,22 +3,21 @@
 use std::time::Duration;
 
 use hyper::Method;
-use quorate_e2e::binaries;
 use quorate_e2e::kubernetes::operated::LIMIT;
 use quorate_e2e::kubernetes::{Operated, bucket};
 use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
 use crate::etcdctl::etcdctl;
+use crate::namespace::{resource, single};
+use crate::store;
 use crate::verdicts::{TERMINATING, Verdicts};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 
 fn cluster(name: &str, more: Value) -> Value {
-    let mut spec = json!({"replicas": 1, "image": {"pullPolicy": "Never"}, "storage": {"size": "1Gi"}});
-    spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": {"name": name}, "spec": spec})
+    resource("EtcdCluster", name, single(more))
 }
 
 async fn apply(site: &Operated, object: &Value) {
@@ -282,22 +281,6 @@ async fn failures_reach_restores_and_schedules(site: &Operated, cluster: &Value,
     site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdbackupschedules/vain"), None).await.unwrap();
 }
 
-/// Runs `quorate-backup` for the store and returns its output, which has a JSON object on each line.
-async fn ask(site: &Operated, arguments: &[&str]) -> Vec<Value> {
-    let service = "/api/v1/namespaces/default/services/store";
-    let service = site.kubernetes.api().expect(Method::GET, service, None).await.unwrap();
-    let address = service["spec"]["clusterIP"].as_str().unwrap().to_owned();
-    let mut command = site.kubernetes.command(&binaries::backup().unwrap());
-    command.args(arguments).arg("--store=s3://backups/default/sample");
-    for option in [format!("aws_endpoint=http://{address}:7070"), "aws_allow_http=true".to_owned()] {
-        command.arg(format!("--store-option={option}"));
-    }
-    command.env("AWS_ACCESS_KEY_ID", "quorate").env("AWS_SECRET_ACCESS_KEY", "not-a-secret");
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-    assert!(output.status.success(), "{arguments:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
-
 #[tokio::test]
 async fn the_bucket_has_only_complete_backups_whichever_process_is_killed() {
     const ROUNDS: usize = 20;
@@ -332,11 +315,10 @@ async fn the_bucket_has_only_complete_backups_whichever_process_is_killed() {
         }
     }
     // Each backup must exist once and be complete. The unfinished files of killed pods must be gone.
-    let listed = ask(&site, &["list"]).await;
-    let ids: Vec<&str> = listed.iter().filter_map(|line| line["id"].as_str()).collect();
-    assert_eq!(ids.len(), ROUNDS, "{listed:#?}");
+    let ids = store::ids(&site.kubernetes, "default/sample").await;
+    assert_eq!(ids.len(), ROUNDS, "{ids:#?}");
     for id in ids {
-        let verified = ask(&site, &["verify", "--id", id]).await;
+        let verified = store::ask(&site.kubernetes, "default/sample", &["verify", "--id", &id]).await;
         assert_eq!(verified.last().unwrap()["verified"]["id"], id, "{verified:#?}");
     }
     let pods = format!("{PODS}?labelSelector=quorate.io%2Fbackup");

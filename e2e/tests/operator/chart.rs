@@ -236,20 +236,21 @@ impl Site {
     }
 
     pub async fn install_operator(&self, command: &str, release: &str, namespace: &str, values: &[&str]) {
-        self.install_operator_of(&chart("quorate-operator"), Image::Operator, &[command, release], namespace, values)
-            .await;
+        let images = [Image::Operator, Image::server(Flavour::under_test())];
+        self.install_operator_of(&chart("quorate-operator"), images, &[command, release], namespace, values).await;
     }
 
-    /// Does the same as [`Site::install_operator`], with another chart and image. `what` is the command and the name of the release.
+    /// Does the same as [`Site::install_operator`], with another chart, and other images of the operator and the members. `what`
+    /// is the command and the name of the release.
     pub async fn install_operator_of(
         &self,
         chart: &str,
-        operator: Image,
+        [operator, member]: [Image; 2],
         what: &[&str; 2],
         namespace: &str,
         values: &[&str],
     ) {
-        let (operator, member) = (operator.name(), Image::server(Flavour::under_test()).name());
+        let (operator, member) = (operator.name(), member.name());
         let (repository, tag) = operator.rsplit_once(':').unwrap();
         let image =
             format!("image.repository={repository},image.tag={tag},image.pullPolicy=Never,memberImage={member}");

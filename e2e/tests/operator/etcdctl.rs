@@ -18,7 +18,8 @@ pub async fn run(kubernetes: &Kubernetes, cluster: &str, namespace: &str, argume
     let path = format!("/api/v1/namespaces/{namespace}/secrets/{cluster}-client-tls");
     let secret = kubernetes.api().expect(Method::GET, &path, None).await.unwrap();
     let file = |key: &str| -> PathBuf {
-        let path = kubernetes.folder().join(key);
+        // Clients of several clusters may run at the same time.
+        let path = kubernetes.folder().join(format!("{namespace}.{cluster}.{key}"));
         std::fs::write(&path, STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap();
         path
     };

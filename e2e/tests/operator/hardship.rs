@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use hyper::Method;
-use quorate_e2e::binaries;
 use quorate_e2e::history::Dial;
 use quorate_e2e::kubernetes::operated::LIMIT;
 use quorate_e2e::kubernetes::{Image, Operated};
@@ -13,7 +12,8 @@ use serde_json::{Value, json};
 
 use crate::THREE;
 use crate::etcdctl::{self, etcdctl};
-use crate::quickstart;
+use crate::export;
+use crate::namespace::Namespace;
 use crate::verdicts::Verdicts;
 
 const QUOTA: &str = "
@@ -215,21 +215,13 @@ async fn objects_that_users_delete_are_created_again_or_reported() {
     site.running("sample", 3).await.unwrap();
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Deletes only the cluster and keeps its objects. A new cluster with the same name must not start next to them until the user transfers
-    // them to it.
+    // Deletes only the cluster and keeps its objects. A new cluster with the same name must adopt them.
     site.kubernetes.kubectl(&["delete", "etcdcluster", "sample", "--cascade=orphan"]).await.unwrap().success().unwrap();
     site.kubernetes.apply(THREE).await.unwrap();
-    site.until("sample", "a word about what was left", |status| says(status, "didn't make")).await.unwrap();
-    let page = std::fs::read_to_string(binaries::repository().join("docs/operator/failure-modes.md")).unwrap();
-    let (_, section) = page.split_once("### An orphaned cluster").unwrap();
-    let folder = site.kubernetes.folder().display().to_string();
-    std::fs::write(site.kubernetes.folder().join("sample.yaml"), format!("{THREE}  paused: true\n")).unwrap();
-    let mut adopt = quickstart::shell(&site.kubernetes);
-    adopt.args(["-euc", &format!("cd {folder}\n{}", quickstart::blocks(section)[0])]);
-    let output = tokio::task::spawn_blocking(move || adopt.output().unwrap()).await.unwrap();
-    assert!(output.status.success(), "{output:?}");
     let adopted = site.running("sample", 3).await.unwrap();
     assert_eq!(adopted["status"]["clusterId"], cluster["status"]["clusterId"]);
+    let namespace = Namespace { kubernetes: &site.kubernetes, name: "default" };
+    export::until_all_have_owners(namespace).await;
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
 
     // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old volumes are kept.

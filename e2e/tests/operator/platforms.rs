@@ -3,16 +3,18 @@
 use hyper::Method;
 use quorate_e2e::kubernetes::operated::LIMIT;
 use quorate_e2e::kubernetes::{Stack, openshift};
+use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
 use crate::argo_cd;
 use crate::chart::Site;
 use crate::etcdctl::etcdctl;
+use crate::namespace::{Namespace, items, text};
 
 pub const NAMESPACE: &str = "prod";
-pub const API: &str = "/apis/quorate.io/v1alpha1/namespaces/prod";
+const API: &str = "/apis/quorate.io/v1alpha1/namespaces/prod";
 
-pub async fn apply(site: &Site, api_version: &str, kind: &str, name: &str, spec: Value) {
+async fn apply(site: &Site, api_version: &str, kind: &str, name: &str, spec: Value) {
     let metadata = json!({"name": name, "namespace": NAMESPACE});
     let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
     site.kubernetes.apply(&object.to_string()).await.unwrap();
@@ -36,7 +38,7 @@ pub async fn back_up(site: &Site) -> String {
 }
 
 /// Creates the cluster `copy` from a backup.
-pub async fn restore(site: &Site, backup: &str) {
+async fn restore(site: &Site, backup: &str) {
     let copy = json!({"replicas": 1, "image": {"pullPolicy": "Never"}, "storage": {"size": "1Gi"},
         "bootstrap": {"restore": {"backupName": backup}}});
     apply(site, "quorate.io/v1alpha1", "EtcdCluster", "copy", copy).await;
@@ -71,4 +73,27 @@ async fn neither_ipv4_nor_a_user_id_of_its_own_is_needed() {
         let is_v6 = |address: &Value| address["ip"].as_str().unwrap().contains(':');
         assert!(addresses.all(|address| is_v6(address) == (stack == Stack::V6)), "{pod:#}");
     }
+    the_status_shows_backups_and_says_when_no_operator_runs(&site).await;
+}
+
+async fn the_status_shows_backups_and_says_when_no_operator_runs(site: &Site) {
+    let namespace = Namespace { kubernetes: &site.kubernetes, name: NAMESPACE };
+    let status = namespace.status("sample").await;
+    assert!(!status.contains("No operator"), "{status}");
+    let (_, section) = status.split_once("Backups").unwrap_or_else(|| panic!("no section on backups: {status}"));
+    let next = namespace.get("etcdbackupschedules/nightly").await["status"]["nextTime"].take();
+    let row = section.lines().find(|line| line.contains("nightly")).unwrap_or_default();
+    for words in [" ago ", text(&next), " to now"] {
+        assert!(row.contains(words), "no {words:?} in {status}");
+    }
+
+    site.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
+    let operator = Namespace { kubernetes: &site.kubernetes, name: "quorate-system" };
+    operator.until("the end of the operator", "pods", |pods| items(pods).is_empty()).await;
+    wait::until("a word about the operator", LIMIT, async || {
+        let status = namespace.status("sample").await;
+        Ok(if status.contains("No operator") { Look::Yes(()) } else { Look::NotYet(status) })
+    })
+    .await
+    .unwrap();
 }

@@ -1,0 +1,156 @@
+//! No resource that the API server accepts may disturb the operator's work for other resources.
+
+use hyper::Method;
+use quorate_e2e::kubernetes::Kubernetes;
+use serde_json::{Value, json};
+
+use crate::extremes::Extremes;
+use crate::namespace::{Namespace, condition, is_current, items, once, plural, resource, single, text, to_bucket};
+use crate::scenarios;
+
+/// Seed of the generated objects, unless `QUORATE_E2E_SEED` has another one.
+const SEED: u64 = 1;
+const OBJECTS_OF_A_KIND: usize = 16;
+/// Most extreme values in one object. With many of them, the first that the operator refuses would hide the others.
+const VALUES_LIMIT: usize = 4;
+/// Changes that are tried for one object.
+const ATTEMPTS: usize = 40;
+
+/// Returns resources whose values the previous release's definitions accept, although its operator can't read them. Each has the name of
+/// its field.
+fn unreadable() -> [(Value, &'static str); 4] {
+    let latest = json!({"backupName": "absent", "select": {"time": "9999-12-31T23:59:59Z"}});
+    let sidecar =
+        json!({"name": "side", "image": "absent", "livenessProbe": {"tcpSocket": {"port": 99_999_999_999_i64}}});
+    let port = json!({"name": "side", "image": "absent", "ports": [{"containerPort": 99_999_999_999_i64}]});
+    let cluster = |name: &str, more: Value| resource("EtcdCluster", name, single(more));
+    [
+        (cluster("latest", json!({"bootstrap": {"restore": latest}})), "select.time"),
+        (cluster("port", json!({"podTemplate": {"containers": [port]}})), "containerPort"),
+        (cluster("probe", json!({"podTemplate": {"containers": [sidecar]}})), "tcpSocket.port"),
+        (resource("EtcdRestore", "back", json!({"clusterName": "absent", "origin": latest})), "select.time"),
+    ]
+}
+
+/// Creates the resources of [`unreadable`]. The previous release's definitions must be installed.
+pub async fn store_unreadable_resources(namespace: Namespace<'_>) {
+    // Kubernetes 1.34 ignores the format `int32`, but the tests' Kubernetes enforces it. So the definition lacks it for a moment.
+    let (api, path) = (namespace.kubernetes.api(), definition_of("EtcdCluster"));
+    let versions = api.expect(Method::GET, &path, None).await.unwrap()["spec"]["versions"].take();
+    let unbounded: Value = serde_json::from_str(&versions.to_string().replace(r#""int32""#, r#""int64""#)).unwrap();
+    let set = async |versions: Value| {
+        // helm refuses to upgrade fields that belong to another manager.
+        let path = format!("{path}?fieldManager=helm");
+        api.expect(Method::PATCH, &path, Some(&json!({"spec": {"versions": versions}}))).await.unwrap();
+    };
+    set(unbounded).await;
+    for (object, _) in unreadable() {
+        let plural = plural(text(&object["kind"]));
+        namespace.until_dry_run(&plural, &object, |code, _| code == 201).await;
+        namespace.post(&plural, object).await;
+    }
+    set(versions).await;
+}
+
+fn definition_of(kind: &str) -> String {
+    format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{}.quorate.io", plural(kind))
+}
+
+/// Checks that the resources of [`unreadable`] are reported in their own status, and that the current definitions refuse them.
+pub async fn unreadable_resources_name_their_fields(namespace: Namespace<'_>) {
+    for (mut object, field) in unreadable() {
+        let (plural, name) = (plural(text(&object["kind"])), text(&object["metadata"]["name"]).to_owned());
+        let is_stalled = |found: &Value| condition(found, "Stalled")["status"] == "True";
+        let found = namespace.until(&format!("a word about {field}"), &format!("{plural}/{name}"), is_stalled).await;
+        let (ready, stalled) = (condition(&found, "Ready"), condition(&found, "Stalled"));
+        assert_eq!([&ready["status"], &ready["reason"], &stalled["reason"]], ["False", "InvalidSpec", "InvalidSpec"]);
+        assert!(is_current(&found) && text(&found["status"]["message"]).contains(field), "{found:#}");
+        namespace.warning(&name, |event| text(&event["message"]).contains(field)).await;
+        if object["kind"] == "EtcdCluster" {
+            let status = namespace.status(&name).await;
+            assert!(status.contains(field), "{status}");
+        }
+
+        object["metadata"]["name"] = json!("another");
+        let (code, answer) = dry_run(namespace, &object).await;
+        assert!(code == 422 && text(&answer["message"]).contains(field), "{field}: {code} {answer}");
+    }
+}
+
+async fn dry_run(namespace: Namespace<'_>, object: &Value) -> (u16, Value) {
+    let path = namespace.path(&format!("{}?dryRun=All", plural(text(&object["kind"]))));
+    namespace.kubernetes.api().call(Method::POST, &path, Some(object)).await.unwrap()
+}
+
+/// Creates objects of a kind. Each begins as a valid spec, and gets those extreme values that the API server accepts.
+async fn generate(namespace: Namespace<'_>, kind: &str, valid: &[Value], seed: u64) {
+    let definition = namespace.kubernetes.api().expect(Method::GET, &definition_of(kind), None).await.unwrap();
+    let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    let mut extremes = Extremes::new(schema, seed);
+    for (number, valid) in valid.iter().cycle().take(OBJECTS_OF_A_KIND).enumerate() {
+        let (name, wanted) = (format!("generated-{number}"), 1 + number % VALUES_LIMIT);
+        let (mut spec, mut accepted) = (valid.clone(), 0);
+        for _ in 0..ATTEMPTS {
+            let changed = extremes.change(&spec);
+            if changed != spec && dry_run(namespace, &resource(kind, &name, changed.clone())).await.0 == 201 {
+                (spec, accepted) = (changed, accepted + 1);
+            }
+            if accepted == wanted {
+                break;
+            }
+        }
+        assert_eq!(accepted, wanted, "the API server accepts too few extreme values in {kind}: {spec}");
+        namespace.add(kind, &name, spec).await;
+    }
+}
+
+/// Fills a namespace with generated objects. They refer to a running cluster and its backup, so that the operator acts on them.
+async fn fill(kubernetes: &Kubernetes, seed: u64) -> Namespace<'_> {
+    let namespace = Namespace::create(kubernetes, "generated").await;
+    let id = namespace.cluster("sample", json!({})).await["status"]["clusterId"].take();
+    namespace.back_up("good").await;
+    namespace.limit(json!({"pods": "0"})).await;
+    let origin = json!({"backupName": "good"});
+    let member =
+        json!({"cluster": "generated-0", "begins": "Joined", "peerUrl": "https://a.invalid:2380", "token": "a"});
+    for (kind, valid) in [
+        ("EtcdCluster", vec![single(json!({})), single(json!({"bootstrap": {"restore": origin}}))]),
+        ("EtcdBackup", vec![to_bucket(json!({}))]),
+        ("EtcdBackupSchedule", vec![once(json!({})), once(json!({"recorder": {}, "retention": {"keepLast": 1}}))]),
+        ("EtcdRestore", vec![json!({"clusterName": "sample", "origin": origin, "confirm": id})]),
+        ("EtcdMember", vec![member]),
+    ] {
+        generate(namespace, kind, &valid, seed).await;
+    }
+    namespace
+}
+
+/// Checks that the operator makes a member's pod again, and takes a backup.
+async fn is_repaired_and_backed_up(namespace: Namespace<'_>, backup: &str) {
+    let cluster = namespace.get("etcdclusters/sample").await;
+    let pod = format!("pods/{}", text(&cluster["status"]["members"][0]["name"]));
+    namespace.delete(&pod).await;
+    namespace.until("a new pod", &pod, |pod| condition(pod, "Ready")["status"] == "True").await;
+    namespace.back_up(backup).await;
+    assert_eq!(namespace.contents("sample").await, "greeting hello");
+}
+
+#[tokio::test]
+async fn no_resource_with_extreme_values_disturbs_another_cluster() {
+    let seed = std::env::var("QUORATE_E2E_SEED").map_or(SEED, |seed| seed.parse().unwrap());
+    let mut site = scenarios::start().await;
+    let other = Namespace::create(&site.kubernetes, "other").await;
+    let (generated, _) = tokio::join!(fill(&site.kubernetes, seed), other.cluster("sample", json!({})));
+    other.put("sample", "greeting", "hello").await;
+    is_repaired_and_backed_up(other, "before").await;
+    for plural in ["etcdclusters", "etcdbackups", "etcdbackupschedules", "etcdrestores"] {
+        generated.until(&format!("a status of all {plural}"), plural, |list| items(list).iter().all(is_current)).await;
+    }
+
+    // At its start, the operator reads all objects of a kind in one list.
+    site.kill().await.unwrap();
+    site.launch().unwrap();
+    is_repaired_and_backed_up(Namespace { kubernetes: &site.kubernetes, name: "other" }, "after").await;
+    let log = std::fs::read_to_string(site.kubernetes.folder().join("logs/operator.log")).unwrap();
+    assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
+}
