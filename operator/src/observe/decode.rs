@@ -10,9 +10,13 @@ use kube::{Client, Resource};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::cache::Watched;
 
+/// Limit on the values of one object. A decoded value can take hundreds of bytes, so a megabyte of short ones would exhaust the operator's
+/// memory. The largest `spec.auth` has about 20,000.
+const VALUES: usize = 30_000;
 /// Limit on the length of a decoder's message, in characters. It can quote a value of any length.
 const QUOTED: usize = 200;
 
@@ -42,25 +46,59 @@ impl Undecodable {
 
 impl<'de, K: DeserializeOwned> Deserialize<'de> for Decoded<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let object = Value::deserialize(deserializer)?;
-        let error = match serde_path_to_error::deserialize(&object) {
-            Ok(decoded) => return Ok(Self(Ok(decoded))),
-            Err(error) => error,
+        let raw = Box::<RawValue>::deserialize(deserializer)?;
+        let (field, why) = if values(raw.get()) > VALUES {
+            ("spec".to_owned(), format!("the resource has more than {VALUES} values; shorten its lists"))
+        } else {
+            match serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(raw.get())) {
+                Ok(decoded) => return Ok(Self(Ok(decoded))),
+                Err(error) => (error.path().to_string(), cause(error.inner())),
+            }
         };
-        Ok(Self(Err(Box::new(Undecodable {
-            metadata: identity(&object["metadata"]).map_err(D::Error::custom)?,
-            status: object["status"].clone(),
-            field: error.path().to_string(),
-            why: error.inner().to_string().chars().take(QUOTED).collect(),
-        }))))
+        let Parts { metadata, status } = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
+        let Identity { name, namespace, uid, resource_version, generation } = metadata;
+        let metadata = ObjectMeta { name, namespace, uid, resource_version, generation, ..ObjectMeta::default() };
+        Ok(Self(Err(Box::new(Undecodable { metadata, status, field, why }))))
     }
 }
 
-/// Returns the metadata without times. Users can write the times of `managedFields`, so these can be the undecodable part.
-fn identity(metadata: &Value) -> serde_json::Result<ObjectMeta> {
-    let fields = ["name", "namespace", "uid", "resourceVersion", "generation", "labels"];
-    let kept = fields.into_iter().filter_map(|field| Some((field.to_owned(), metadata.get(field)?.clone())));
-    serde_json::from_value(Value::Object(kept.collect()))
+/// The parts of an object that can always be decoded.
+#[derive(Deserialize)]
+struct Parts {
+    metadata: Identity,
+    #[serde(default)]
+    status: Value,
+}
+
+/// Metadata without times. Users can write the times of `managedFields`, so these can be the undecodable part.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Identity {
+    name: Option<String>,
+    namespace: Option<String>,
+    uid: Option<String>,
+    resource_version: Option<String>,
+    generation: Option<i64>,
+}
+
+/// Returns the decoder's message without its position, which changes with each write of the status.
+fn cause(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause).chars().take(QUOTED).collect()
+}
+
+/// Estimates the number of values in a JSON text, without allocating them.
+fn values(json: &str) -> usize {
+    let (mut count, mut is_quoted, mut bytes) = (0, false, json.bytes());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_quoted = !is_quoted,
+            b'{' | b',' if !is_quoted => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 impl<K: Resource> Resource for Decoded<K> {
@@ -108,7 +146,7 @@ pub async fn list<K: Watched>(client: &Client, namespace: &str, which: &ListPara
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
 
-    use kube::core::ObjectList;
+    use kube::core::{ObjectList, WatchEvent};
     use serde_json::json;
 
     use super::*;
@@ -129,5 +167,17 @@ mod tests {
         let managed = "metadata.managedFields[0].time";
         assert_eq!(fields, [Some("spec.bootstrap.restore.select.time"), None, Some(port), Some(managed)]);
         assert_eq!(list.items[0].meta().name.as_deref(), Some("a"));
+    }
+
+    #[test]
+    fn a_watch_skips_an_object_with_too_many_values_but_not_one_with_a_long_text() {
+        let watched = |env: Value| {
+            let object = json!({"metadata": {"name": "a"}, "spec": {"podTemplate": {"containers": [{"name": "s", "env": env}]}}});
+            let event = serde_json::from_str(&format!(r#"{{"type": "ADDED", "object": {object}}}"#)).unwrap();
+            let WatchEvent::<Decoded<EtcdCluster>>::Added(decoded) = event else { unreachable!() };
+            decoded.0.map(drop).map_err(|object| object.why)
+        };
+        assert!(watched(json!(vec![json!({"name": "a"}); VALUES])).unwrap_err().contains("shorten its lists"));
+        assert_eq!(watched(json!([{"name": "a", "value": "\",{".repeat(VALUES)}])), Ok(()));
     }
 }

@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
 use super::readiness::{self, Readiness};
+use crate::crd::EtcdBackupSchedule;
 use crate::crd::backup::{COMPLETE, Catalogue, DELETED, DeletionPolicy, EtcdBackup, EtcdBackupStatus, Phase};
-use crate::crd::{EtcdBackupSchedule, label};
 use crate::desired::{job, quantity, worker};
 use crate::observe::job::{Failure, Outcome};
 use kube::ResourceExt;
@@ -43,6 +43,13 @@ pub struct Seen<'a> {
     /// Whether the resource may be the copy of one that still exists. The data belongs to the original then.
     pub is_copy: bool,
     pub now: Timestamp,
+}
+
+impl<'a> Seen<'a> {
+    fn without_jobs(backup: &'a EtcdBackup, now: Timestamp) -> Self {
+        let (take, delete) = (Outcome::Absent, Outcome::Absent);
+        Self { backup, obstacle: None, take, delete, is_ending: false, is_copy: false, now }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,15 +127,7 @@ pub fn restored(
     if !matches!(backup.status.as_ref().and_then(|status| status.phase), None | Some(Phase::Pending)) {
         return None;
     }
-    let seen = Seen {
-        backup,
-        obstacle: None,
-        take: Outcome::Absent,
-        delete: Outcome::Absent,
-        is_ending: false,
-        is_copy: false,
-        now,
-    };
+    let seen = Seen::without_jobs(backup, now);
     let saved = saved.unwrap_or_default();
     let message = match saved.phase {
         Some(phase @ (Phase::Completed | Phase::Failed)) => return Some(ended(&seen, saved, phase).status),
@@ -159,13 +158,19 @@ fn utc(format: &str, text: &str) -> Option<Timestamp> {
     TimeZone::UTC.to_timestamp(DateTime::strptime(format, text).ok()?).ok()
 }
 
-/// Returns whether the Job of `backup` has deleted the data of `other`, an earlier backup of its schedule.
+/// Returns whether the Job of `backup` has deleted the data of `other`.
 pub fn has_pruned(backup: &EtcdBackup, take: &Outcome, other: &EtcdBackup) -> bool {
     let Outcome::Succeeded(Some(report)) = take else { return false };
     let id = other.status.as_ref().and_then(|status| status.id.as_deref());
-    other.labels().get(label::SCHEDULE) == backup.labels().get(label::SCHEDULE)
-        && other.spec.store == backup.spec.store
+    other.spec.store == backup.spec.store
         && report["prunedIds"].as_array().into_iter().flatten().any(|pruned| id.is_some_and(|id| pruned == id))
+}
+
+/// Returns the status of a backup whose data the retention of a schedule has deleted.
+pub fn pruned(backup: &EtcdBackup, now: Timestamp) -> EtcdBackupStatus {
+    let message = "the retention of a schedule with the same store and prefix has deleted the data".to_owned();
+    say(&Seen::without_jobs(backup, now), backup.status.clone().unwrap_or_default(), Phase::Failed, "Pruned", message)
+        .status
 }
 
 /// Returns why the data of a deleted EtcdBackup stays in its store, although the resource asks for its deletion.

@@ -184,10 +184,12 @@ fn a_copy_leaves_the_data_to_its_original() {
 }
 
 #[test]
-fn only_resources_whose_data_was_pruned_are_deleted() {
+fn a_backup_whose_data_was_pruned_is_recognised_and_not_ready() {
     let take = Outcome::Succeeded(Some(json!({"prunedIds": ["x"]})));
     let is_pruned = |id: Value| has_pruned(&backup(json!({})), &take, &backup(json!({"status": {"id": id}})));
     assert!(is_pruned(json!("x")) && !is_pruned(json!("y")) && !is_pruned(Value::Null));
+    let status = pruned(&backup(json!({"status": {"phase": "Completed", "id": "x"}})), Timestamp::UNIX_EPOCH);
+    assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(Phase::Failed), "Pruned"));
 }
 
 #[test]

@@ -23,6 +23,8 @@ use crate::observe::follower::Recorded;
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// Time between two checks if there is no recorder. The end of a backup triggers a reconcile anyway.
 const SELDOM: Duration = Duration::from_secs(600);
+/// Time between two checks for a missing cluster or Secret. Their creation triggers no reconcile.
+const OBSTRUCTED: Duration = Duration::from_secs(5);
 /// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next upload count too.
 const LAG: i64 = 100_000;
 
@@ -76,6 +78,7 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     }
     decision.status.next_time = Some(times.next.to_string());
     if let Some((reason, message)) = &seen.obstacle {
+        decision.wait = OBSTRUCTED;
         return end(seen, decision, Phase::Waiting, ("False", reason), message.clone());
     }
     let note = restart_stuck(seen, &mut decision).or_else(|| begin(seen, &times, &mut decision));

@@ -339,3 +339,11 @@ fn a_stuck_backup_starts_again_when_its_schedule_changes() {
         assert_eq!((created(&decision), decision.delete.first()), (expected.clone(), expected.as_ref()));
     }
 }
+
+#[test]
+fn a_missing_secret_is_looked_for_again_within_seconds() {
+    let (schedule, obstacle) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
+    let now = "2026-11-28T04:40:00Z".parse().unwrap();
+    let seen = Seen { schedule, obstacle, cluster_id: None, backups: Vec::new(), recorder: None, rehearsal: None, now };
+    assert!(next(&seen).wait <= Duration::from_secs(5));
+}

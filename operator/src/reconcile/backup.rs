@@ -65,7 +65,7 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
         let event = events::event(EventType::Warning, "BackupDataLeft", "Delete", &message, None);
         context.events.publish_about(&backup.object_ref(&()), vec![event]).await;
     }
-    delete_pruned(&backup, &seen.take, &context).await?;
+    note_pruned(&backup, &seen.take, &context).await?;
     context.metrics.backup_seen(&backup, &status, phase);
     write_and_save(&context, &backup, backup.status.as_ref(), &status).await?;
     if status.phase == Some(Phase::Completed) {
@@ -102,13 +102,17 @@ fn schedule_of(backup: &EtcdBackup, context: &Context) -> Option<Arc<EtcdBackupS
     find(&context.schedules, &backup.namespace()?, backup.labels().get(label::SCHEDULE)?)
 }
 
-/// Deletes the EtcdBackups of the same schedule whose data the Job has deleted from the store.
-async fn delete_pruned(backup: &EtcdBackup, take: &Outcome, context: &Context) -> kube::Result<()> {
+/// Handles the EtcdBackups whose data the Job has deleted from the store. Those of schedules are deleted. A user's stays and says so: a
+/// GitOps tool would create it again, and it would take a new backup under the old name.
+async fn note_pruned(backup: &EtcdBackup, take: &Outcome, context: &Context) -> kube::Result<()> {
     let namespace = backup.namespace().unwrap_or_default();
-    for other in backups_of(context, &namespace, &backup.spec.cluster_name) {
-        if backup::has_pruned(backup, take, &other) {
+    let others = backups_of(context, &namespace, &backup.spec.cluster_name);
+    for other in others.iter().filter(|other| backup::has_pruned(backup, take, other)) {
+        if other.labels().contains_key(label::SCHEDULE) {
             let uid = other.uid().unwrap_or_default();
             act::delete::<EtcdBackup>(&context.client, &namespace, &other.name_any(), &uid).await?;
+        } else {
+            write_and_save(context, &**other, other.status.as_ref(), &backup::pruned(other, Timestamp::now())).await?;
         }
     }
     Ok(())
