@@ -59,25 +59,25 @@ pub fn larger(size: &Quantity) -> Value {
 
 /// Creates an object unless one with its name exists. An existing object isn't changed.
 pub async fn ensure<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
-    let api: Api<K> = Api::namespaced(client.clone(), namespace);
-    let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
-    match api.create(&parameters, object).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
-        Err(error) => Err(error),
-    }
+    create(&Api::namespaced(client.clone(), namespace), object).await.map(drop)
 }
 
 /// Does the same as [`ensure`], but returns an error if the existing object belongs to another owner.
 pub async fn ensure_own<K: Objects>(client: &Client, namespace: &str, object: &K) -> Result<(), Error> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
+    if create(&api, object).await? {
+        return Ok(());
+    }
+    let found = api.get_opt(&object.name_any()).await?;
+    refuse_foreign(found.filter(|found| found.meta().deletion_timestamp.is_none()), object)
+}
+
+/// Returns false if an object with this name exists.
+async fn create<K: Objects>(api: &Api<K>, object: &K) -> kube::Result<bool> {
     let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
     match api.create(&parameters, object).await {
-        Err(kube::Error::Api(status)) if status.is_already_exists() => {
-            let found = api.get_opt(&object.name_any()).await?;
-            refuse_foreign(found.filter(|found| found.meta().deletion_timestamp.is_none()), object)
-        }
-        made => Ok(made.map(drop)?),
+        Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(false),
+        made => made.map(|_| true),
     }
 }
 

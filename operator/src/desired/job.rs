@@ -10,7 +10,7 @@ use kube::{Resource, ResourceExt};
 
 use super::origin::{From, Source};
 use super::worker::{self, Errand};
-use super::{fetch, name, pod};
+use super::{fetch, member, name, pod};
 use crate::crd::auth::{PASSWORD, ROOT};
 use crate::crd::backup::{Compression, EtcdBackup};
 use crate::crd::schedule::Retention;
@@ -25,9 +25,7 @@ const CLUSTER_TLS: &str = "/etc/quorate/cluster-tls";
 /// Returns the id of the backup in the store: the time of its creation and eight characters of its uid.
 pub fn id(backup: &EtcdBackup) -> String {
     let made = backup.metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-    let uid = backup.uid().unwrap_or_default();
-    let unique: String = uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
-    format!("{}-{unique}", made.strftime("%Y%m%dT%H%M%SZ"))
+    format!("{}-{}", made.strftime("%Y%m%dT%H%M%SZ"), name::short_uid(backup))
 }
 
 pub fn name_of_take(backup: &str) -> String {
@@ -203,11 +201,9 @@ fn job_of(mut pod: PodTemplateSpec, about: About, retries: i32, deadline_seconds
 
 /// Returns the members from which a snapshot can be taken, the oldest first.
 pub fn candidates(members: Vec<EtcdMember>, cluster: &EtcdCluster) -> Vec<EtcdMember> {
-    let uid = cluster.uid();
-    let is_its = |record: &EtcdMember| record.owner_references().iter().any(|found| Some(&found.uid) == uid.as_ref());
     let mut members: Vec<EtcdMember> = members
         .into_iter()
-        .filter(|record| is_its(record) && record.spec.leaves.is_none() && record.spec.id.is_some())
+        .filter(|record| member::is_own(cluster, record) && record.spec.leaves.is_none() && record.spec.id.is_some())
         .collect();
     members.sort_by_key(|record| (record.metadata.creation_timestamp.as_ref().map(|time| time.0), record.name_any()));
     members

@@ -82,6 +82,11 @@ pub fn owner(cluster: &EtcdCluster) -> Option<OwnerReference> {
     cluster.controller_owner_ref(&())
 }
 
+/// Returns whether the record belongs to this cluster, and not to an earlier one of the same name.
+pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
+    record.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
+}
+
 /// Returns the labels of all objects that belong to a member.
 pub fn labels(cluster: &str, member: &str) -> BTreeMap<String, String> {
     let mut labels = cluster_labels(cluster);

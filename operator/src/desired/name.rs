@@ -29,6 +29,11 @@ pub fn first_under(cluster: &str, uid: &str) -> String {
     format!("{cluster}-{suffix}")
 }
 
+/// Returns the first eight letters and digits of a resource's uid.
+pub fn short_uid(resource: &impl ResourceExt) -> String {
+    resource.uid().unwrap_or_default().chars().filter(char::is_ascii_alphanumeric).take(8).collect()
+}
+
 /// Limit on the length of a label's value.
 pub const LABEL_VALUE: usize = 63;
 

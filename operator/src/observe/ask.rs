@@ -23,8 +23,7 @@ pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>, password: O
         return (Etcd::NoMembers, Asked::default());
     }
     let mut answers = ask_all(targets, tls.as_ref(), None).await;
-    let is_denied = answers.iter().any(|answer| answer.as_ref().is_err_and(Error::is_denied));
-    if let Some(password) = password.filter(|_| is_denied) {
+    if let Some(password) = password.filter(|_| has_denial(&answers)) {
         // A learner refuses to log in, but accepts the token of a voter.
         for target in targets {
             let Some(token) = log_in(target, tls.clone(), password).await else { continue };
@@ -36,10 +35,9 @@ pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>, password: O
     let mut view = View::default();
     let mut list = None;
     let mut silent = Vec::new();
-    let (mut is_cut_off, mut is_denied) = (true, false);
+    let (mut is_cut_off, is_denied) = (true, has_denial(&answers));
     for answer in answers {
         is_cut_off &= answer.as_ref().is_err_and(Error::leaves_doubt);
-        is_denied |= answer.as_ref().is_err_and(Error::is_denied);
         match answer {
             Ok((client, status, members)) => {
                 let header = status.header.unwrap_or_default();
@@ -104,6 +102,10 @@ async fn ask_all(
     token: Option<&Token>,
 ) -> Vec<Result<Answered, Error>> {
     join_all(targets.iter().map(|target| ask_one(target, tls.cloned(), token))).await
+}
+
+fn has_denial(answers: &[Result<Answered, Error>]) -> bool {
+    answers.iter().any(|answer| answer.as_ref().is_err_and(Error::is_denied))
 }
 
 async fn log_in(target: &Target, tls: Option<Arc<ClientConfig>>, password: &Text) -> Option<Token> {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMemberSpec, EtcdRestore, label};
+use crate::desired::name;
 
 /// Value of the annotation [`label::SAVED`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -72,7 +73,7 @@ pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
 }
 
 pub fn new_branch(resource: &impl Resource) -> String {
-    resource.uid().unwrap_or_default().chars().filter(char::is_ascii_alphanumeric).take(8).collect()
+    name::short_uid(resource)
 }
 
 /// A kind whose status has fields that the operator can't observe again.

@@ -8,7 +8,8 @@ use kube::{Resource, ResourceExt};
 
 use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, EtcdMember, label};
-use crate::desired::{member, name};
+use crate::desired::member::{self, is_own};
+use crate::desired::name;
 use crate::observe::saved::Saved;
 
 /// Time in which a tool restores the objects of a namespace. If the operator created one of them first, the tool would report a conflict.
@@ -75,10 +76,6 @@ pub fn is_orphan(cluster: &EtcdCluster, object: &impl Resource) -> bool {
         && object.meta().deletion_timestamp.is_none()
         && has(label::MANAGED_BY.0, label::MANAGED_BY.1)
         && has(label::CLUSTER, &cluster.name_any())
-}
-
-pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
-    record.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
 }
 
 /// Returns the EtcdMembers that the cluster adopts. A cluster that has formed with members of its own doesn't adopt those of an

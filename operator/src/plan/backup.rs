@@ -46,7 +46,7 @@ pub struct Seen<'a> {
 }
 
 impl<'a> Seen<'a> {
-    fn without_jobs(backup: &'a EtcdBackup, now: Timestamp) -> Self {
+    pub fn without_jobs(backup: &'a EtcdBackup, now: Timestamp) -> Self {
         let (take, delete) = (Outcome::Absent, Outcome::Absent);
         Self { backup, obstacle: None, take, delete, is_ending: false, is_copy: false, now }
     }

@@ -41,7 +41,7 @@ pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Resul
         return Ok(Some(AFTER_STEP));
     }
     // A new cluster doesn't take over an authority whose key an earlier cluster's users may have.
-    if !records.iter().any(|record| adopt::is_own(cluster, record)) && cluster.spec.kept_volumes().is_none() {
+    if !records.iter().any(|record| member::is_own(cluster, record)) && cluster.spec.kept_volumes().is_none() {
         return Ok(None);
     }
     let caches = &context.caches;

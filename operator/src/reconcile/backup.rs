@@ -37,7 +37,7 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
     }
     let is_leaving = backup.metadata.deletion_timestamp.is_some();
     // Nothing is observed for a backup that has ended.
-    let take = if is_leaving || !matches!(phase, Some(Phase::Completed | Phase::Failed)) {
+    let take = if is_leaving || !has_ended(&backup) {
         follow(&context.client, &namespace, &job::name_of_take(&name), &uid).await?
     } else {
         Followed::absent()
@@ -83,19 +83,20 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
 
 async fn observe<'a>(backup: &'a EtcdBackup, take: Outcome, context: &Context) -> Result<Seen<'a>, Error> {
     let (namespace, uid) = (backup.namespace().unwrap_or_default(), backup.uid().unwrap_or_default());
-    let has_ended =
-        matches!(backup.status.as_ref().and_then(|status| status.phase), Some(Phase::Completed | Phase::Failed));
     let is_copy = context.branch(backup).await?.is_some();
-    let now = Timestamp::now();
-    let mut seen = Seen { backup, obstacle: None, take, delete: Outcome::Absent, is_ending: false, is_copy, now };
+    let mut seen = Seen { take, is_copy, ..Seen::without_jobs(backup, Timestamp::now()) };
     if backup.metadata.deletion_timestamp.is_some() {
         seen.delete =
             follow(&context.client, &namespace, &job::name_of_delete(&backup.name_any()), &uid).await?.outcome;
         seen.is_ending = act::is_ending(&context.client, &namespace).await;
-    } else if !has_ended && seen.take == Outcome::Absent {
+    } else if !has_ended(backup) && seen.take == Outcome::Absent {
         seen.obstacle = obstacle(backup, &namespace, context).await?;
     }
     Ok(seen)
+}
+
+fn has_ended(backup: &EtcdBackup) -> bool {
+    matches!(backup.status.as_ref().and_then(|status| status.phase), Some(Phase::Completed | Phase::Failed))
 }
 
 fn schedule_of(backup: &EtcdBackup, context: &Context) -> Option<Arc<EtcdBackupSchedule>> {
