@@ -18,8 +18,6 @@
 
 mod azurite;
 mod build;
-#[cfg(test)]
-mod claim_test;
 mod clients;
 mod count;
 mod debian;
