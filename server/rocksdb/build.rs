@@ -32,7 +32,8 @@ fn main() -> Result<()> {
     let headers = env::var_os("ROCKSDB_INCLUDE_DIR").map_or_else(|| sys_crate.join("rocksdb/include"), PathBuf::from);
     compiler(&sys_crate)?.include(headers).file("src/file_system.cc").try_compile("quorate_file_system")?;
 
-    let has_library = |directory: &PathBuf| ["a", "so"].iter().any(|kind| directory.join(format!("librocksdb.{kind}")).exists());
+    let has_library =
+        |directory: &PathBuf| ["a", "so"].iter().any(|kind| directory.join(format!("librocksdb.{kind}")).exists());
     if let Some(cache) = env::var_os("ROCKSDB_LIB_DIR").map(PathBuf::from).filter(|cache| !has_library(cache)) {
         let directory = unity_build(&sys_crate, &cache)?;
         println!("cargo::rustc-link-search=native={}", directory.display());
@@ -44,7 +45,14 @@ fn main() -> Result<()> {
 
 fn compiler(sys_crate: &Path) -> Result<cc::Build> {
     let mut build = cc::Build::new();
-    build.cpp(true).std("c++20").warnings(false).debug(false).force_frame_pointer(false).flag("-w").flag("-includecstdint");
+    build
+        .cpp(true)
+        .std("c++20")
+        .warnings(false)
+        .debug(false)
+        .force_frame_pointer(false)
+        .flag("-w")
+        .flag("-includecstdint");
     // RocksDB's own releases use -O2.
     build.opt_level(if env::var("PROFILE")? == "release" { 2 } else { 1 });
     for name in DEFINES.split_whitespace() {
@@ -92,7 +100,9 @@ fn unity_build(sys_crate: &Path, cache: &Path) -> Result<PathBuf> {
         build.file(file);
     }
     build.file(sys_crate.join("build_version.cc")).flag(format!("-ffile-prefix-map={}/=", work.display()));
-    build.includes(["rocksdb/include", "rocksdb", "rocksdb/third-party/gtest-1.8.1/fused-src"].map(|path| sys_crate.join(path)));
+    build.includes(
+        ["rocksdb/include", "rocksdb", "rocksdb/third-party/gtest-1.8.1/fused-src"].map(|path| sys_crate.join(path)),
+    );
     build.include(env::var("DEP_LZ4_INCLUDE")?).out_dir(&work).cargo_metadata(false).try_compile("rocksdb")?;
     fs::rename(work.join("librocksdb.a"), library)?;
     fs::remove_dir_all(work)?;

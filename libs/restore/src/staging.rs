@@ -177,4 +177,162 @@ fn sync_folders(folder: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::fs::File;
+
+    use quorate_format::bbolt::RowWriter;
+
+    use super::*;
+
+    /// Folders of a member. The log is in the data folder, on a volume of its own, or in a folder beside `member`.
+    fn layouts(folder: &Path) -> [(PathBuf, Option<PathBuf>); 3] {
+        let data_dir = folder.join("data");
+        [
+            (data_dir.clone(), None),
+            (data_dir.clone(), Some(folder.join("volume"))),
+            (data_dir.clone(), Some(data_dir.join("log"))),
+        ]
+    }
+
+    /// Writes a whole data folder under its temporary name.
+    fn write(folders: &Folders) -> Staging<'_> {
+        let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
+        rows.put("auth", b"a", b"b").unwrap();
+        let snapshot = Reader::new(rows.finish().unwrap().0).unwrap();
+        let url = "http://127.0.0.1:2380";
+        let cluster = Cluster::from_flags(&format!("a={url}"), "token", url, "a").unwrap();
+        let staging =
+            Staging::create(folders, Format::Etcd, |path, error| panic!("{}: {error}", path.display())).unwrap();
+        staging.write_data(&snapshot, &cluster, Contents::default(), &mut |_| {}).unwrap();
+        staging.write_log(&cluster).unwrap();
+        staging
+    }
+
+    /// Restores up to one of the steps of publishing, and leaves what a killed process leaves.
+    fn interrupt(data_dir: &Path, wal_dir: Option<&Path>, steps: &[Step]) {
+        let folders = Folders::lock(data_dir, wal_dir).unwrap();
+        let mut staging = write(&folders);
+        steps.iter().for_each(|step| staging.take(*step).unwrap());
+        std::mem::forget(staging);
+    }
+
+    #[track_caller]
+    fn assert_complete(data_dir: &Path, wal_dir: Option<&Path>) {
+        let log = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
+        assert!(segment_in(&log).exists() && data_dir.join("member/snap/db").exists());
+        assert!(!data_dir.join(RESTORING).exists());
+    }
+
+    #[test]
+    fn a_restore_that_was_killed_at_any_step_begins_again() {
+        for taken in 0..STEPS.len() {
+            let folder = tempfile::tempdir().unwrap();
+            for (data_dir, wal_dir) in layouts(folder.path()) {
+                let wal_dir = wal_dir.as_deref();
+                interrupt(&data_dir, wal_dir, &STEPS[..taken]);
+                // A server refuses to start because of this.
+                assert!(data_dir.join(RESTORING).exists() && !data_dir.join(MEMBER).exists(), "{taken}");
+                let leftovers = Leftovers::find(&data_dir, wal_dir);
+                assert!(leftovers.are_all_in(&data_dir), "{taken}: {leftovers:?}");
+                assert!(wal_dir.is_none_or(|wal_dir| leftovers.are_all_in(wal_dir)), "{taken}: {leftovers:?}");
+
+                let folders = Folders::lock(&data_dir, wal_dir).unwrap();
+                write(&folders).publish().unwrap();
+                assert_complete(&data_dir, wal_dir);
+                assert!(!data_dir.join(MEMBER).join(NOTE).exists());
+                assert!(wal_dir.is_none_or(|wal_dir| !wal_dir.join(STAGED_LOG).exists()));
+                fs::remove_dir_all(&data_dir).unwrap();
+                let _ = fs::remove_dir_all(folder.path().join("volume"));
+            }
+        }
+    }
+
+    #[test]
+    fn a_restore_that_was_killed_after_the_last_step_is_complete() {
+        for at in 0..3 {
+            let folder = tempfile::tempdir().unwrap();
+            let (data_dir, wal_dir) = &layouts(folder.path())[at];
+            interrupt(data_dir, wal_dir.as_deref(), &STEPS);
+            assert!(!Leftovers::find(data_dir, wal_dir.as_deref()).are_all_in(data_dir));
+            drop(Folders::lock(data_dir, wal_dir.as_deref()).unwrap());
+            assert_complete(data_dir, wal_dir.as_deref());
+        }
+    }
+
+    #[test]
+    fn an_interrupted_removal_continues() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
+        for removed in 0..3 {
+            interrupt(&data_dir, Some(&wal_dir), &STEPS[..3]);
+            let order = [segment_in(&wal_dir), wal_dir.join(STAGED_LOG), data_dir.join(RESTORING)];
+            for path in &order[..removed] {
+                if path.is_dir() { fs::remove_dir_all(path).unwrap() } else { fs::remove_file(path).unwrap() }
+            }
+            drop(Folders::lock(&data_dir, Some(&wal_dir)).unwrap());
+            assert!(order.iter().all(|path| !path.exists()), "{removed}");
+        }
+    }
+
+    #[test]
+    fn the_log_of_another_member_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
+        let segment = segment_in(&wal_dir);
+        let stays = |data_dir: &Path| {
+            assert!(!Leftovers::find(data_dir, Some(&wal_dir)).are_all_in(&wal_dir));
+            drop(Folders::lock(data_dir, Some(&wal_dir)).unwrap());
+            assert!(segment.exists());
+        };
+        // Another member has begun its log after the restore was killed.
+        interrupt(&data_dir, Some(&wal_dir), &STEPS[..2]);
+        fs::write(&segment, "log").unwrap();
+        stays(&data_dir);
+        fs::remove_file(&segment).unwrap();
+
+        // A server has used the restored log.
+        interrupt(&data_dir, Some(&wal_dir), &STEPS[..3]);
+        File::options().write(true).open(&segment).unwrap().set_len(1 << 20).unwrap();
+        stays(&data_dir);
+        fs::remove_file(&segment).unwrap();
+
+        // The log belongs to another data folder.
+        interrupt(&data_dir, Some(&wal_dir), &STEPS);
+        stays(&folder.path().join("other"));
+    }
+
+    #[test]
+    fn a_restore_that_fails_leaves_the_files_of_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
+        let folders = Folders::lock(&data_dir, Some(&wal_dir)).unwrap();
+        let staging = write(&folders);
+        fs::create_dir_all(data_dir.join("member/store")).unwrap();
+        assert!(matches!(staging.publish(), Err(Error::Publish(_))));
+        assert!(data_dir.join("member/store").exists() && !data_dir.join(RESTORING).exists());
+        assert_eq!(fs::read_dir(&wal_dir).unwrap().count(), 0);
+        fs::remove_dir_all(data_dir.join(MEMBER)).unwrap();
+
+        let staging = write(&folders);
+        fs::write(segment_in(&wal_dir), "log").unwrap();
+        assert!(matches!(staging.publish(), Err(Error::Publish(_))));
+        assert_eq!(fs::read(segment_in(&wal_dir)).unwrap(), b"log");
+        drop(folders);
+        assert!(!data_dir.exists() && wal_dir.exists());
+    }
+
+    #[test]
+    fn two_restores_do_not_meet() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
+        let held = Folders::lock(&data_dir, Some(&wal_dir)).unwrap();
+        assert!(matches!(Folders::lock(&data_dir, None), Err(Error::Locked(path)) if path == data_dir));
+        let other = folder.path().join("other");
+        assert!(matches!(Folders::lock(&other, Some(&wal_dir)), Err(Error::Locked(path)) if path == wal_dir));
+        assert!(!other.exists());
+        drop(held);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        // The log may be directly in the data folder.
+        drop(Folders::lock(&data_dir, Some(&data_dir)).unwrap());
+    }
+}

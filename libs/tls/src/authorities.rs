@@ -117,3 +117,322 @@ impl Authorities {
 fn subject(der: &CertificateDer<'_>) -> Result<DistinguishedName, Reason> {
     Certificate::parse(der).map(|parsed| parsed.content.subject().as_raw().to_vec().into())
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
+
+    use std::time::Duration;
+
+    use rcgen::{
+        BasicConstraints, CertificateParams, CidrSubnet, CustomExtension, DnType, ExtendedKeyUsagePurpose,
+        GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
+    };
+    use rustls::pki_types::{CertificateDer, UnixTime};
+
+    use super::Authorities;
+    use crate::certificate::refusal::{End, Reason};
+    use crate::pem::Pem;
+
+    const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+    const HOST: &str = "a.example.com";
+
+    type Change = fn(&mut CertificateParams);
+
+    /// A certificate with its key, so that it can sign others.
+    struct Made {
+        params: CertificateParams,
+        key: KeyPair,
+        der: CertificateDer<'static>,
+    }
+
+    fn params(name: &str, change: impl FnOnce(&mut CertificateParams)) -> CertificateParams {
+        let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        change(&mut params);
+        params
+    }
+
+    fn authority(change: impl FnOnce(&mut CertificateParams)) -> Made {
+        let params = params("authority", |params| {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.subject_alt_names.clear();
+            change(params);
+        });
+        let key = KeyPair::generate().unwrap();
+        let der = params.self_signed(&key).unwrap().into();
+        Made { params, key, der }
+    }
+
+    impl Made {
+        fn signs(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
+            let (params, key) = (params(name, change), KeyPair::generate().unwrap());
+            let der = params.signed_by(&key, &Issuer::from_params(&self.params, &self.key)).unwrap().into();
+            Self { params, key, der }
+        }
+
+        fn signs_intermediate(&self, change: impl FnOnce(&mut CertificateParams)) -> Self {
+            self.signs("intermediate", |params| {
+                params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+                params.subject_alt_names.clear();
+                change(params);
+            })
+        }
+    }
+
+    /// Verifies the first certificate, with the others as intermediates.
+    fn verify(trusted: &[&Made], shown: &[&Made], end: End, host: Option<&str>) -> Result<(), Reason> {
+        let ders = |made: &[&Made]| made.iter().map(|made| made.der.clone()).collect::<Vec<_>>();
+        let (authorities, shown) = (Authorities::new(ders(trusted), "ca.crt".to_owned()).unwrap(), ders(shown));
+        authorities.verify(&shown[0], &shown[1..], end, host, NOW).map_err(|refusal| refusal.reason)
+    }
+
+    /// Verifies a server's certificate that an intermediate authority has signed.
+    fn through(
+        intermediate: impl FnOnce(&mut CertificateParams),
+        leaf: impl FnOnce(&mut CertificateParams),
+    ) -> Result<(), Reason> {
+        let root = authority(|_| {});
+        let intermediate = root.signs_intermediate(intermediate);
+        verify(&[&root], &[&intermediate.signs("leaf", leaf), &intermediate], End::Server, Some(HOST))
+    }
+
+    fn critical(oid: &[u64], content: &[u8]) -> CustomExtension {
+        let mut extension = CustomExtension::from_oid_content(oid, content.to_vec());
+        extension.set_criticality(true);
+        extension
+    }
+
+    /// Certificate policies with one policy, 1.2.`last`.
+    fn policy(last: u8) -> CustomExtension {
+        critical(&[2, 5, 29, 32], &[0x30, 6, 0x30, 4, 6, 2, 0x2a, last])
+    }
+
+    #[test]
+    fn a_chain_leads_to_an_authority_by_intermediates_in_any_order() {
+        let root = authority(|_| {});
+        let first = root.signs_intermediate(|_| {});
+        let second = first.signs("second", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+        let leaf = second.signs("leaf", |_| {});
+        for shown in [[&leaf, &second, &first], [&leaf, &first, &second]] {
+            assert_eq!(verify(&[&root], &shown, End::Server, Some(HOST)), Ok(()));
+        }
+        assert_eq!(verify(&[&root], &[&leaf, &second], End::Server, None), Err(Reason::UnknownAuthority));
+        // Another authority with the same name.
+        let unfit = verify(&[&authority(|_| {})], &[&leaf, &second, &first], End::Server, None);
+        assert!(matches!(unfit, Err(Reason::UnfitAuthority { .. })), "{unfit:?}");
+    }
+
+    /// While an authority is exchanged, a file contains the old and the new one. They often have the same name.
+    #[test]
+    fn authorities_of_the_same_name_are_tried_one_after_the_other() {
+        let [old, new, stranger] = [authority(|_| {}), authority(|_| {}), authority(|_| {})];
+        for signer in [&old, &new] {
+            assert_eq!(verify(&[&old, &new], &[&signer.signs("leaf", |_| {})], End::Client, None), Ok(()));
+        }
+        let refused = verify(&[&old, &new], &[&stranger.signs("leaf", |_| {})], End::Client, None).unwrap_err();
+        assert!(refused.to_string().contains("certificate signed by unknown authority"), "{refused}");
+    }
+
+    #[test]
+    fn an_authority_that_was_renewed_with_its_key_may_have_another_identifier() {
+        let old = authority(|params| params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1]));
+        let leaf = old.signs("leaf", |params| params.use_authority_key_identifier_extension = true);
+        let renewed = |key: KeyPair| {
+            let mut params = old.params.clone();
+            params.key_identifier_method = KeyIdMethod::PreSpecified(vec![2]);
+            let der = params.self_signed(&key).unwrap().into();
+            Made { params, key, der }
+        };
+        let own = KeyPair::from_pem(&old.key.serialize_pem()).unwrap();
+        assert_eq!(verify(&[&renewed(own)], &[&leaf], End::Client, None), Ok(()));
+        let other = verify(&[&renewed(KeyPair::generate().unwrap())], &[&leaf], End::Client, None);
+        assert!(matches!(other, Err(Reason::UnfitAuthority { .. })), "{other:?}");
+    }
+
+    /// The other side chooses the intermediates. Those that are unusable must not matter if the chain doesn't need them.
+    #[test]
+    fn unusable_intermediates_are_skipped() {
+        let root = authority(|_| {});
+        let leaf = root.signs("leaf", |_| {});
+        let old = root.signs_intermediate(|params| params.not_after = date_time_ymd(2020, 1, 1));
+        let broken = Made { der: CertificateDer::from(vec![0x30, 0]), ..root.signs_intermediate(|_| {}) };
+        assert_eq!(verify(&[&root], &[&leaf, &broken, &old], End::Server, Some(HOST)), Ok(()));
+        let below = old.signs("leaf", |_| {});
+        let refused = verify(&[&root], &[&below, &old], End::Server, Some(HOST)).unwrap_err().to_string();
+        assert!(refused.contains("has expired") && refused.contains("intermediate"), "{refused}");
+    }
+
+    #[test]
+    fn critical_policies_are_understood_and_other_critical_extensions_are_not() {
+        assert_eq!(through(|_| {}, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
+        let unknown = through(|_| {}, |params| params.custom_extensions = vec![critical(&[1, 2, 3, 4], &[5, 0])]);
+        assert_eq!(unknown, Err(Reason::UnknownExtension("1.2.3.4".to_owned())));
+    }
+
+    #[test]
+    fn an_authority_may_require_a_policy() {
+        // Policy constraints with `requireExplicitPolicy` 0.
+        let strict = |params: &mut CertificateParams| {
+            params.custom_extensions = vec![policy(3), critical(&[2, 5, 29, 36], &[0x30, 3, 0x80, 1, 0])];
+        };
+        assert_eq!(through(strict, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
+        assert_eq!(through(strict, |params| params.custom_extensions = vec![policy(4)]), Err(Reason::Policies));
+        assert_eq!(through(strict, |_| {}), Err(Reason::Policies));
+    }
+
+    #[test]
+    fn the_usage_of_each_certificate_in_the_chain_counts() {
+        use ExtendedKeyUsagePurpose::{Any, ClientAuth, CodeSigning, ServerAuth};
+        let with = |usages: &[ExtendedKeyUsagePurpose]| {
+            let usages = usages.to_vec();
+            move |params: &mut CertificateParams| params.extended_key_usages = usages
+        };
+        let cases: [(&[ExtendedKeyUsagePurpose], &[ExtendedKeyUsagePurpose], bool); 6] = [
+            (&[], &[Any], true),
+            (&[Any], &[ClientAuth, ServerAuth], true),
+            (&[], &[CodeSigning, Any], true),
+            (&[], &[ClientAuth], false),
+            (&[ClientAuth], &[ServerAuth], false),
+            (&[CodeSigning], &[], false),
+        ];
+        for (intermediate, leaf, is_valid) in cases {
+            let text = through(with(intermediate), with(leaf)).map_err(|reason| reason.to_string());
+            let is_refused = text.as_ref().is_err_and(|text| text.contains("specifies an incompatible key usage"));
+            assert_eq!(is_refused, !is_valid, "{intermediate:?} {leaf:?}: {text:?}");
+            assert_eq!(text.is_ok(), is_valid, "{intermediate:?} {leaf:?}: {text:?}");
+        }
+    }
+
+    #[test]
+    fn an_authority_may_be_restricted_to_some_names() {
+        let names = |permitted: Vec<GeneralSubtree>, excluded: Vec<GeneralSubtree>| {
+            move |params: &mut CertificateParams| {
+                params.name_constraints =
+                    Some(NameConstraints { permitted_subtrees: permitted, excluded_subtrees: excluded });
+            }
+        };
+        let dns = |name: &str| vec![GeneralSubtree::DnsName(name.to_owned())];
+        let net = || vec![GeneralSubtree::IpAddress(CidrSubnet::V4([10, 0, 0, 0], [255, 0, 0, 0]))];
+        let refuses = |result: Result<(), Reason>| matches!(result, Err(Reason::Name(_)));
+        assert_eq!(through(names(dns("example.com"), Vec::new()), |_| {}), Ok(()));
+        assert_eq!(through(names(dns(".Example.com"), dns("b.example.com")), |_| {}), Ok(()));
+        assert!(refuses(through(names(dns("ample.com"), Vec::new()), |_| {})));
+        assert!(refuses(through(names(Vec::new(), dns("example.com")), |_| {})));
+        let wildcard: Change =
+            |params| params.subject_alt_names = vec![SanType::DnsName("*.example.com".try_into().unwrap())];
+        assert!(refuses(through(names(Vec::new(), dns("b.example.com")), wildcard)));
+        // Names of other kinds aren't restricted, and every name counts.
+        let more = |ip: &str| {
+            let ip = ip.parse().unwrap();
+            move |params: &mut CertificateParams| params.subject_alt_names.push(SanType::IpAddress(ip))
+        };
+        assert_eq!(through(names(dns("example.com"), Vec::new()), more("192.0.2.1")), Ok(()));
+        assert_eq!(through(names(net(), Vec::new()), more("10.1.2.3")), Ok(()));
+        assert!(refuses(through(names(net(), Vec::new()), more("192.0.2.1"))));
+    }
+
+    #[test]
+    fn a_uri_is_compared_by_its_host() {
+        // `permittedSubtrees` with the URI domain `.example.com`.
+        let mut content = vec![0x30, 18, 0xa0, 16, 0x30, 14, 0x86, 12];
+        content.extend(b".example.com");
+        let constrained = |content: Vec<u8>| {
+            move |params: &mut CertificateParams| params.custom_extensions = vec![critical(&[2, 5, 29, 30], &content)]
+        };
+        let uri = |uri: &str| {
+            let uri = SanType::URI(uri.try_into().unwrap());
+            move |params: &mut CertificateParams| params.subject_alt_names.push(uri)
+        };
+        assert_eq!(through(|_| {}, uri("spiffe://other.test/m1")), Ok(()));
+        assert_eq!(through(constrained(content.clone()), uri("spiffe://a.example.com:1/m1")), Ok(()));
+        for refused in ["spiffe://other.test/m1", "spiffe://10.0.0.1/m1", "urn:uuid:1"] {
+            let result = through(constrained(content.clone()), uri(refused));
+            assert!(matches!(result, Err(Reason::Name(_))), "{refused}: {result:?}");
+        }
+        // A constraint that can't be parsed must not permit everything.
+        content.truncate(8);
+        assert!(matches!(through(constrained(content), |_| {}), Err(Reason::Malformed(_))));
+    }
+
+    #[test]
+    fn an_authority_signs_only_within_the_limits_of_its_certificate() {
+        let signed = |change: Change, now_refused: bool| {
+            let root = authority(change);
+            let result = verify(&[&root], &[&root.signs("leaf", |_| {})], End::Server, Some(HOST));
+            assert_eq!(result.is_err(), now_refused, "{result:?}");
+        };
+        signed(|params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign], false);
+        signed(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), false);
+        signed(|params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature], true);
+        signed(|params| params.is_ca = IsCa::ExplicitNoCa, true);
+        signed(|params| params.is_ca = IsCa::NoCa, true);
+        signed(|params| params.not_after = date_time_ymd(2020, 1, 1), true);
+        let root = authority(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
+        let intermediate = root.signs_intermediate(|_| {});
+        let chain = [&intermediate.signs("leaf", |_| {}), &intermediate];
+        let reason = verify(&[&root], &chain, End::Server, None).unwrap_err();
+        assert!(reason.to_string().contains("too many intermediates for path length constraint"), "{reason}");
+    }
+
+    #[test]
+    fn a_certificate_that_is_trusted_itself_or_may_sign_others_is_accepted() {
+        let own = authority(|params| params.subject_alt_names = vec![SanType::DnsName(HOST.try_into().unwrap())]);
+        let signed =
+            own.signs_intermediate(|params| params.subject_alt_names.clone_from(&own.params.subject_alt_names));
+        for shown in [&own, &signed] {
+            assert_eq!(verify(&[&own], &[shown], End::Server, Some(HOST)), Ok(()));
+            assert_eq!(verify(&[&own], &[shown], End::Client, None), Ok(()));
+        }
+        assert_eq!(verify(&[&signed], &[&own], End::Client, None), Err(Reason::UnknownAuthority));
+    }
+
+    #[test]
+    fn a_certificate_must_be_valid_now_and_for_the_host() {
+        let error = |change: Change, host: &str| {
+            let root = authority(|_| {});
+            verify(&[&root], &[&root.signs("leaf.test", change)], End::Server, Some(host)).unwrap_err().to_string()
+        };
+        assert_eq!(
+            error(|params| params.not_after = date_time_ymd(2020, 1, 1), HOST),
+            "x509: certificate has expired or is not yet valid: current time 2027-01-15T08:00:00Z is after 2020-01-01T00:00:00Z"
+        );
+        assert!(
+            error(|params| params.not_before = date_time_ymd(2100, 1, 1), HOST)
+                .ends_with("is before 2100-01-01T00:00:00Z")
+        );
+        assert_eq!(error(|_| {}, "b.test"), "x509: certificate is valid for a.example.com, not b.test");
+        assert_eq!(
+            error(|_| {}, "10.0.0.1"),
+            "x509: cannot validate certificate for 10.0.0.1 because it doesn't contain any IP SANs"
+        );
+        let nameless: Change = |params| params.subject_alt_names.clear();
+        assert_eq!(
+            error(nameless, "leaf.test"),
+            "x509: certificate relies on legacy Common Name field, use SANs instead"
+        );
+        assert_eq!(
+            error(nameless, HOST),
+            "x509: certificate is not valid for any names, but wanted to match a.example.com"
+        );
+    }
+
+    /// `openssl x509 -req` makes certificates of version 1.
+    #[test]
+    fn certificates_of_version_1_work_and_those_with_sha_1_do_not() {
+        macro_rules! file {
+            ($name:literal) => {
+                Pem { name: $name.as_ref(), text: include_bytes!(concat!("testdata/", $name)) }
+            };
+        }
+        let refused = |authority: Pem<'_>, shown: Pem<'_>| {
+            let shown = shown.certificates().unwrap();
+            let verified = Authorities::of(authority).unwrap().verify(&shown[0], &[], End::Client, None, NOW);
+            verified.map_err(|refusal| refusal.to_string())
+        };
+        assert_eq!(refused(file!("authority.crt"), file!("version1.crt")), Ok(()));
+        assert_eq!(refused(file!("authority-version1.crt"), file!("version1-by-version1.crt")), Ok(()));
+        let sha1 = refused(file!("authority.crt"), file!("sha1.crt")).unwrap_err();
+        assert!(sha1.contains("insecure algorithm ECDSA-SHA1"), "{sha1}");
+    }
+}

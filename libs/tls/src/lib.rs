@@ -35,9 +35,6 @@ mod stream;
 mod tcp;
 mod verifier;
 
-#[cfg(test)]
-mod authorities_test;
-
 pub use allowed::Allowed;
 pub use authorities::Authorities;
 pub use certificate::refusal::{End, Reason, Refusal};

@@ -21,10 +21,3 @@ mod write;
 
 pub use material::{Material, Pair, Trust};
 pub use rotation::Certificates;
-
-#[cfg(test)]
-mod check_test;
-#[cfg(test)]
-mod exchange_test;
-#[cfg(test)]
-mod wanted_test;

@@ -27,4 +27,519 @@ pub mod volume;
 pub mod worker;
 
 #[cfg(test)]
-mod desired_test;
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
+
+    use std::collections::BTreeMap;
+
+    use kube::ResourceExt;
+    use serde_json::{Value, json};
+
+    use super::origin::From;
+    use super::platform::Platform;
+    use super::worker::Errand;
+    use super::{fetch, job, member, monitor, origin, pod, services, volume};
+    use crate::crd::member::Begins;
+    use crate::crd::services::PodMonitor;
+    use crate::crd::tls::Mode;
+    use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
+
+    const BUILD: pod::Build<'static> = pod::Build {
+        image: "image:1",
+        restart_for: None,
+        certificates: None,
+        has_peer_certificates: true,
+        from: &From::Nothing,
+        worker_image: "worker:1",
+        volume_bytes: None,
+    };
+
+    fn cluster(spec: Value) -> EtcdCluster {
+        let mut cluster = EtcdCluster::new("a", serde_json::from_value(spec).unwrap());
+        cluster.metadata.namespace = Some("ns".to_owned());
+        cluster.metadata.uid = Some("uid".to_owned());
+        cluster
+    }
+
+    fn seed(cluster: &EtcdCluster) -> EtcdMember {
+        let mut seed = member::first(cluster, "a-x7k2p");
+        seed.metadata.uid = Some("member-uid".to_owned());
+        seed
+    }
+
+    fn made(spec: Value) -> Value {
+        let cluster = cluster(spec);
+        let build = pod::Build { has_peer_certificates: cluster.spec.tls.peer.mode != Mode::Disabled, ..BUILD };
+        serde_json::to_value(pod::pod(&cluster, &seed(&cluster), &build)).unwrap()
+    }
+
+    fn flags(pod: &Value) -> Vec<String> {
+        serde_json::from_value(pod["spec"]["containers"][0]["args"].clone()).unwrap()
+    }
+
+    fn intent(pod: &Value) -> String {
+        pod["metadata"]["annotations"][label::INTENT].as_str().unwrap().to_owned()
+    }
+
+    #[test]
+    fn an_image_combines_the_fields_of_the_resource_with_the_default() {
+        let digest = "sha256:0f";
+        for (spec, default, image) in [
+            (json!({}), "repo/a:v1", "repo/a:v1"),
+            (json!({}), "host:5000/a", "host:5000/a:latest"),
+            (json!({}), "a:v1@sha256:0f", "a:v1@sha256:0f"),
+            (json!({"version": "3.7.3"}), "host:5000/a", "host:5000/a:v3.7.3"),
+            (json!({"version": "3.7.3"}), "a@sha256:0f", "a:v3.7.3"),
+            (json!({"image": {"repository": "b"}}), "a:v1@sha256:0f", "b:v1"),
+            (json!({"image": {"digest": digest}}), "a:v1", "a@sha256:0f"),
+        ] {
+            assert_eq!(pod::image(&cluster(spec.clone()), default), image, "{spec} {default}");
+        }
+    }
+
+    #[test]
+    fn a_member_gets_flags_for_its_identity_and_its_start() {
+        let pod = made(json!({}));
+        let flags = flags(&pod);
+        for flag in [
+            "--name=a-x7k2p",
+            "--data-dir=/var/lib/etcd/data",
+            "--advertise-client-urls=https://a-x7k2p.a-peers.ns.svc:2379",
+            "--initial-advertise-peer-urls=https://a-x7k2p.a-peers.ns.svc:2380",
+            "--listen-metrics-urls=http://0.0.0.0:2381",
+            "--client-cert-auth=true",
+            "--peer-client-cert-auth=true",
+            "--peer-cert-file=/etc/etcd/peer-tls/tls.crt",
+        ] {
+            assert!(flags.iter().any(|found| found == flag), "{flag} in {flags:?}");
+        }
+        assert_eq!(
+            pod["spec"]["containers"][0]["env"],
+            json!([
+                {"name": "ETCD_INITIAL_CLUSTER", "value": "a-x7k2p=https://a-x7k2p.a-peers.ns.svc:2380"},
+                state("ETCD_INITIAL_CLUSTER_STATE"),
+                {"name": "ETCD_INITIAL_CLUSTER_TOKEN", "value": "a-uid"},
+            ])
+        );
+        // The operator changes the annotation when the member has served.
+        assert_eq!(pod["metadata"]["annotations"][label::STATE], "new");
+    }
+
+    /// Returns a variable with the value that the annotation has when the container starts.
+    fn state(variable: &str) -> Value {
+        let path = "metadata.annotations['quorate.io/initial-cluster-state']";
+        json!({"name": variable, "valueFrom": {"fieldRef": {"fieldPath": path}}})
+    }
+
+    #[test]
+    fn only_the_member_that_forms_the_cluster_begins_as_new() {
+        let cluster = cluster(json!({}));
+        for begins in [Begins::Joining, Begins::Joined] {
+            let mut member = seed(&cluster);
+            member.spec.begins = begins;
+            let pod = serde_json::to_value(pod::pod(&cluster, &member, &BUILD)).unwrap();
+            assert_eq!(pod["spec"]["containers"][0]["env"][1]["value"], "existing");
+            assert_eq!(pod["metadata"]["annotations"][label::STATE], Value::Null);
+        }
+    }
+
+    #[test]
+    fn settings_become_flags_and_the_users_own_come_last() {
+        let pod = made(json!({
+            "tls": {"client": {"mode": "Disabled"}, "peer": {"mode": "Disabled"}},
+            "etcd": {"quotaBackendBytes": 4294967296i64, "heartbeatIntervalMs": 50, "autoCompaction": {"retention": "1h"},
+                "extraArgs": ["--max-learners=2"]},
+        }));
+        let flags = flags(&pod);
+        for flag in [
+            "--quota-backend-bytes=4294967296",
+            "--heartbeat-interval=50",
+            "--auto-compaction-retention=1h",
+            "--auto-compaction-mode=periodic",
+        ] {
+            assert!(flags.iter().any(|found| found == flag), "{flag} in {flags:?}");
+        }
+        assert_eq!(flags.last().unwrap(), "--max-learners=2");
+        assert!(flags.iter().all(|flag| !flag.contains("https") && !flag.contains("cert")), "{flags:?}");
+        assert_eq!(pod["spec"]["volumes"].as_array().unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_volume_that_etcds_quota_would_fill_has_a_smaller_one() {
+        for (size, quota) in [("1Gi", Some("536870912")), ("4Gi", None), ("8Gi", None)] {
+            let flags = flags(&made(json!({"storage": {"size": size}})));
+            let found = flags.iter().find_map(|flag| flag.strip_prefix("--quota-backend-bytes="));
+            assert_eq!(found, quota, "of {size}");
+        }
+    }
+
+    /// The storage class may be unable to enlarge the volumes.
+    #[test]
+    fn the_quota_grows_only_with_the_volumes() {
+        let cluster = cluster(json!({"storage": {"size": "3Gi"}}));
+        for (volume_bytes, quota) in [(None, 3 << 29), (Some(1_073_741_824.0), 1 << 29), (Some(5e9), 3 << 29)] {
+            let build = pod::Build { volume_bytes, ..BUILD };
+            let flags = flags(&serde_json::to_value(pod::pod(&cluster, &seed(&cluster), &build)).unwrap());
+            assert!(flags.contains(&format!("--quota-backend-bytes={quota}")), "{volume_bytes:?}: {flags:?}");
+        }
+    }
+
+    #[test]
+    fn one_port_serves_both_while_clients_move_to_tls() {
+        let flags = flags(&made(json!({"tls": {"client": {"allowPlaintext": true}}})));
+        let listen = "--listen-client-urls=https://0.0.0.0:2379,http://0.0.0.0:2379";
+        assert!(flags.iter().any(|flag| flag == listen), "{flags:?}");
+    }
+
+    #[test]
+    fn a_pod_fits_the_security_level_restricted() {
+        let spec = &made(json!({}))["spec"];
+        assert_eq!(spec["securityContext"]["runAsNonRoot"], true);
+        assert_eq!(spec["securityContext"]["seccompProfile"]["type"], "RuntimeDefault");
+        assert_eq!(spec["automountServiceAccountToken"], false);
+        let own = &spec["containers"][0]["securityContext"];
+        assert_eq!(
+            *own,
+            json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}, "readOnlyRootFilesystem": true})
+        );
+    }
+
+    #[test]
+    fn pods_have_no_user_ids_if_the_platform_chooses_them_unless_the_resource_has_some() {
+        let context = |template: Value| {
+            let cluster = cluster(json!({"podTemplate": template}));
+            let platform = Platform { assigns_ids: Some(true), ..Platform::default() };
+            let pod = platform.fit(pod::pod(&cluster, &seed(&cluster), &BUILD));
+            json!(pod.spec.unwrap().security_context)
+        };
+        let own = context(json!({}));
+        assert_eq!(
+            (&own["runAsUser"], &own["runAsGroup"], &own["fsGroup"]),
+            (&Value::Null, &Value::Null, &Value::Null)
+        );
+        assert_eq!((&own["runAsNonRoot"], &own["seccompProfile"]["type"]), (&json!(true), &json!("RuntimeDefault")));
+        assert_eq!(context(json!({"securityContext": {"runAsUser": 1000}})), json!({"runAsUser": 1000}));
+    }
+
+    #[test]
+    fn the_cluster_autoscaler_may_remove_the_node_of_a_member_whose_data_stays() {
+        let annotation = |spec: Value| made(spec)["metadata"]["annotations"][label::EVICTABLE].clone();
+        assert_eq!(annotation(json!({})), "true");
+        assert_eq!(annotation(json!({"podTemplate": {"annotations": {label::EVICTABLE: "false"}}})), "false");
+        assert_eq!(annotation(json!({"storage": {"medium": "Memory"}})), Value::Null);
+    }
+
+    #[test]
+    fn a_pod_that_fetches_data_is_not_moved_by_the_cluster_autoscaler() {
+        for (annotations, left) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))] {
+            let cluster = cluster(json!({"podTemplate": {"annotations": annotations}}));
+            let template = fetch::alone(pod::pod(&cluster, &seed(&cluster), &BUILD), BTreeMap::new());
+            assert_eq!(json!(template)["metadata"]["annotations"][label::EVICTABLE], left);
+        }
+    }
+
+    #[test]
+    fn the_intent_of_a_pod_is_known_without_the_pod() {
+        let cluster = cluster(json!({"podTemplate": {"labels": {"a": "b"}, "annotations": {"c": "d"}}}));
+        let member = seed(&cluster);
+        let found = pod::pod(&cluster, &member, &BUILD).annotations()[label::INTENT].clone();
+        assert_eq!(found, pod::intent(&cluster, &member, &BUILD));
+    }
+
+    #[test]
+    fn the_intent_changes_only_with_settings_that_need_another_pod() {
+        let same = intent(&made(json!({})));
+        assert_eq!(intent(&made(json!({"replicas": 5}))), same);
+        // A new pod is needed for these, because other programs read labels and annotations when a pod is created.
+        assert_ne!(intent(&made(json!({"podTemplate": {"labels": {"team": "x"}}}))), same);
+        assert_ne!(intent(&made(json!({"podTemplate": {"annotations": {"quorate.io/restarted-at": "now"}}}))), same);
+        assert_ne!(intent(&made(json!({"etcd": {"logLevel": "debug"}}))), same);
+        assert_ne!(intent(&made(json!({"resources": {"limits": {"memory": "1Gi"}}}))), same);
+
+        let cluster = cluster(json!({}));
+        let mut joined = seed(&cluster);
+        joined.spec.begins = Begins::Joined;
+        assert_eq!(intent(&serde_json::to_value(pod::pod(&cluster, &joined, &BUILD)).unwrap()), same);
+        // Members read new certificates by themselves. New authorities require a restart of some members.
+        let build = |build| serde_json::to_value(pod::pod(&cluster, &joined, &build)).unwrap();
+        let noted = build(pod::Build { certificates: Some("c0ffee"), ..BUILD });
+        assert_eq!(
+            (intent(&noted), &noted["metadata"]["annotations"][label::CERTIFICATES]),
+            (same.clone(), &json!("c0ffee"))
+        );
+        assert_ne!(intent(&build(pod::Build { restart_for: Some("c0ffee"), ..BUILD })), same);
+    }
+
+    #[test]
+    fn a_volume_has_no_owner_and_a_pod_belongs_to_its_member() {
+        let cluster = cluster(json!({"storage": {"storageClassName": ""}}));
+        let member = seed(&cluster);
+        let claim = volume::claim(&cluster, &member);
+        assert_eq!(claim.name_any(), "data-a-x7k2p");
+        assert_eq!(claim.metadata.owner_references, None);
+        assert!(!claim.labels().contains_key(volume::RELEASE), "Argo CD prunes what has it and no owner");
+        assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=false");
+        assert_eq!(claim.spec.unwrap().storage_class_name.as_deref(), Some(""), "empty and not given are two things");
+        let owners = pod::pod(&cluster, &member, &BUILD).metadata.owner_references.unwrap();
+        assert_eq!((owners[0].kind.as_str(), owners[0].uid.as_str()), ("EtcdMember", "member-uid"));
+    }
+
+    /// Returns the endpoint and the target labels of a cluster's PodMonitor.
+    fn monitored(name: &str, asked: Value) -> (Value, Value) {
+        let mut cluster = cluster(json!({}));
+        cluster.metadata.name = Some(name.to_owned());
+        let asked: PodMonitor = serde_json::from_value(asked).unwrap();
+        let monitor = json!(monitor::pod_monitor(&cluster, &asked));
+        (monitor["spec"]["podMetricsEndpoints"][0].clone(), monitor["spec"]["podTargetLabels"].clone())
+    }
+
+    #[test]
+    fn metrics_keep_their_job_and_their_labels() {
+        let (endpoint, labels) = monitored("a", json!({}));
+        assert_eq!(endpoint, json!({"port": "metrics", "path": "/metrics"}));
+        assert_eq!(labels, json!([label::MEMBER, label::CLUSTER]));
+    }
+
+    /// The rules select jobs by `.*etcd.*`, and count the members of a job without `instance` and `pod`.
+    #[test]
+    fn etcds_own_rules_find_the_members_of_a_job_and_count_them_together() {
+        for (name, asked, job) in
+            [("a", json!({"job": "etcd/a"}), json!("etcd/a")), ("my-etcd", json!({}), Value::Null)]
+        {
+            let (endpoint, labels) = monitored(name, asked);
+            assert_eq!((&endpoint["relabelings"][0]["replacement"], &labels), (&job, &json!([label::CLUSTER])));
+            let member = json!([{"sourceLabels": ["pod"], "targetLabel": "quorate_io_member"}]);
+            assert_eq!(endpoint["metricRelabelings"], member);
+        }
+    }
+
+    /// Returns the command line and the environment of a container that uses this store.
+    fn errand(store: Value, worker: Value) -> (Vec<String>, Value) {
+        let mut errand = Errand::new("take");
+        errand.store(&serde_json::from_value(store).unwrap(), "ns", "a");
+        let container = errand.container("worker:1", &serde_json::from_value(worker).unwrap());
+        (container.args.unwrap(), json!(container.env))
+    }
+
+    #[test]
+    fn a_store_gets_only_options_from_the_resource() {
+        let option = |store: Value, key: &str| {
+            let start = format!("--store-option={key}=");
+            errand(store, json!({})).0.iter().find_map(|flag| Some(flag.strip_prefix(&start)?.to_owned()))
+        };
+        // Amazon's identity service sets the region in the pod's environment.
+        assert_eq!(option(json!({"s3": {"bucket": "b"}}), "aws_region"), None);
+        assert_eq!(option(json!({"s3": {"bucket": "b", "region": "r"}}), "aws_region").as_deref(), Some("r"));
+        for (given, is_in_host, endpoint) in [
+            ("https://s3.test:9000", false, "https://s3.test:9000"),
+            ("https://s3.test:9000", true, "https://b.s3.test:9000"),
+            ("https://b.s3.test:9000", true, "https://b.s3.test:9000"),
+            ("https://big.test", true, "https://b.big.test"),
+            // Names that the service knows as other names of the bucket.
+            ("https://b:9000", true, "https://b:9000"),
+            ("https://eu.b.test", true, "https://eu.b.test"),
+        ] {
+            let store = json!({"s3": {"bucket": "b", "endpoint": given, "virtualHostedStyle": is_in_host}});
+            assert_eq!(option(store, "aws_endpoint").as_deref(), Some(endpoint));
+        }
+        let azure =
+            json!({"azure": {"account": "a", "container": "c", "endpoint": "https://a.blob.core.usgovcloudapi.net"}});
+        let endpoint = option(azure, "azure_storage_endpoint");
+        assert_eq!(endpoint.as_deref(), Some("https://a.blob.core.usgovcloudapi.net"));
+    }
+
+    #[test]
+    fn a_worker_reaches_its_store_through_a_proxy() {
+        let proxy = json!([{"name": "HTTPS_PROXY", "value": "http://proxy.test:3128"}]);
+        assert_eq!(errand(json!({"s3": {"bucket": "b"}}), json!({"extraEnv": proxy})).1, proxy);
+        // Each name may be there once.
+        let token = json!([{"name": "AWS_SESSION_TOKEN", "value": "t"}]);
+        let store = json!({"s3": {"bucket": "b", "credentialsSecret": "keys"}});
+        let names = errand(store, json!({"extraEnv": token})).1;
+        let names: Vec<&Value> = names.as_array().unwrap().iter().map(|variable| &variable["name"]).collect();
+        assert_eq!(names, ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]);
+    }
+
+    #[test]
+    fn a_memory_medium_is_bounded_by_the_size() {
+        let pod = made(json!({"storage": {"medium": "Memory", "size": "2Gi"}}));
+        assert_eq!(
+            pod["spec"]["volumes"][0],
+            json!({"name": "data", "emptyDir": {"medium": "Memory", "sizeLimit": "2Gi"}})
+        );
+    }
+
+    #[test]
+    fn a_member_serves_while_clients_learn_that_it_stops() {
+        for (given, seconds) in [(30, json!(3)), (6, json!(2)), (2, Value::Null)] {
+            let pod = made(json!({"podTemplate": {"terminationGracePeriodSeconds": given}}));
+            assert_eq!(pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"], seconds, "of {given}");
+        }
+    }
+
+    #[test]
+    fn clients_reach_voters_alone_and_members_each_other_before_they_are_ready() {
+        let cluster = cluster(json!({}));
+        let client = services::client(&cluster).spec.unwrap();
+        assert_eq!(client.selector.unwrap()[label::VOTER], "true");
+        let peers = services::peers(&cluster).spec.unwrap();
+        assert_eq!((peers.cluster_ip.as_deref(), peers.publish_not_ready_addresses), (Some("None"), Some(true)));
+        assert!(!peers.selector.unwrap().contains_key(label::VOTER));
+    }
+
+    #[test]
+    fn a_service_has_both_ip_versions_only_if_the_resource_asks_for_them() {
+        let policy = |client: Value| {
+            let cluster = cluster(json!({"services": {"client": client}}));
+            services::client(&cluster).spec.unwrap().ip_family_policy
+        };
+        assert_eq!(policy(json!({})), None);
+        assert_eq!(policy(json!({"ipFamilyPolicy": "PreferDualStack"})).as_deref(), Some("PreferDualStack"));
+    }
+
+    #[test]
+    fn the_budget_keeps_a_quorum_of_the_larger_of_the_current_and_wanted_sizes() {
+        for (wanted, voting, floor) in [(3, 3, 2), (1, 5, 3), (5, 3, 3), (1, 1, 1), (2, 2, 2)] {
+            let budget = services::budget(&cluster(json!({"replicas": wanted})), voting, 0, false);
+            let found = serde_json::to_value(budget.spec.unwrap().min_available).unwrap();
+            assert_eq!(found, json!(floor), "{wanted} wanted, {voting} voting");
+        }
+    }
+
+    #[test]
+    fn no_pod_is_evicted_while_each_has_data_that_would_go_with_it() {
+        let cluster = cluster(json!({"replicas": 3, "disruption": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}}));
+        let budget = serde_json::to_value(services::budget(&cluster, 3, 2, true)).unwrap();
+        assert_eq!(budget["spec"]["minAvailable"], 3);
+        assert_eq!(budget["spec"]["unhealthyPodEvictionPolicy"], "IfHealthyBudget");
+    }
+
+    fn spanning(how: Value) -> EtcdCluster {
+        let mut bootstrap = json!({
+            "peerUrl": "https://$(MEMBER).east.example.test:2380",
+            "clientUrl": "https://$(MEMBER).east.example.test:2379",
+            "members": ["east-1"],
+        });
+        bootstrap.as_object_mut().unwrap().extend(how.as_object().unwrap().clone());
+        cluster(json!({"replicas": 1, "bootstrap": {"spanning": bootstrap}}))
+    }
+
+    #[test]
+    fn first_members_of_a_spanning_cluster_get_flags_to_find_the_others() {
+        let list = "east-1=https://east-1.east.example.test:2380,west-1=https://west-1.west.example.test:2380";
+        for (how, expected) in [
+            (
+                json!({"static": {"initialCluster": list, "token": "t"}}),
+                json!([
+                    {"name": "ETCD_INITIAL_CLUSTER", "value": list},
+                    state("ETCD_INITIAL_CLUSTER_STATE"),
+                    {"name": "ETCD_INITIAL_CLUSTER_TOKEN", "value": "t"},
+                ]),
+            ),
+            (
+                json!({"discovery": {"url": "https://discovery.test/t"}}),
+                json!([{"name": "ETCD_DISCOVERY", "value": "https://discovery.test/t"}]),
+            ),
+            (
+                json!({"dns": {"domain": "example.test", "token": "t"}}),
+                json!([
+                    {"name": "ETCD_DISCOVERY_SRV", "value": "example.test"},
+                    {"name": "ETCD_INITIAL_CLUSTER_STATE", "value": "new"},
+                    {"name": "ETCD_INITIAL_CLUSTER_TOKEN", "value": "t"},
+                ]),
+            ),
+        ] {
+            let cluster = spanning(how);
+            let mut member = member::founding(&cluster, cluster.spec.spanning().unwrap(), "east-1");
+            let first = serde_json::to_value(pod::pod(&cluster, &member, &BUILD)).unwrap();
+            let variables = first["spec"]["containers"][0]["env"].as_array().unwrap();
+            assert_eq!(variables[0], json!({"name": "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "value": "true"}));
+            assert_eq!(variables[1..], *expected.as_array().unwrap());
+            let advertised = "--initial-advertise-peer-urls=https://east-1.east.example.test:2380";
+            assert!(flags(&first).iter().any(|flag| flag == advertised), "{first:#}");
+            // After its first start, the member is like any other.
+            member.spec.begins = Begins::Joined;
+            let later = serde_json::to_value(pod::pod(&cluster, &member, &BUILD)).unwrap();
+            assert_eq!(later["spec"]["containers"][0]["env"][2]["value"], "existing");
+            assert_eq!(intent(&first), intent(&later));
+        }
+    }
+
+    #[test]
+    fn the_budget_of_a_part_of_a_cluster_leaves_the_whole_a_quorum() {
+        let cluster = cluster(json!({"replicas": 1}));
+        for (own, elsewhere, floor) in [(1, 2, 0), (2, 1, 1), (3, 2, 1), (3, 0, 2)] {
+            let budget = serde_json::to_value(services::budget(&cluster, own, elsewhere, false)).unwrap();
+            assert_eq!(budget["spec"]["minAvailable"], floor, "{own} here and {elsewhere} elsewhere");
+        }
+    }
+
+    #[test]
+    fn data_with_authentication_is_refused_where_the_operator_has_no_certificate() {
+        let arguments = |client: &str| {
+            let cluster = cluster(json!({"tls": {"client": {"mode": client}}}));
+            let store = json!({"store": {"volume": {"claimName": "c"}, "prefix": ""}});
+            let source = origin::Source::of(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
+            origin::errand(&From::Backup(Box::new(source)), &seed(&cluster)).unwrap().0.arguments
+        };
+        let flag = "--refuse-authentication".to_owned();
+        assert!(arguments("Disabled").contains(&flag) && !arguments("Auto").contains(&flag));
+    }
+
+    /// The container that fetched the data runs again when the node restarts. The user may have deleted the Secrets by then.
+    #[test]
+    fn a_restored_member_starts_again_without_the_secrets_of_its_backup() {
+        let cluster = cluster(json!({}));
+        let origin = json!({"store": {"s3": {"bucket": "b", "credentialsSecret": "keys", "caSecret": "ca"}},
+        "encryption": {"identitySecret": "identity"}});
+        let source = origin::Source::of(&serde_json::from_value(origin).unwrap(), &cluster, None).unwrap();
+        let from = From::Backup(Box::new(source));
+        let pod = pod::pod(&cluster, &seed(&cluster), &pod::Build { from: &from, ..BUILD });
+        let pod = serde_json::to_value(pod).unwrap();
+        let variables = pod["spec"]["initContainers"][0]["env"].as_array().unwrap().iter();
+        let volumes = pod["spec"]["volumes"].as_array().unwrap().iter();
+        let keys = variables.map(|variable| &variable["valueFrom"]["secretKeyRef"]).filter(|key| key["name"] == "keys");
+        let is_of_backup = |secret: &&Value| secret["secretName"] == "ca" || secret["secretName"] == "identity";
+        let files = volumes.map(|volume| &volume["secret"]).filter(is_of_backup);
+        let optional: Vec<&Value> = keys.chain(files).map(|secret| &secret["optional"]).collect();
+        assert_eq!(optional, [&json!(true); 5]);
+    }
+
+    #[test]
+    fn a_restores_data_is_fetched_where_and_as_the_member_will_run() {
+        let toleration = |key: &str| json!({"key": key, "operator": "Exists"});
+        let cluster = cluster(json!({"podTemplate": {
+        "labels": {"team": "storage"}, "nodeSelector": {"disk": "fast"}, "tolerations": [toleration("etcd")],
+        "antiAffinity": "Required", "securityContext": {"runAsUser": 1000, "fsGroup": 1000}}}));
+        let restore: EtcdRestore = serde_json::from_value(json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore",
+        "metadata": {"name": "r", "namespace": "ns", "uid": "restore-uid"},
+        "spec": {"clusterName": "a", "origin": {"store": {"s3": {"bucket": "b"}}, "worker": {
+            "serviceAccountName": "reader", "labels": {"azure.workload.identity/use": "true"}, "annotations": {"note": "x"},
+            "nodeSelector": {"zone": "z"}, "tolerations": [toleration("batch")], "priorityClassName": "high"}}}}))
+    .unwrap();
+        let source = origin::Source::of(&restore.spec.origin, &cluster, None).unwrap();
+        let first = member::first_under(&cluster, "restore-uid");
+        let build = pod::Build { from: &From::Backup(Box::new(source.clone())), ..BUILD };
+        let member = serde_json::to_value(pod::pod(&cluster, &first, &build)).unwrap();
+        let job = serde_json::to_value(job::fetch(&restore, &cluster, &first, source, BUILD.worker_image)).unwrap();
+        let before = &job["spec"]["template"];
+        for field in ["serviceAccountName", "nodeSelector", "tolerations", "priorityClassName", "securityContext"] {
+            assert!(!member["spec"][field].is_null(), "{field} of {member:#}");
+            assert_eq!(before["spec"][field], member["spec"][field], "{field}");
+        }
+        assert_eq!(before["spec"]["containers"], member["spec"]["initContainers"]);
+        assert_eq!(before["spec"]["containers"][0]["env"], json!([state("QUORATE_MEMBER_STATE")]));
+        assert_eq!(before["spec"]["nodeSelector"], json!({"disk": "fast", "zone": "z"}));
+        assert_eq!(before["metadata"]["annotations"], json!({"note": "x"}));
+        assert_eq!(before["metadata"]["labels"]["azure.workload.identity/use"], "true");
+        for label in ["azure.workload.identity/use", "team"] {
+            assert_eq!(before["metadata"]["labels"][label], member["metadata"]["labels"][label], "{label}");
+        }
+        // The pod must not receive clients, and it may run on the node of an old member.
+        assert_eq!(before["metadata"]["labels"][label::CLUSTER], Value::Null);
+        assert_eq!(before["spec"]["affinity"], json!({}));
+        let claim = volume::claim_under(&restore, &cluster, &first).unwrap();
+        assert_eq!(before["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], json!(claim.name_any()));
+        assert!(volume::goes_with_restore(&claim) && !volume::goes_with_restore(&volume::claim(&cluster, &first)));
+    }
+}

@@ -187,3 +187,289 @@ pub fn unforce(world: &World, _: &View) -> Option<Decision> {
     let situation = recovering(format!("{} serves alone, and restarts as a normal member", forced.name_any()));
     Some(if pod::is_leaving(forced) { situation.waiting() } else { situation.with(delete_pod(forced)) })
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
+
+    use jiff::SignedDuration;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use crate::crd::condition::{self, Reason};
+    use crate::crd::member::Begins;
+    use crate::crd::status::Phase;
+    use crate::desired::pod::is_forced;
+    use crate::observe::{Etcd, Silence};
+    use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
+    use crate::plan::next;
+    use crate::plan::step::{Decision, Step};
+    use crate::status;
+
+    /// Returns a cluster of three in which two members have failed permanently, and the ids of all three.
+    fn lost() -> (Sim, Vec<u64>) {
+        let mut sim = Sim::settled(3);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        sim.down = ids[1..].to_vec();
+        sim.breathe();
+        (sim, ids)
+    }
+
+    fn consent(sim: &mut Sim, text: &str) {
+        sim.cluster.spec.recovery = Some(serde_json::from_value(json!({"consent": text})).unwrap());
+    }
+
+    /// Reconciles with these faults until the cluster runs again.
+    fn run(sim: &mut Sim, faults: impl IntoIterator<Item = Fault>) -> Decision {
+        let mut faults = faults.into_iter();
+        for _ in 0..200 {
+            sim.breathe();
+            let decision = sim.reconcile(faults.next().unwrap_or(Fault::None));
+            let forced = sim.pods.values().filter(|pod| is_forced(pod)).count();
+            assert!(forced == 0 || sim.rows.len() == 1 || !sim.kinds().contains(&"Elect"), "grows while it is forced");
+            if decision.situation.phase == Phase::Running {
+                return decision;
+            }
+        }
+        panic!("it never ends: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn without_consent_a_lost_quorum_stays_and_the_message_names_the_consent() {
+        let (mut sim, _) = lost();
+        let (before, away) = (sim.done.len(), sim.now);
+        for text in [None, Some("yes"), Some("c1"), Some("c2-1"), Some("c1-2")] {
+            text.inspect(|text| consent(&mut sim, text));
+            for _ in 0..60 {
+                sim.breathe();
+                let decision = sim.reconcile(Fault::None);
+                assert_eq!((decision.step, decision.situation.reason), (None, Reason::QuorumLost));
+                // In the first seconds, all members may only be restarting.
+                let is_lasting = sim.now >= away + SignedDuration::from_secs(31);
+                let message = decision.situation.message;
+                assert_eq!(message.contains("spec.recovery.consent to \"c1-1\""), is_lasting, "{message}");
+            }
+        }
+        assert_eq!(sim.done.len(), before);
+    }
+
+    #[test]
+    fn with_consent_the_survivor_with_the_newest_log_restarts_the_cluster() {
+        let mut sim = Sim::settled(5);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        sim.down = ids[2..].to_vec();
+        sim.committed.insert(ids[1], 1500);
+        let survivor = sim.name_of(ids[1]);
+        consent(&mut sim, &format!("{CLUSTER_ID:x}-1"));
+        sim.breathe();
+        // A quorum that was lost only a moment ago may come back by itself.
+        assert_eq!(sim.reconcile(Fault::None).step, None);
+        run(&mut sim, []);
+        assert!(sim.done.contains(&Step::Elect { member: survivor.clone() }));
+        assert_eq!(sim.rows.len(), 5);
+        let left: Vec<u64> = sim.rows.iter().map(|row| row.id).filter(|id| ids.contains(id)).collect();
+        assert_eq!(left, [ids[1]]);
+        // The volumes of the replaced members are kept.
+        assert_eq!(sim.volumes.len(), 9);
+        let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
+        assert_eq!((recovery.number, recovery.survivor, recovery.is_done), (1, survivor, true));
+    }
+
+    /// A member that has voted for a lost candidate has a higher term than one that the candidate didn't reach.
+    #[test]
+    fn a_survivor_with_more_entries_is_preferred_to_one_with_a_higher_term() {
+        let mut sim = Sim::settled(5);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        sim.down = ids[2..].to_vec();
+        sim.committed.insert(ids[0], 1500);
+        consent(&mut sim, "c1-1");
+        sim.breathe();
+        sim.reconcile(Fault::None);
+        sim.now += SignedDuration::from_secs(60);
+        let mut world = sim.world();
+        let Etcd::Silent(silence) = &mut world.etcd else { panic!("a quorum answers") };
+        silence.answers.get_mut(&ids[1]).unwrap().term += 1;
+        assert_eq!(next(&world).step, Some(Step::Elect { member: sim.name_of(ids[0]) }));
+    }
+
+    /// The removed members would form a quorum with their old data while the survivor restarts.
+    #[test]
+    fn members_that_a_recovery_has_removed_never_start_again() {
+        let (mut sim, ids) = lost();
+        let removed: Vec<String> = ids[1..].iter().map(|id| sim.name_of(*id)).collect();
+        consent(&mut sim, "c1-1");
+        while sim.rows.len() > 1 {
+            sim.breathe();
+            sim.reconcile(Fault::None);
+        }
+        for _ in 0..60 {
+            assert!(removed.iter().all(|name| !sim.pods.contains_key(name)), "{:?}", sim.kinds());
+            sim.reconcile(Fault::None);
+            sim.breathe();
+        }
+        assert_eq!(sim.rows.len(), 3);
+    }
+
+    #[test]
+    fn a_consent_is_used_once() {
+        let (mut sim, _) = lost();
+        consent(&mut sim, "c1-1");
+        run(&mut sim, []);
+        sim.down = sim.rows[1..].iter().map(|row| row.id).collect();
+        let (before, away) = (sim.done.len(), sim.now);
+        for _ in 0..60 {
+            sim.breathe();
+            let decision = sim.reconcile(Fault::None);
+            assert_eq!((decision.step, decision.situation.reason), (None, Reason::QuorumLost));
+            let is_lasting = sim.now >= away + SignedDuration::from_secs(31);
+            let message = decision.situation.message;
+            assert_eq!(message.contains("\"c1-2\" (it says \"c1-1\""), is_lasting, "{message}");
+        }
+        assert_eq!(sim.done.len(), before);
+    }
+
+    #[test]
+    fn consent_does_nothing_while_there_is_a_quorum() {
+        let mut sim = Sim::settled(3);
+        consent(&mut sim, "c1-1");
+        let before = sim.done.len();
+        let decision = run(&mut sim, []);
+        assert!(decision.situation.message.contains("spec.recovery is not needed"), "{}", decision.situation.message);
+        assert_eq!(sim.done.len(), before);
+    }
+
+    /// The network between the operator and the leader or all members fails, but not the one between the members and their clients.
+    #[test]
+    fn consent_does_nothing_while_the_operator_alone_can_not_reach_a_member() {
+        for (replicas, is_cut_off) in [(2, false), (3, false), (3, true)] {
+            let mut sim = Sim::settled(replicas);
+            consent(&mut sim, "c1-1");
+            for _ in 0..3 {
+                sim.now += SignedDuration::from_secs(60);
+                let mut world = sim.world();
+                match &mut world.etcd {
+                    etcd if is_cut_off => *etcd = Etcd::Silent(Silence { is_cut_off, ..Silence::default() }),
+                    Etcd::Seen(view) => drop(view.answers.remove(&sim.leader)),
+                    _ => panic!("no quorum answers"),
+                }
+                let decision = next(&world);
+                assert_eq!((&decision.step, decision.situation.reason), (&None, Reason::MembersUnreachable));
+                let status = status::of(&world, &decision);
+                let is_available = |one: &Condition| one.type_ == condition::AVAILABLE && one.status == "True";
+                assert!(status.conditions.iter().any(is_available), "{status:?}");
+                sim.cluster.status = Some(status);
+            }
+        }
+    }
+
+    #[test]
+    fn members_that_neither_the_operator_nor_kubernetes_sees_have_lost_their_quorum() {
+        let mut sim = Sim::settled(3);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        ids.iter().for_each(|id| sim.loses_its_node(*id));
+        let mut world = sim.world();
+        world.etcd = Etcd::Silent(Silence { is_cut_off: true, ..Silence::default() });
+        let situation = next(&world).situation;
+        assert_eq!((situation.phase, situation.reason), (Phase::Unavailable, Reason::QuorumLost));
+        assert!(situation.message.contains("Kubernetes considers no pod ready"), "{}", situation.message);
+    }
+
+    #[test]
+    fn a_survivor_whose_claim_was_deleted_begins_anew_with_its_disk() {
+        let (mut sim, ids) = lost();
+        sim.keeps_disks = true;
+        let survivor = sim.name_of(ids[0]);
+        let members: Vec<String> = sim.records.keys().cloned().collect();
+        sim.delete_claims(&members);
+        consent(&mut sim, "c1-1");
+        run(&mut sim, []);
+        assert!(sim.done.contains(&Step::Elect { member: survivor.clone() }));
+        let claim = &sim.volumes[&format!("data-{survivor}")];
+        assert_eq!(claim.metadata.deletion_timestamp, None);
+    }
+
+    #[test]
+    fn a_quorum_that_returns_during_a_recovery_continues_unchanged() {
+        let (mut sim, ids) = lost();
+        consent(&mut sim, "c1-1");
+        while !sim.kinds().contains(&"Elect") {
+            sim.breathe();
+            sim.reconcile(Fault::None);
+        }
+        sim.down.clear();
+        run(&mut sim, []);
+        assert_eq!(sim.rows.iter().map(|row| row.id).collect::<Vec<_>>(), ids);
+    }
+
+    #[test]
+    fn if_no_member_answers_the_user_names_the_survivor() {
+        let (mut sim, ids) = lost();
+        sim.down.clone_from(&ids);
+        consent(&mut sim, "c1-1");
+        let mut messages = Vec::new();
+        for _ in 0..60 {
+            sim.breathe();
+            messages.push(sim.reconcile(Fault::None).situation.message);
+        }
+        assert!(messages.last().unwrap().contains("name the survivor in spec.recovery.survivor"), "{messages:?}");
+        let name = sim.name_of(ids[2]);
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some("a-other".to_owned());
+        assert!(sim.reconcile(Fault::None).situation.message.contains("a-other is no member with data"));
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(name.clone());
+        sim.reconcile(Fault::None);
+        assert_eq!(sim.done.last(), Some(&Step::Elect { member: name }));
+    }
+
+    #[test]
+    fn a_survivor_whose_disk_fails_makes_way_for_another_one() {
+        let (mut sim, ids) = lost();
+        let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
+        consent(&mut sim, "c1-1");
+        while !sim.kinds().contains(&"Elect") {
+            sim.breathe();
+            sim.reconcile(Fault::None);
+        }
+        sim.volumes.remove(&format!("data-{}", names[0]));
+        let mut message = String::new();
+        for _ in 0..20 {
+            sim.breathe();
+            message = sim.reconcile(Fault::None).situation.message;
+        }
+        assert!(message.contains("name another survivor in spec.recovery.survivor"), "{message}");
+        assert!(message.contains(&names[1]) && message.contains(&names[2]), "{message}");
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
+        sim.down.clear();
+        run(&mut sim, []);
+        let left: Vec<u64> = sim.rows.iter().map(|row| row.id).filter(|id| ids.contains(id)).collect();
+        assert_eq!((sim.rows.len(), left), (3, vec![ids[1]]));
+        let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
+        assert_eq!((recovery.number, &recovery.survivor, recovery.is_done), (1, &names[1], true));
+    }
+
+    #[test]
+    fn only_one_survivor_stays_when_the_user_names_another_one() {
+        let (mut sim, ids) = lost();
+        let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
+        for name in &names[..2] {
+            sim.records.get_mut(name).unwrap().spec.begins = Begins::Recovering;
+        }
+        consent(&mut sim, "c1-1");
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
+        assert_eq!(sim.reconcile(Fault::None).step, Some(Step::Disarm { member: names[0].clone() }));
+    }
+
+    proptest! {
+        #[test]
+        fn an_operator_that_ends_anywhere_still_recovers_once(
+            faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::Before), Just(Fault::After)], 0..80),
+        ) {
+            let (mut sim, ids) = lost();
+            consent(&mut sim, "c1-1");
+            run(&mut sim, faults);
+            prop_assert_eq!(sim.rows.len(), 3);
+            prop_assert!(sim.rows.iter().any(|row| row.id == ids[0]));
+            prop_assert_eq!(sim.cluster.status.as_ref().unwrap().recovery.as_ref().unwrap().number, 1);
+        }
+    }
+}

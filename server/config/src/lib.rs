@@ -36,10 +36,3 @@ pub use resolved::{
 };
 pub use threads::threads;
 pub use url::{Scheme, Url};
-
-#[cfg(test)]
-mod command_test;
-#[cfg(test)]
-mod file_test;
-#[cfg(test)]
-mod resolve_test;

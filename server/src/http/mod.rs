@@ -29,5 +29,3 @@ pub mod waiting;
 
 #[cfg(test)]
 pub mod held;
-#[cfg(test)]
-mod listener_test;

@@ -45,3 +45,134 @@ impl Error {
         }
     }
 }
+
+/// Compares the messages with which a member ends with the table in docs/recovery.md.
+#[cfg(test)]
+mod tests {
+    const MAIN: &str = include_str!("../../main.rs");
+
+    /// All errors whose messages can be the reason of an end, each with its source. Other errors are only the cause of one of these.
+    const ERRORS: [(&str, &str); 14] = [
+        ("auth::Error", include_str!("../../http/client/auth/jwt.rs")),
+        ("bootstrap::Error", include_str!("../../bootstrap/error.rs")),
+        ("data_folder::Error", include_str!("../../data_folder.rs")),
+        ("discovery::keys::Error", include_str!("../../bootstrap/discovery/keys.rs")),
+        ("discovery::url::Error", include_str!("../../bootstrap/discovery/url.rs")),
+        ("listener::Error", include_str!("../../http/listener.rs")),
+        ("node::Error", include_str!("../error.rs")),
+        ("raft::StartError", include_str!("../../raft/start.rs")),
+        ("recovery::Error", include_str!("../../recovery/error.rs")),
+        ("security::Error", include_str!("../security.rs")),
+        ("srv::Error", include_str!("../../bootstrap/srv.rs")),
+        ("static_list::Error", include_str!("../../bootstrap/static_list.rs")),
+        ("telemetry::Error", include_str!("../../telemetry/mod.rs")),
+        ("traces::Error", include_str!("../../telemetry/traces/mod.rs")),
+    ];
+
+    /// Other files with texts that the page quotes.
+    const QUOTED: [&str; 6] = [
+        include_str!("../../../config/src/args.rs"),
+        include_str!("../../../config/src/error.rs"),
+        include_str!("../../../wal/src/error.rs"),
+        include_str!("../../bootstrap/join.rs"),
+        include_str!("../../jobs/corruption/initial.rs"),
+        include_str!("../../raft/rejoin.rs"),
+    ];
+
+    /// Messages without a row: only a test can cause the first one, and the second one is for subcommands, which aren't members.
+    const UNEXPLAINED: [&str; 2] = ["a log is already open in this process", "the program failed"];
+
+    /// Returns a source without its tests, and with strings that were continued on the next line in one piece.
+    fn product(source: &str) -> String {
+        let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let mut pieces = code.split("\\\n");
+        let first = pieces.next().unwrap_or_default().to_owned();
+        pieces.fold(first, |joined, piece| joined + piece.trim_start())
+    }
+
+    /// Returns the strings that follow a text in a source.
+    fn strings(source: &str, text: &str) -> Vec<String> {
+        let code = product(source);
+        let found = code.split(text).skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"'));
+        found.filter_map(|found| Some(found[..found.find('"')?].to_owned())).collect()
+    }
+
+    /// Returns the types of the errors whose messages an error passes on as its own.
+    fn passed_on(source: &str) -> Vec<&str> {
+        let variants = source.split("#[error(transparent)]").skip(1);
+        variants.filter_map(|variant| variant.split(['(', ')', ' ']).find(|word| word.contains("::"))).collect()
+    }
+
+    /// Returns the texts in the rows of the table, each as the pieces between its placeholders, such as `...` and `ID`.
+    fn rows() -> Vec<Vec<String>> {
+        let page = std::fs::read_to_string("../docs/recovery.md").unwrap();
+        let (_, section) = page.split_once("\n## Why a member ends by itself\n").unwrap();
+        let cells = section.lines().filter_map(|line| match line.split(" | ").collect::<Vec<_>>()[..] {
+            [code, text, _] if code.ends_with(|letter: char| letter.is_ascii_digit()) => Some(text),
+            _ => None,
+        });
+        cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(pieces).collect()
+    }
+
+    fn pieces(text: &str) -> Vec<String> {
+        let is_value = |word: &&str| word.trim_end_matches(',').bytes().all(|letter| letter.is_ascii_uppercase());
+        let words: Vec<&str> = text.split(' ').collect();
+        let between: Vec<String> = words.split(is_value).map(|words| words.join(" ")).collect();
+        let pieces = between.iter().flat_map(|text| text.split("...")).map(str::trim);
+        pieces.filter(|piece| !piece.is_empty()).map(str::to_owned).collect()
+    }
+
+    fn has(text: &str, pieces: &[String]) -> bool {
+        pieces.iter().all(|piece| text.contains(piece))
+    }
+
+    /// Returns whether a row explains a message. The row for wrong settings is for all messages that name a flag. After a loss of data,
+    /// `--force-new-cluster` is advice and no setting to correct, so such a message needs another row.
+    fn explains(row: &[String], message: &str) -> bool {
+        let is_for_settings = row == ["--"];
+        has(message, row) && !(is_for_settings && message.contains("--force-new-cluster"))
+    }
+
+    #[test]
+    fn each_error_that_ends_a_member_has_a_row() {
+        let rows = rows();
+        let errors = ERRORS.iter().flat_map(|(_, source)| strings(source, "#[error("));
+        for message in errors.chain(strings(MAIN, "fatal = true,")) {
+            // Some messages consist only of values.
+            let is_text = message.split(['{', '}']).step_by(2).any(|text| text.contains(char::is_alphabetic));
+            let is_explained =
+                rows.iter().any(|row| explains(row, &message)) || UNEXPLAINED.contains(&message.as_str());
+            assert!(!is_text || is_explained, "docs/recovery.md doesn't explain {message:?}");
+        }
+    }
+
+    #[test]
+    fn the_list_of_errors_is_complete() {
+        for (name, source) in ERRORS {
+            for inner in passed_on(source) {
+                let is_listed = ERRORS.iter().any(|(listed, _)| *listed == inner);
+                assert!(is_listed, "{name} passes on the messages of {inner}: add that to the list");
+            }
+        }
+        assert_eq!(
+            passed_on("#[error(transparent)]\n    A(#[from] a::Error),\n    #[error(\"b\")]\n    B,"),
+            ["a::Error"]
+        );
+    }
+
+    #[test]
+    fn each_row_quotes_the_server() {
+        let errors = ERRORS.map(|(_, source)| source);
+        let sources: Vec<String> = errors.into_iter().chain(QUOTED).chain([MAIN]).map(product).collect();
+        for row in rows() {
+            assert!(sources.iter().any(|source| has(source, &row)), "no message has {row:?}");
+        }
+    }
+
+    #[test]
+    fn placeholders_separate_the_pieces_of_a_text() {
+        assert_eq!(pieces("member ID has N, as the file"), ["member", "has", "as the file"]);
+        assert_eq!(pieces("... is damaged at byte ..."), ["is damaged at byte"]);
+        assert_eq!(pieces("--..."), ["--"]);
+    }
+}

@@ -3,15 +3,11 @@
 
 mod announce;
 mod error;
-#[cfg(test)]
-mod error_test;
 pub mod fallback;
 pub(crate) mod host;
 mod observers;
 mod open;
 mod parts;
-#[cfg(test)]
-mod secret_test;
 mod security;
 mod settings;
 mod sockets;

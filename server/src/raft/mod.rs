@@ -43,8 +43,6 @@ mod membership;
 mod network;
 mod observer;
 mod other_logs;
-#[cfg(test)]
-mod peer_test;
 mod promotion;
 mod propose;
 mod quorum;
@@ -60,8 +58,6 @@ mod snapshot_send;
 mod start;
 mod state_machine;
 mod status;
-#[cfg(test)]
-mod storage_test;
 mod strict;
 mod timing;
 #[cfg(test)]

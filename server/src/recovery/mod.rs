@@ -27,8 +27,6 @@ mod running;
 mod salvage;
 mod scrub;
 mod start;
-#[cfg(test)]
-mod start_test;
 
 use std::path::Path;
 

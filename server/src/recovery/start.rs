@@ -221,3 +221,358 @@ impl<H: Host> Recovery<'_, H> {
         raft::Timing::of(self.config)
     }
 }
+
+/// Tests of a start on real files.
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::UnixListener;
+
+    use crate::data_folder::{DataFolder, Loss};
+    use crate::dial::Dial;
+    use crate::full_disk::Patience;
+    use crate::identity::Identity;
+    use crate::metrics::Metrics;
+    use crate::node::host::Host;
+    use crate::node::test_config;
+    use crate::position::Position;
+    use crate::recovery::inspect::{Found, Remains, newest_members};
+    use crate::recovery::{Error, Opened, Recovery, Start};
+    use crate::store::apply;
+    use crate::{bootstrap, wal};
+
+    const FORCE: &str = "--force-new-cluster";
+    const NO_FORCE: &str = "--force-new-cluster=false";
+
+    /// Does `work` as a process with some flags, which are separated by spaces.
+    async fn with_recovery<T>(
+        folder: &DataFolder,
+        data_dir: &Path,
+        flags: &str,
+        work: impl AsyncFnOnce(&Recovery<'_, Host<'_>>) -> T,
+    ) -> T {
+        let data_dir = format!("--data-dir={}", data_dir.display());
+        let config =
+            test_config::config(&std::iter::once(data_dir.as_str()).chain(flags.split(' ')).collect::<Vec<_>>());
+        let (metrics, patience) = (Arc::new(Metrics::new(false)), Patience::new());
+        let host = Host { config: &config, metrics: &metrics, patience: &patience, sockets: None };
+        let recovery = Recovery { config: &config, folder, dial: &Dial::default(), host: &host };
+        // On the heap, because a test with several starts would overflow its stack.
+        tokio::time::timeout(Duration::from_secs(60), Box::pin(work(&recovery))).await.expect("the start ends")
+    }
+
+    async fn start(folder: &DataFolder, data_dir: &Path, flags: &str) -> Opened {
+        try_start(folder, data_dir, flags).await.unwrap()
+    }
+
+    async fn try_start(folder: &DataFolder, data_dir: &Path, flags: &str) -> Result<Opened, Error> {
+        with_recovery(folder, data_dir, flags, async |recovery| match recovery.start().await? {
+            Start::Member(opened) => Ok(*opened),
+            Start::Empty => {
+                let identified = bootstrap::begin(recovery.config, recovery.dial).await?;
+                recovery.create(identified.identity(), bootstrap::first_entry(&identified)?.as_slice()).await
+            }
+            Start::Removed => panic!("the member starts"),
+        })
+        .await
+    }
+
+    /// Returns what a member with a fault still has.
+    async fn remains(folder: &DataFolder, data_dir: &Path) -> Remains {
+        match with_recovery(folder, data_dir, NO_FORCE, async |recovery| recovery.inspect().await.unwrap()).await {
+            Found::Faulty(finding) => finding.remains.unwrap(),
+            Found::Nothing | Found::Whole(_) => panic!("the data has a fault"),
+        }
+    }
+
+    fn cut_all_segments(log: &Path) {
+        let files = std::fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
+        for segment in files.filter(|path| path.extension().is_some_and(|extension| extension == "wal")) {
+            std::fs::File::options().write(true).open(segment).unwrap().set_len(4096).unwrap();
+        }
+    }
+
+    fn remove_log(log: &Path) {
+        std::fs::remove_dir_all(log).unwrap();
+    }
+
+    /// Starts a new member and stops it after its store has applied `last`.
+    async fn run_through(last: Position, folder: &DataFolder, data_dir: &Path, flags: &str) -> Identity {
+        let Opened { wal, store, mut writer, identity, .. } = start(folder, data_dir, flags).await;
+        writer.apply(vec![apply::Entry { position: last, payload: apply::Payload::Blank }]).unwrap();
+        store.flush().unwrap();
+        wal.close().await.unwrap();
+        identity
+    }
+
+    #[tokio::test]
+    async fn a_member_without_a_usable_log_continues_with_its_store_if_an_administrator_consents() {
+        let cases = [(true, "the log of this member can't be used"), (false, "a part of the data folder is gone")];
+        for (is_cut, reason) in cases {
+            let damage = if is_cut { cut_all_segments } else { remove_log };
+            let dir = tempfile::tempdir().unwrap();
+            let folder = DataFolder::open(dir.path()).unwrap();
+            let (last, log) = (Position::new(3, 300), dir.path().join("member/wal"));
+            let identity = run_through(last, &folder, dir.path(), NO_FORCE).await;
+            damage(&log);
+            let refused = try_start(&folder, dir.path(), NO_FORCE).await.err().unwrap().to_string();
+            assert!(refused.contains(reason) && refused.contains("--force-new-cluster"), "{refused}");
+
+            for flag in [FORCE, FORCE, NO_FORCE] {
+                if flag == FORCE && folder.was_forced() {
+                    // The flag is still set when the log is lost again.
+                    damage(&log);
+                }
+                let Opened { wal, store, writer, identity: same, .. } = start(&folder, dir.path(), flag).await;
+                assert_eq!((store.applied(), same.member_id), (last, identity.member_id));
+                // Otherwise, the member couldn't write anything after its last entry.
+                assert!(wal.last() >= last && wal.state().unwrap().term >= last.term, "{:?}", wal.state());
+                wal.close().await.unwrap();
+                drop((store, writer));
+            }
+        }
+    }
+
+    /// Answers as another member that counts on this one.
+    async fn count_on(identity: Identity, listener: UnixListener) {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.unwrap());
+            }
+            let Identity { member_id, cluster_id } = identity;
+            let body = format!(r#"[{{"id":{member_id},"peerURLs":["http://localhost:2380"]}}]"#);
+            let head = format!("x-etcd-cluster-id: {cluster_id:x}\r\ncontent-length: {}", body.len());
+            stream.write_all(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_member_without_its_log_continues_alone_only_if_no_member_list_contains_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(dir.path()).unwrap();
+        let socket = dir.path().join("other");
+        let cluster = format!("--initial-cluster=default=http://localhost:2380,other=unix://{}", socket.display());
+        let identity = run_through(Position::new(1, 5), &folder, dir.path(), &cluster).await;
+        remove_log(&dir.path().join("member/wal"));
+
+        let forced = format!("{cluster} {FORCE}");
+        let other = tokio::spawn(count_on(identity, UnixListener::bind(&socket).unwrap()));
+        let refused = try_start(&folder, dir.path(), &forced).await.err().unwrap().to_string();
+        assert!(refused.contains("--force-new-cluster is refused"), "{refused}");
+        other.abort();
+        assert!(other.await.unwrap_err().is_cancelled());
+
+        // If the start ends before the member is the only one, it must not take part in the old cluster without its log.
+        with_recovery(&folder, dir.path(), &forced, async |recovery| {
+            let Found::Faulty(finding) = recovery.inspect().await.unwrap() else { panic!("the log is missing") };
+            recovery.salvage(&finding).await.unwrap();
+        })
+        .await;
+        assert_eq!(folder.loss().unwrap().unwrap().last, Position::new(1, 5));
+        start(&folder, dir.path(), &forced).await;
+        assert_eq!(folder.loss().unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn a_member_whose_cluster_runs_does_not_become_the_only_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(dir.path()).unwrap();
+        let socket = dir.path().join("other");
+        let cluster = format!("--initial-cluster=default=http://localhost:2380,other=unix://{}", socket.display());
+        let Opened { wal, store, writer, identity, .. } = start(&folder, dir.path(), &cluster).await;
+        wal.close().await.unwrap();
+        drop((store, writer));
+        // It can read, so there must be a quorum.
+        let other = tokio::spawn(count_on(identity, UnixListener::bind(&socket).unwrap()));
+        let refused = try_start(&folder, dir.path(), &format!("{cluster} {FORCE}")).await.err().unwrap().to_string();
+        assert!(refused.contains("--force-new-cluster is refused") && refused.contains("/other"), "{refused}");
+        other.abort();
+    }
+
+    /// Release 0.1 recorded only that there was a log.
+    #[tokio::test]
+    async fn a_damaged_log_of_an_earlier_release_can_be_continued_too() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(dir.path()).unwrap();
+        let identity = run_through(Position::new(1, 5), &folder, dir.path(), NO_FORCE).await;
+        cut_all_segments(&dir.path().join("member/wal"));
+        std::fs::write(dir.path().join("member/begun"), "").unwrap();
+        assert_eq!(start(&folder, dir.path(), FORCE).await.identity.member_id, identity.member_id);
+    }
+
+    #[tokio::test]
+    async fn a_member_that_waits_for_its_replacement_continues_alone_if_an_administrator_consents() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(dir.path()).unwrap();
+        let Opened { wal, store, writer, identity, .. } = start(&folder, dir.path(), NO_FORCE).await;
+        wal.close().await.unwrap();
+        drop((store, writer));
+        let loss = Loss {
+            reason: "its disk has lost the last writes".to_owned(),
+            cluster_id: identity.cluster_id,
+            former_id: identity.member_id,
+            id: 1,
+            is_readable: true,
+            is_final: true,
+            committed: Position::default(),
+            last: Position::default(),
+            peer_urls: Vec::new(),
+        };
+        folder.note_loss(&loss).unwrap();
+        let refused = try_start(&folder, dir.path(), NO_FORCE).await.err().unwrap().to_string();
+        assert!(refused.contains("--initial-cluster"), "{refused}");
+        // The second start continues after one that ended before it recorded that the member is the only one.
+        for _ in 0..2 {
+            folder.forget_forced().unwrap();
+            folder.note_loss(&loss).unwrap();
+            let forced = start(&folder, dir.path(), FORCE).await;
+            assert_eq!((forced.identity.member_id, forced.was_here), (identity.member_id, true));
+            assert_eq!(folder.loss().unwrap(), None);
+            forced.wal.close().await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_store_that_the_disk_cannot_read_is_rebuilt_from_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(dir.path()).unwrap();
+        let flag = NO_FORCE;
+        let Opened { wal, store, writer, .. } = start(&folder, dir.path(), flag).await;
+        wal.close().await.unwrap();
+        drop((store, writer));
+        let mut files = std::fs::read_dir(folder.store().join("rows-1")).unwrap().map(|entry| entry.unwrap().path());
+        let manifest = files.find(|path| path.to_string_lossy().contains("/MANIFEST-")).unwrap();
+        std::fs::remove_file(&manifest).unwrap();
+        // The kernel answers a read at the beginning of this file with an I/O error, as for a bad sector.
+        std::os::unix::fs::symlink("/proc/self/mem", &manifest).unwrap();
+        assert!(start(&folder, dir.path(), flag).await.was_here);
+    }
+
+    #[tokio::test]
+    async fn a_damaged_member_knows_its_last_entry_and_the_others_without_a_list() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, log) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
+        let other = format!("unix://{}/other", dir.path().display());
+        let list = format!("--initial-cluster=default=http://localhost:2380,other={other}");
+        let Opened { wal, .. } = start(&folder, dir.path(), &list).await;
+        // A running member does this.
+        folder.note_peers(std::slice::from_ref(&other));
+        let (last, (done, written)) = (Position::new(1, 2), wal::receipt());
+        let entry = wal::Entry { kind: wal::EntryKind::Normal, position: last, data: Default::default() };
+        wal.append(vec![entry], done).await.unwrap();
+        written.await.unwrap();
+        wal.close().await.unwrap();
+        // The store is empty, as after a crash before the first flush.
+        for (damage, last) in [(cut_all_segments as fn(&Path), last), (remove_log as fn(&Path), Position::default())] {
+            damage(&log);
+            let loss = remains(&folder, dir.path()).await;
+            assert_eq!((loss.last, loss.peer_urls), (last, vec![other.clone()]));
+        }
+        std::fs::remove_file(dir.path().join("member/peers")).unwrap();
+        let refused = try_start(&folder, dir.path(), NO_FORCE).await.err().unwrap().to_string();
+        assert!(refused.contains("start this member with --initial-cluster"), "{refused}");
+    }
+
+    /// The flag is still set. The lost end of the log had the change by which the member became the only one.
+    #[tokio::test]
+    async fn a_member_that_was_made_the_only_one_does_not_wait_for_the_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(dir.path()).unwrap();
+        let other = format!("unix://{}/other", dir.path().display());
+        let list = format!("--initial-cluster=default=http://localhost:2380,other={other}");
+        let Opened { wal, .. } = start(&folder, dir.path(), &list).await;
+        wal.close().await.unwrap();
+        folder.mark_forced().unwrap();
+        cut_all_segments(&dir.path().join("member/wal"));
+        let Opened { wal, store, .. } = start(&folder, dir.path(), &format!("{list} {FORCE}")).await;
+        assert_eq!(newest_members(Some(&wal), Some(&store)).unwrap().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_member_that_has_lost_its_log_and_its_ids_is_not_taken_for_a_new_one() {
+        for last in [Position::default(), Position::new(3, 300)] {
+            let dir = tempfile::tempdir().unwrap();
+            let (folder, flag) = (DataFolder::open(dir.path()).unwrap(), NO_FORCE);
+            let Opened { wal, identity, .. } = start(&folder, dir.path(), flag).await;
+            wal.close().await.unwrap();
+            if last.index > 0 {
+                run_through(last, &folder, dir.path(), flag).await;
+            }
+            remove_log(&dir.path().join("member/wal"));
+            std::fs::remove_file(dir.path().join("member/begun")).unwrap();
+            let refused = try_start(&folder, dir.path(), flag).await.err().unwrap().to_string();
+            assert!(refused.contains("a part of the data folder is gone"), "{refused}");
+
+            let forced = match try_start(&folder, dir.path(), FORCE).await {
+                Ok(opened) => Some((opened.store.applied(), opened.identity.member_id)),
+                _ => None,
+            };
+            // An empty store has nothing to continue with.
+            assert_eq!(forced, (last.index > 0).then_some((last, identity.member_id)));
+        }
+    }
+
+    /// Returns the flag for a cluster of two, whose other member doesn't run.
+    fn beside_silent_member(dir: &Path) -> String {
+        format!("--initial-cluster=default=http://localhost:2380,other=unix://{}/other", dir.display())
+    }
+
+    #[tokio::test]
+    async fn a_member_that_waits_for_its_replacement_starts_when_its_log_is_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
+        let identity = run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
+        let [log, elsewhere] = ["member/wal", "elsewhere"].map(|name| dir.path().join(name));
+        std::fs::rename(&log, &elsewhere).unwrap();
+        let put_back = async {
+            while folder.successor(identity.member_id).unwrap().is_none() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            std::fs::rename(&elsewhere, &log).unwrap();
+        };
+        let (opened, ()) = tokio::join!(start(&folder, dir.path(), &list), put_back);
+        assert_eq!((opened.identity, folder.loss().unwrap()), (identity, None));
+    }
+
+    #[tokio::test]
+    async fn a_loss_that_an_earlier_release_recorded_at_its_start_ends_when_the_data_is_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
+        let identity = run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
+        let Identity { cluster_id, member_id } = identity;
+        let lost = serde_json::json!({
+            "reason": "Input/output error", "cluster_id": cluster_id, "former_id": member_id, "id": 7, "is_readable": false,
+            "committed": Position::default(), "last": Position::default(), "peer_urls": [],
+        });
+        std::fs::write(dir.path().join("member/lost"), lost.to_string()).unwrap();
+        assert_eq!(start(&folder, dir.path(), &list).await.identity, identity);
+        // The others may have got its request.
+        assert_eq!(folder.successor(member_id).unwrap(), Some(7));
+    }
+
+    #[tokio::test]
+    async fn a_member_stops_with_the_reason_if_its_flag_forbids_a_replacement() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
+        let identity = run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
+        cut_all_segments(&dir.path().join("member/wal"));
+        let refused = try_start(&folder, dir.path(), &format!("{list} --on-data-loss=stop")).await.err().unwrap();
+        assert!(matches!(&refused, Error::Policy(reason) if reason.contains(".wal")), "{refused}");
+        assert_eq!(folder.successor(identity.member_id).unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn a_forced_member_has_committed_the_removal_of_the_others_in_a_new_term() {
+        let dir = tempfile::tempdir().unwrap();
+        let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
+        run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
+        let Opened { wal, .. } = start(&folder, dir.path(), &format!("{list} {FORCE}")).await;
+        assert_eq!((wal.last(), wal.state().unwrap().commit), (Position::new(2, 2), 2));
+    }
+}

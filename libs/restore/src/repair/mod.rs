@@ -17,4 +17,139 @@ const STORE: &str = "store";
 const WAL: &str = "wal";
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+    use std::path::{Path, PathBuf};
+
+    use quorate_format::position::Position;
+    use quorate_wal::{Metadata, Options, Wal};
+
+    use super::*;
+
+    const SEGMENT: &str = "0000000000000000-0000000000000000.wal";
+    const TABLE: &str = "member/store/rows-1/1.sst";
+
+    /// Writes files that contain their own names.
+    fn write(root: &Path, names: &[&str]) {
+        for name in names {
+            fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+            fs::write(root.join(name), name).unwrap();
+        }
+    }
+
+    /// Returns a temporary directory, a data directory in it, and a path for the copy.
+    fn member() -> (tempfile::TempDir, PathBuf, PathBuf) {
+        let root = tempfile::tempdir().unwrap();
+        let [data, new] = ["data", "new"].map(|name| root.path().join(name));
+        write(&data, &[TABLE, "member/begun", &format!("member/wal/{SEGMENT}")]);
+        (root, data, new)
+    }
+
+    fn filled<'a>(original: &'a Original, new: &Path) -> Result<MemberCopy<'a>, Error> {
+        let copy = MemberCopy::begin(original, new, |path, error| panic!("{}: {error}", path.display()))?;
+        copy.fill(&mut |_| {})?;
+        Ok(copy)
+    }
+
+    fn copy(data: &Path, wal: Option<&Path>, new: &Path) -> Result<(), Error> {
+        filled(&Original::list(data, wal)?, new)?.publish()
+    }
+
+    fn names(directory: &Path) -> Vec<String> {
+        let entries = fs::read_dir(directory).unwrap();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn a_copy_has_what_a_start_needs_with_the_same_owner() {
+        let (_root, data, new) = member();
+        write(&data, &["member/reserve", "member/outgoing-1/1.sst", "member/wal/0.tmp", "member/wal/synced.tmp"]);
+        fs::set_permissions(data.join(TABLE), fs::Permissions::from_mode(0o440)).unwrap();
+        for path in [data.clone(), data.join(TABLE)] {
+            // Only root can do this.
+            let _ = chown(path, Some(1234), Some(1234));
+        }
+        copy(&data, None, &new).unwrap();
+        assert_eq!(names(&new), ["member"]);
+        assert_eq!(names(&new.join("member")), ["begun", "store", "wal"]);
+        assert_eq!(names(&new.join("member/wal")), [SEGMENT, "synced.tmp"]);
+        assert_eq!(new.join(TABLE).metadata().unwrap().mode() & 0o777, 0o640);
+        for name in ["", TABLE] {
+            assert_eq!(new.join(name).metadata().unwrap().uid(), data.join(name).metadata().unwrap().uid());
+        }
+    }
+
+    #[test]
+    fn a_copy_shares_no_file_with_the_original() {
+        let (root, data, new) = member();
+        let elsewhere = root.path().join("elsewhere");
+        fs::rename(data.join("member/store"), &elsewhere).unwrap();
+        symlink(&elsewhere, data.join("member/store")).unwrap();
+        copy(&data, None, &new).unwrap();
+        fs::write(new.join(TABLE), "corrected").unwrap();
+        assert_eq!(fs::read_to_string(data.join(TABLE)).unwrap(), TABLE);
+        assert!(matches!(copy(&data, None, &elsewhere.join("new")), Err(Error::Nested(_))));
+        symlink(&elsewhere, elsewhere.join("loop")).unwrap();
+        assert!(matches!(Original::list(&data, None), Err(Error::Endless(_))));
+    }
+
+    #[test]
+    fn a_wal_from_another_directory_is_copied_into_the_member() {
+        let (root, data, new) = member();
+        let wal = root.path().join("wal");
+        write(&wal, &["lost+found/1"]);
+        assert!(matches!(copy(&data, Some(&wal), &new), Err(Error::NoWal(_))));
+        write(&wal, &[SEGMENT]);
+        assert!(matches!(copy(&data, Some(&wal), &wal.join("new")), Err(Error::Nested(_))));
+        copy(&data, Some(&wal), &new).unwrap();
+        assert_eq!(names(&new.join("member/wal")), [SEGMENT]);
+        assert_eq!(fs::read_to_string(new.join("member/wal").join(SEGMENT)).unwrap(), SEGMENT);
+        fs::remove_dir_all(data.join("member/wal")).unwrap();
+        assert!(!Original::list(&data, None).unwrap().has_wal());
+    }
+
+    #[test]
+    fn an_output_that_overlaps_the_original_or_has_files_is_refused() {
+        let (root, data, new) = member();
+        symlink(&data, root.path().join("link")).unwrap();
+        for nested in ["data", "data/new", "data/member/a/b", "link/new", "data/../data/new", "."] {
+            assert!(matches!(copy(&data, None, &root.path().join(nested)), Err(Error::Nested(_))), "{nested}");
+        }
+        assert_eq!(names(&data), ["member"]);
+        write(&new, &["mine"]);
+        for taken in [&new, &new.join("mine")] {
+            assert!(matches!(copy(&data, None, taken), Err(Error::NotEmpty(_))));
+        }
+        assert_eq!(names(&new), ["mine"]);
+    }
+
+    #[test]
+    fn an_unfinished_copy_is_no_member_and_is_begun_again() {
+        let (_root, data, new) = member();
+        let original = Original::list(&data, None).unwrap();
+        let unfinished = filled(&original, &new).unwrap();
+        assert_eq!(names(&new), ["member.restoring"]);
+        assert!(matches!(copy(&data, None, &new), Err(Error::Output(crate::Error::Locked(_)))));
+        drop(unfinished);
+        assert!(!new.exists());
+        write(&new, &["member.restoring/store/half", "lost+found/1"]);
+        copy(&data, None, &new).unwrap();
+        assert_eq!(names(&new), ["lost+found", "member"]);
+        assert_eq!(names(&new.join("member/store")), ["rows-1"]);
+    }
+
+    #[test]
+    fn a_store_that_ends_before_the_wal_begins_is_not_whole() {
+        let (root, data, new) = member();
+        let (wal, owner) = (root.path().join("wal"), Metadata { node_id: 1, cluster_id: 2 });
+        fs::create_dir(&wal).unwrap();
+        Wal::write_after(&wal, owner, Position::new(1, 10), &Options::default()).unwrap();
+        let original = Original::list(&data, Some(&wal)).unwrap();
+        let copy = filled(&original, &new).unwrap();
+        copy.check_continues(Position::new(1, 10)).unwrap();
+        assert!(matches!(copy.check_continues(Position::new(1, 9)), Err(Error::StoreTooOld { applied: 9, first: 11 })));
+    }
+}

@@ -10,8 +10,6 @@
 
 mod awake;
 mod deadlines;
-#[cfg(test)]
-mod deadlines_test;
 mod leader;
 mod lessor;
 

@@ -16,9 +16,6 @@ mod start;
 mod upstream;
 mod watch;
 
-#[cfg(test)]
-mod upstream_test;
-
 pub use cluster::Advertised;
 pub use namespace::Namespace;
 pub use start::{Error, Options, run, start};

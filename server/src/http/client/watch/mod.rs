@@ -15,8 +15,6 @@ mod service;
 mod session;
 
 #[cfg(test)]
-mod service_test;
-#[cfg(test)]
 mod test_member;
 
 pub use reply::pieces;
