@@ -4,7 +4,7 @@
 #   docker build --target operator .   the Kubernetes operator, and quorate-backup, which runs in the pods that make backups
 #
 # The binaries are static, so the images need no base image. By default the stage `binaries` compiles them. With
-# `--build-context binaries=FOLDER` they come from a folder that scripts/image-root has filled, and no image is pulled.
+# `--build-context binaries=FOLDER` they come from a folder that dev/scripts/image-root has filled, and no image is pulled.
 # `cargo xtask images` does this for the tests.
 
 FROM docker.io/library/rust:1.95.0-bookworm AS binaries
@@ -12,7 +12,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends busybox-stat
 WORKDIR /source
 COPY . .
 # The cache mount keeps the build of RocksDB, which takes minutes.
-RUN --mount=type=cache,target=/cache QUORATE_CACHE=/cache make build && scripts/image-root bin /
+RUN --mount=type=cache,target=/cache QUORATE_CACHE=/cache make build && dev/scripts/image-root bin /
 
 FROM scratch AS server
 ARG VERSION=unreleased

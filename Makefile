@@ -35,13 +35,13 @@ BENCH ?= side-by-side
 .PHONY: build run demo test verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
 
 build:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) build
 
 run:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) build etcd etcdctl
@@ -54,7 +54,7 @@ run:
 	@exec bin/etcd $(ARGS)
 
 demo:
-	@scripts/install-packages test
+	@dev/scripts/install-packages test
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) build
@@ -63,25 +63,25 @@ demo:
 	@cargo run --release --quiet --bin demo -- $(ARGS)
 
 test:
-	@scripts/install-packages $(if $(filter-out in-process simulation,$(or $(GROUPS),all)),test,build)
+	@dev/scripts/install-packages $(if $(filter-out in-process simulation,$(or $(GROUPS),all)),test,build)
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) test $(GROUPS)
 
 verify:
-	@scripts/install-packages test
+	@dev/scripts/install-packages test
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) verify
 
 fix:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) fix
 
 compatibility:
-	@scripts/install-packages test
+	@dev/scripts/install-packages test
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) build
@@ -89,7 +89,7 @@ compatibility:
 	@QUORATE_WRITE_PAGE=1 cargo test --release --quiet --workspace --test compat surface::
 
 pictures:
-	@scripts/install-packages test
+	@dev/scripts/install-packages test
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) build
@@ -97,40 +97,40 @@ pictures:
 	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --release --quiet --workspace --config .cargo/checks.toml --config .cargo/tests.toml --test server console::
 
 cargo:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@cargo $(ARGS)
 
 fuzz:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) fuzz $(ARGS)
 
 simulate:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@cargo run --release --quiet --config .cargo/checks.toml --bin quorate-simulator -- $(ARGS)
 
 mutants:
-	@scripts/install-packages build
+	@dev/scripts/install-packages build
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) mutants $(ARGS)
 
 release:
-	@scripts/install-packages release
+	@dev/scripts/install-packages release
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) release $(TARGETS)
 
 publish:
-	@scripts/publish $(REGISTRY)
+	@dev/scripts/publish $(REGISTRY)
 
 bench:
-	@scripts/install-packages test
+	@dev/scripts/install-packages test
 	@scripts/build-rocksdb
 	@scripts/claim-target
 	@$(XTASK) build

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::Error;
 use crate::binaries::Flavour;
-use crate::link::Link;
+use crate::environment::link::Link;
 use crate::member::{Member, connect};
 use crate::wait::{self, Look};
 

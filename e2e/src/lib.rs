@@ -18,33 +18,21 @@
 //! - [`cost`]: processor time and memory of a process, for the benchmarks.
 
 pub mod binaries;
-pub mod browser;
 pub mod certs;
+pub mod client;
 pub mod cluster;
 pub mod contents;
 pub mod cost;
-pub mod ctl;
-pub mod debian;
-pub mod disk;
+pub mod environment;
 mod error;
-pub mod gateway;
-pub mod health;
 pub mod history;
 pub mod kubernetes;
-pub mod link;
-pub mod machines;
 pub mod member;
-mod namespace;
-pub mod network;
 pub mod port;
 pub mod process;
-pub mod prometheus;
-pub mod root;
 pub mod secured;
 pub mod surface;
-pub mod terminal;
 pub mod transcript;
-pub mod volume;
 pub mod wait;
 
 pub use error::Error;

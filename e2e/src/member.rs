@@ -8,8 +8,8 @@ use etcd_client::{Client, ConnectOptions, StatusResponse};
 
 use crate::Error;
 use crate::binaries::Flavour;
-use crate::health;
-use crate::link::Link;
+use crate::client::health;
+use crate::environment::link::Link;
 use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};

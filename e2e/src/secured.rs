@@ -7,8 +7,8 @@ use tempfile::TempDir;
 use crate::Error;
 use crate::binaries::Flavour;
 use crate::certs::{Authority, Signed, Wanted};
+use crate::client::ctl::Ctl;
 use crate::cluster::Cluster;
-use crate::ctl::Ctl;
 use crate::member::Member;
 
 /// A cluster that may be running or not, its authority, and a certificate for a client.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Error;
-use crate::ctl::Ctl;
+use crate::client::ctl::Ctl;
 
 /// Names of flags, commands or metrics, each with a description such as its default or type. If upstream's description is empty, only the
 /// name is compared.

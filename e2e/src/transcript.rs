@@ -2,8 +2,8 @@
 //! everything else must be equal.
 
 use crate::Error;
-use crate::ctl::{Ctl, Output};
-use crate::terminal::Answer;
+use crate::client::ctl::{Ctl, Output};
+use crate::client::terminal::Answer;
 
 /// JSON fields and columns whose numbers differ between runs.
 const VARIABLE_FIELDS: [&str; 9] =

@@ -12,17 +12,14 @@
 //! Modules only use those before them: `crd`, `desired`, `certificates`, `observe`, `plan`, `act`, `reconcile`.
 
 pub mod act;
-pub mod api_client;
-pub mod api_error;
-pub mod apply;
 pub mod backoff;
 pub mod certificates;
-pub mod client_tls;
 pub mod crd;
 pub mod desired;
 pub mod digest;
 pub mod etcd_client;
 pub mod events;
+pub mod kubernetes;
 pub mod lead;
 pub mod log;
 pub mod metrics;
@@ -33,5 +30,4 @@ pub mod reconcile;
 pub mod run;
 pub mod serve;
 pub mod status;
-pub mod unwatched;
 pub mod watch;

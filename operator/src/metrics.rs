@@ -13,13 +13,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::api_client::Requests;
 use crate::crd::EtcdCluster;
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
 use crate::crd::maintenance::UpdatePhase;
 use crate::crd::rehearsal::RehearsalPhase;
 use crate::crd::schedule::{EtcdBackupSchedule, EtcdBackupScheduleStatus};
 use crate::crd::status::EtcdClusterStatus;
+use crate::kubernetes::api_client::Requests;
 use crate::observe::follower::Recorded;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -10,11 +10,10 @@ use kube::Client;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::api_client::Clients;
-use crate::lead;
+use crate::kubernetes::api_client::Clients;
 use crate::metrics::Metrics;
 use crate::serve::{self, Health, State};
-use crate::watch;
+use crate::{lead, watch};
 
 /// Time between two attempts to reach the API server.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use parking_lot::Mutex;
-use quorate_tls::listen;
+use quorate_tls::net::listen;
 
 use crate::metrics::Metrics;
 

@@ -11,10 +11,12 @@ use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, label};
 use crate::desired::name;
 use crate::observe::{Etcd, Member, View, World, pod};
+use crate::plan::membership::{self, quorum_rules};
 use crate::plan::readiness::{self, Readiness};
-use crate::plan::{
-    self, Decision, membership, migrate, quorum_rules, recover, restore, revive, update, version, volume,
-};
+use crate::plan::recovery::{migrate, recover, restore, revive};
+use crate::plan::rollout::{update, version};
+use crate::plan::storage::volume;
+use crate::plan::{self, Decision};
 use crate::quorum_size::quorum_size;
 
 /// Returns the status after a decision. Timestamps change only if their condition or step changes, so that the status of a cluster at rest

@@ -14,20 +14,20 @@ use kube::{Client, Resource, ResourceExt};
 use tokio::sync::{OnceCell, SetOnce};
 
 use crate::act;
-use crate::api_client::Clients;
 use crate::backoff::Backoff;
 use crate::certificates::rotation;
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::defaults;
 use crate::desired::platform::Platform;
 use crate::events::Events;
+use crate::kubernetes::api_client::Clients;
+use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::Secrets;
-use crate::plan::turn;
+use crate::plan::rollout::turn;
 use crate::reconcile::{self, Context, Error, Looks, TROUBLED, Turns};
 use crate::serve::{Health, State};
-use crate::unwatched::Unwatched;
 
 /// Number of resources of a kind that are reconciled at the same time.
 const CONCURRENCY: u16 = 16;

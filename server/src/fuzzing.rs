@@ -1,13 +1,13 @@
 //! Exports for the crate `fuzz`, which tests parsers of untrusted data. Other crates must not use them.
 
-pub use crate::http::client::auth::jwt::Jwt;
-pub use crate::http::client::kv_check::{is_read_only, txn as check_txn};
-pub use crate::http::gateway::headers::{marked, metadata, timeout};
-pub use crate::http::gateway::json::{Written, read as read_message};
-pub use crate::http::gateway::objects::Objects;
-pub use crate::http::gateway::web_socket::{is_asked_for as is_web_socket, token as web_socket_token};
+pub use quorate_api::client::auth::jwt::Jwt;
+pub use quorate_api::client::kv::check::{is_read_only, txn as check_txn};
+pub use quorate_api::gateway::headers::{marked, metadata, timeout};
+pub use quorate_api::gateway::json::{Written, read as read_message};
+pub use quorate_api::gateway::objects::Objects;
+pub use quorate_api::gateway::web_socket::{is_asked_for as is_web_socket, token as web_socket_token};
 
 /// Conversions between messages of peers and raft's own types, in both directions.
 pub mod peer {
-    pub use crate::raft::wire::*;
+    pub use quorate_consensus::transport::wire::*;
 }

@@ -2,8 +2,7 @@
 //! Go's flag library.
 
 use clap::{Arg, ArgAction, Command};
-
-use crate::config::value::parse_bool;
+use quorate_config::flag::value::parse_bool;
 
 /// Returns the arguments with the subcommand first, such as `start`. Booleans may have a value. A flag with an empty value counts
 /// as not set, unless that value replaces a default. If a flag is repeated, the last value counts, but lists are joined. A list may

@@ -20,45 +20,17 @@
 //! `node` starts and connects these modules, and `recovery` handles lost or damaged data. `jobs` has background tasks, most of them for the leader. They change keys only by
 //! proposing log entries.
 
-pub use quorate_config as config;
-pub use quorate_store as store;
-pub use quorate_wal as wal;
-
-pub use quorate_format::position;
-pub use quorate_machine::{background, disk, threads};
-pub use quorate_store::operation;
-pub use quorate_tls::{dial, keepalive};
-
 pub mod bootstrap;
-pub mod command_line;
-pub mod data_folder;
 pub mod node;
 
-pub mod http;
-pub mod raft;
 pub mod recovery;
 
-pub mod discovery;
-pub mod jobs;
 pub mod program;
-pub mod proxy;
 
-mod fetch;
-pub mod full_disk;
 mod go_flags;
-mod gzip;
-pub mod identity;
-pub mod last_words;
 pub mod memory;
-pub mod metrics;
-pub mod notify;
 pub mod open_files;
 mod own_address;
-pub mod process_id;
-pub mod telemetry;
-pub mod traffic;
-pub mod version;
-mod wakeups;
 
 #[doc(hidden)]
 pub mod fuzzing;

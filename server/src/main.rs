@@ -5,13 +5,15 @@ use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_format::exit::Reason;
-use quorate_server::config::{self, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
-use quorate_server::metrics::Metrics;
+use quorate_member::last_words;
 use quorate_server::program::{self, Program};
-use quorate_server::store::backend::MEMTABLE_BLOCK_BYTES;
-use quorate_server::telemetry::profile::Profiled;
-use quorate_server::{command_line, last_words, memory, node, open_files, telemetry};
+use quorate_server::{memory, node, open_files};
+use quorate_store::backend::MEMTABLE_BLOCK_BYTES;
+use quorate_telemetry::metrics::Metrics;
+use quorate_telemetry::profile::Profiled;
+use quorate_telemetry::{self as telemetry, command_line};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{io, thread};
 
-use crate::background;
+use quorate_machine::background;
 
 /// Shorter than the allocator's own delay of one second. After this delay, the next thread that frees memory would return all of it, which
 /// takes milliseconds after a large response and would delay other requests.

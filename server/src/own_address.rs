@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use crate::config::{Config, Url};
+use quorate_config::{Config, Url};
 
 /// Returns whether the others reach this process when they call a member with these URLs, as far as its flags show.
 pub async fn is_called_here(config: &Config, peer_urls: &[Url], listens_at: impl AsyncFn(&Url) -> bool) -> bool {

@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use clap::{CommandFactory, Parser};
 use futures::future::LocalBoxFuture;
+use quorate_config::{self as config, Command, Config, Log, LogLevel, Sources};
+use quorate_proxy::command::{GatewayCommand, GrpcProxyCommand};
+use quorate_proxy::discovery::command::{DiscoveryCommand, Serve};
+use quorate_proxy::{discovery, gateway, grpc};
+use quorate_telemetry as telemetry;
+use quorate_telemetry::metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{self, Command, Config, Log, LogLevel, Sources};
-use crate::discovery::command::{DiscoveryCommand, Serve};
-use crate::metrics::Metrics;
-use crate::proxy::command::{GatewayCommand, GrpcProxyCommand};
-use crate::proxy::{gateway, grpc};
-use crate::{discovery, go_flags, node, telemetry};
+use crate::{go_flags, node};
 
 #[derive(Debug, Parser)]
 #[command(name = "etcd", disable_help_subcommand = true)]

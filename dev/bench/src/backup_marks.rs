@@ -15,10 +15,10 @@ use quorate_e2e::kubernetes::{Image, Operated, bucket};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::clients::Clients;
-use crate::fill::fill;
-use crate::percentile::percentile;
-use crate::publish::publish;
+use crate::driver::clients::Clients;
+use crate::driver::fill::fill;
+use crate::report::percentile::percentile;
+use crate::report::publish::publish;
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const LIMIT: Duration = Duration::from_secs(600);

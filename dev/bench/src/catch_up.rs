@@ -13,10 +13,10 @@ use quorate_e2e::cost::Cost;
 use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Look};
 
-use crate::median::median;
-use crate::pace::steadily;
-use crate::percentile::percentile;
-use crate::publish::publish;
+use crate::driver::pace::steadily;
+use crate::report::median::median;
+use crate::report::percentile::percentile;
+use crate::report::publish::publish;
 
 /// Duration of the first writes, which aren't measured. Meanwhile the disk finishes the writes of the previous round.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let mut clusters = Vec::new();
     for flavour in [Flavour::Upstream, Flavour::Quorate] {
         let cluster = Cluster::builder(flavour, 3).flag("--quota-backend-bytes=8589934592").start().await?;
-        crate::fill::fill(&cluster.client().await?, arguments.mib).await?;
+        crate::driver::fill::fill(&cluster.client().await?, arguments.mib).await?;
         eprintln!("{flavour}: filled");
         clusters.push((flavour, cluster, Seen::default()));
     }

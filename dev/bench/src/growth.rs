@@ -11,12 +11,12 @@ use etcd_client::{Client, TxnOp, WatchOptions};
 use quorate_e2e::Error;
 use quorate_e2e::cluster::Cluster;
 
-use crate::figures::{self, QUOTA};
-use crate::fill;
-use crate::pair::Pair;
-use crate::plot::{self, Panel};
-use crate::publish::{publish, write};
-use crate::rows::{FLAVOURS, Row};
+use crate::driver::figures::{self, QUOTA};
+use crate::driver::fill;
+use crate::driver::pair::Pair;
+use crate::report::plot::{self, Panel};
+use crate::report::publish::{publish, write};
+use crate::report::rows::{FLAVOURS, Row};
 
 /// Smallest number of keys.
 const LEAST: u64 = 10_000;

@@ -21,11 +21,11 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
-use crate::figures::compact;
-use crate::fill::{fill, put_small};
-use crate::median::median;
-use crate::percentile::percentile;
-use crate::publish::publish;
+use crate::driver::figures::compact;
+use crate::driver::fill::{fill, put_small};
+use crate::report::median::median;
+use crate::report::percentile::percentile;
+use crate::report::publish::publish;
 
 /// Quota above the default of 2 GiB, so that all data fits.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";

@@ -11,13 +11,13 @@ use clap::Args;
 use etcd_client::GetOptions;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::tool;
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 
-use crate::figures::{self, QUOTA, STEP_LIMIT, get, must_be};
-use crate::pair::Pair;
-use crate::publish::publish;
-use crate::rows::table;
+use crate::driver::figures::{self, QUOTA, STEP_LIMIT, get, must_be};
+use crate::driver::pair::Pair;
+use crate::report::publish::publish;
+use crate::report::rows::table;
 
 /// Number of keys on a page, as kube-apiserver requests them.
 const PAGE: i64 = 500;

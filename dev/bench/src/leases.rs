@@ -6,15 +6,15 @@ use std::time::Instant;
 use clap::Args;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::tool;
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 
-use crate::figures::{self, QUOTA, STEP_LIMIT, must_be};
-use crate::fill;
-use crate::pair::Pair;
-use crate::publish::publish;
-use crate::rows::table;
-use crate::workload::Summary;
+use crate::driver::figures::{self, QUOTA, STEP_LIMIT, must_be};
+use crate::driver::fill;
+use crate::driver::pair::Pair;
+use crate::driver::workload::Summary;
+use crate::report::publish::publish;
+use crate::report::rows::table;
 
 /// Time to live of the leases. They must not expire before the end.
 const SECONDS: i64 = 6 * 3600;

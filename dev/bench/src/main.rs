@@ -3,30 +3,21 @@
 mod amount;
 mod backup_marks;
 mod catch_up;
-mod clients;
 mod console;
+mod driver;
 mod failover;
-mod figures;
-mod fill;
 mod growth;
 mod hardship;
 mod kubernetes;
 mod large_answers;
 mod large_store;
 mod leases;
-mod median;
 mod operator_marks;
 mod operator_scale;
-mod pace;
-mod pair;
-mod percentile;
-mod plot;
-mod publish;
+mod report;
 mod restore;
-mod rows;
 mod side_by_side;
 mod surface_marks;
-mod workload;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -35,7 +26,7 @@ use clap::{Parser, Subcommand};
 use quorate_e2e::Error;
 use tokio::runtime::Builder;
 
-use crate::workload::{FAN_OUT, PUTS_AND_RANGES};
+use crate::driver::workload::{FAN_OUT, PUTS_AND_RANGES};
 
 #[derive(Parser)]
 #[command(

@@ -11,10 +11,10 @@ use quorate_e2e::binaries::{Flavour, repository};
 use quorate_e2e::kubernetes::{Datastore, Operated};
 use serde_json::{Value, json};
 
-use crate::clients::Clients;
-use crate::median::median;
-use crate::percentile::percentile;
-use crate::publish::publish;
+use crate::driver::clients::Clients;
+use crate::report::median::median;
+use crate::report::percentile::percentile;
+use crate::report::publish::publish;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use hyper::Method;
+use quorate_e2e::Error;
+use quorate_e2e::client::health;
 use quorate_e2e::kubernetes::Operated;
 use quorate_e2e::wait::{self, Look};
-use quorate_e2e::{Error, health};
 use serde_json::Value;
 
-use crate::publish::publish;
+use crate::report::publish::publish;
 
 const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/etcdclusters";
 /// Number of clusters that are created at the same time.

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 
-use crate::median::median;
-use crate::publish::publish;
+use crate::report::median::median;
+use crate::report::publish::publish;
 
 const STEP_LIMIT: Duration = Duration::from_secs(900);
 
@@ -70,7 +70,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
 
 async fn save(mib: usize, snapshot: &Path) -> Result<(), Error> {
     let source = Cluster::builder(Flavour::Upstream, 1).flag("--quota-backend-bytes=8589934592").start().await?;
-    crate::fill::fill(&source.client().await?, mib).await?;
+    crate::driver::fill::fill(&source.client().await?, mib).await?;
     let ctl = Ctl::etcdctl(Flavour::Upstream, &source.endpoints())?.limit(STEP_LIMIT);
     ctl.run(&["snapshot", "save", &snapshot.to_string_lossy()]).await?.success().map(drop)
 }

@@ -11,13 +11,13 @@ use std::time::Duration;
 use clap::Args;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::{Flavour, tool};
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 
-use crate::figures::costs;
-use crate::median::median;
-use crate::publish::publish;
-use crate::workload::{KEY, Summary, Workload};
+use crate::driver::figures::costs;
+use crate::driver::workload::{KEY, Summary, Workload};
+use crate::report::median::median;
+use crate::report::publish::publish;
 
 /// Time limit of a run.
 const RUN_LIMIT: Duration = Duration::from_secs(1800);

@@ -10,13 +10,13 @@ use clap::Args;
 use etcd_client::{Client, ConnectOptions};
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::gateway::Gateway;
 use quorate_e2e::wait::{self, Look};
 
-use crate::median::median;
-use crate::percentile::percentile;
-use crate::publish::publish;
+use crate::report::median::median;
+use crate::report::percentile::percentile;
+use crate::report::publish::publish;
 
 const USER: &str = "root";
 const PASSWORD: &str = "a root's password";

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 use std::net::IpAddr;
 
-use quorate_server::config::value::{format_nanoseconds, parse_duration, parse_int, parse_uint};
-use quorate_server::config::{Command, Config, FeatureGates, Sources, Url};
+use quorate_config::flag::value::{format_nanoseconds, parse_duration, parse_int, parse_uint};
+use quorate_config::{Command, Config, FeatureGates, Sources, Url};
 
 use crate::{Verdict, refused};
 

@@ -3,13 +3,14 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use futures::{executor::block_on, stream};
+use futures::executor::block_on;
+use futures::stream;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
+use quorate_api::client::auth::Credentials;
+use quorate_api::gateway::Routes;
 use quorate_server::fuzzing::{self, Objects, Written};
-use quorate_server::http::client::auth::Credentials;
-use quorate_server::http::gateway::Routes;
 
 use crate::{Verdict, refused};
 

@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 
 use prost::Message;
-use quorate_server::{fuzzing::peer as wire, raft};
+use quorate_consensus as consensus;
+use quorate_server::fuzzing::peer as wire;
 
 use crate::{Verdict, refused};
 
@@ -20,7 +21,7 @@ pub fn message(input: &[u8]) -> Verdict {
             wire::transfer_request_from_wire(request).map(|request| wire::transfer_request(&request))
         }),
         5 => check(message, |change| wire::member_change_from_wire(change).map(wire::member_change)),
-        _ => match raft::members_of(message) {
+        _ => match consensus::members_of(message) {
             Ok(_) => Verdict::Taken,
             Err(error) => refused(error),
         },

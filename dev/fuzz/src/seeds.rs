@@ -8,16 +8,16 @@ use std::path::Path;
 
 use prost::Message;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
-use quorate_format::{bbolt, revision::Revision, wal};
-use quorate_proto::{etcdserverpb as pb, etcdserverpb::request_op::Request, mvccpb, peer, raftpb, walpb};
-use quorate_server::config::{Command, Sources};
-use quorate_server::http::gateway::Routes;
+use quorate_api::gateway::Routes;
+use quorate_config::{Command, Sources};
+use quorate_format::revision::Revision;
+use quorate_format::{bbolt, wal};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::{etcdserverpb as pb, mvccpb, peer, raftpb, walpb};
 use serde_json::{Map, Value, json};
 
-use super::{
-    TARGETS, Verdict,
-    database::{PAGE_BYTES, WORD_BYTES},
-};
+use super::database::{PAGE_BYTES, WORD_BYTES};
+use super::{TARGETS, Verdict};
 
 type Seeds = Vec<Vec<u8>>;
 
@@ -210,7 +210,7 @@ fn peers() -> Seeds {
     let voted = peer::Vote { term: 2, node_id: Some(7), committed: true };
     let vote = Some(voted);
     let last = Some(peer::LogId { term: 2, index: 9 });
-    let members = quorate_server::raft::membership_entry(vec![
+    let members = quorate_consensus::membership_entry(vec![
         (7, vec!["http://10.0.0.1:2380".to_owned()], false),
         (8, vec!["http://10.0.0.2:2380".to_owned()], true),
     ]);

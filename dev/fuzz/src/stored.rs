@@ -1,9 +1,10 @@
 //! Rows of this server's store, and key-value pairs that the server forwards without decoding them.
 
 use prost::Message;
+use quorate_proto::etcdserverpb as plain;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_proto::{etcdserverpb as plain, served::etcdserverpb as served};
-use quorate_server::store::kv::row::Pair;
+use quorate_proto::served::etcdserverpb as served;
+use quorate_store::kv::row::Pair;
 
 use crate::Verdict;
 

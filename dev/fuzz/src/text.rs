@@ -1,7 +1,8 @@
 //! Texts that etcdctl parses: lines of `txn`, and quoted strings.
 
+use quorate_client::failure::Failure;
+use quorate_client::go;
 use quorate_ctl::fuzzing::{parse_compare, parse_operation};
-use quorate_ctl::{failure::Failure, go};
 
 use crate::{Verdict, refused};
 

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, crypto};
 use quorate_server::fuzzing::Jwt;
-use quorate_server::store::auth::Tokens;
+use quorate_store::auth::Tokens;
 
 use crate::Verdict;
 

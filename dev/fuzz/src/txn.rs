@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use prost::Message;
+use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_server::fuzzing::{check_txn, is_read_only};
-use quorate_server::position::Position;
-use quorate_server::store::apply::{Entry, Outcome, Payload};
-use quorate_server::store::{Options, Store, Writer, backend::Memory};
+use quorate_store::apply::{Entry, Outcome, Payload};
+use quorate_store::backend::Memory;
+use quorate_store::{Options, Store, Writer};
 
 use crate::{Verdict, refused};
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::crc32c_append;
 use quorate_format::wal::{Decoder, Encoder, Record, SegmentName};
+use quorate_machine::disk::{Disk, MemoryDisk};
 use quorate_proto::walpb;
-use quorate_server::disk::{Disk, MemoryDisk};
-use quorate_server::wal::{Options, Recovered, Wal};
+use quorate_wal::{Options, Recovered, Wal};
 
 use crate::Verdict;
 

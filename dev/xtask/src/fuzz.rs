@@ -1,7 +1,7 @@
 //! Fuzzes the parsers of untrusted input with libFuzzer. Inputs that reach new code are kept in the cache. Inputs that make a target fail
-//! are kept in `fuzz/findings/`, and every test run tries them again.
+//! are kept in `dev/fuzz/findings/`, and every test run tries them again.
 //!
-//! `scripts/rustc-counting` instruments only the workspace's own crates. This works with a stable compiler and reuses the existing builds
+//! `dev/scripts/rustc-counting` instruments only the workspace's own crates. This works with a stable compiler and reuses the existing builds
 //! of RocksDB and all other dependencies. cargo-fuzz would compile all of them again.
 
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use crate::run::{self, Failure};
 
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Targets to fuzz: names of folders in fuzz/corpus/. All if omitted.
+    /// Targets to fuzz: names of folders in dev/fuzz/corpus/. All if omitted.
     targets: Vec<String>,
     /// Seconds to fuzz each target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
-    /// Replaces the folders of the targets in fuzz/corpus/ with the fewest inputs that reach the same code as all known ones.
+    /// Replaces the folders of the targets in dev/fuzz/corpus/ with the fewest inputs that reach the same code as all known ones.
     #[arg(long)]
     keep: bool,
 }
@@ -44,7 +44,7 @@ struct Target<'a> {
     name: &'a str,
     /// Inputs found on this machine, in the cache.
     found: PathBuf,
-    /// Inputs kept in the repository, in `fuzz/corpus/`.
+    /// Inputs kept in the repository, in `dev/fuzz/corpus/`.
     kept: PathBuf,
     findings: PathBuf,
 }
@@ -55,7 +55,7 @@ impl<'a> Target<'a> {
         let kept = folder.join("corpus").join(name);
         if !kept.is_dir() {
             return Err(Failure(format!(
-                "{} is missing: write the seeds first, see fuzz/src/seeds.rs",
+                "{} is missing: write the seeds first, see dev/fuzz/src/seeds.rs",
                 kept.display()
             )));
         }
@@ -105,14 +105,14 @@ fn program(place: &Place) -> Result<PathBuf, Failure> {
     let mut arguments = vec!["build", "--release", "--message-format=json-render-diagnostics"];
     arguments.extend(["--package", "quorate-fuzz", "--features", "libfuzzer", "--bin", "fuzz"]);
     let mut command = run::cargo(place, &arguments);
-    command.env("RUSTC_WORKSPACE_WRAPPER", place.checkout.join("scripts/rustc-counting"));
+    command.env("RUSTC_WORKSPACE_WRAPPER", place.checkout.join("dev/scripts/rustc-counting"));
     let messages = run::output(command)?;
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 
-/// Returns the names of all targets. Each target has a folder in `fuzz/corpus/`.
+/// Returns the names of all targets. Each target has a folder in `dev/fuzz/corpus/`.
 fn all(place: &Place) -> Result<Vec<String>, Failure> {
-    let folder = place.checkout.join("fuzz/corpus");
+    let folder = place.checkout.join("dev/fuzz/corpus");
     let entries = std::fs::read_dir(&folder).map_err(Failure::io(format!("listing {}", folder.display())))?;
     let mut names: Vec<String> =
         entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();

@@ -16,33 +16,25 @@
 //! - [`place`] has the paths of the checkout and the cache, and [`sources`] lists the checkout's files. [`files`] reads and writes files,
 //!   [`run`] runs commands, and [`progress`] estimates how long a build takes.
 
-mod azurite;
 mod build;
-mod clients;
 mod count;
-mod debian;
-mod earlier;
 mod files;
 mod fuzz;
-mod images;
-mod mixin;
 mod mutants;
 mod place;
+mod prerequisite;
 mod processor;
 mod progress;
 mod release;
 mod run;
-mod schemathesis;
 mod sources;
 mod test;
 mod tidy;
-mod tools;
 mod verify;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-
 use place::Place;
 use run::Failure;
 
@@ -89,7 +81,7 @@ enum Task {
     Verify,
     /// Formats the code, applies clippy's suggestions, and writes the generated CRDs, the operator's reference page and the transcripts.
     Fix,
-    /// Fuzzes the parsers of untrusted input, and keeps inputs that make one fail in fuzz/findings/.
+    /// Fuzzes the parsers of untrusted input, and keeps inputs that make one fail in dev/fuzz/findings/.
     Fuzz(fuzz::Arguments),
     /// Puts deliberate mistakes into a copy of the product's code, and shows which of them the simulator finds.
     Mutants(mutants::Arguments),
@@ -112,14 +104,14 @@ fn perform(task: Task) -> Result<(), Failure> {
     let place = Place::find()?;
     match task {
         Task::Build { names } => build::binaries(&place, &names),
-        Task::Tools { groups } => tools::build(&place, &groups),
-        Task::Clients => {
-            clients::build(&place).and_then(|()| schemathesis::build(&place)).and_then(|()| azurite::build(&place))
-        }
-        Task::Debian => debian::build(&place),
-        Task::Images => images::build(&place),
-        Task::Earlier => earlier::build(&place),
-        Task::Previous => earlier::previous(&place),
+        Task::Tools { groups } => prerequisite::tools::build(&place, &groups),
+        Task::Clients => prerequisite::clients::build(&place)
+            .and_then(|()| prerequisite::schemathesis::build(&place))
+            .and_then(|()| prerequisite::azurite::build(&place)),
+        Task::Debian => prerequisite::debian::build(&place),
+        Task::Images => prerequisite::images::build(&place),
+        Task::Earlier => prerequisite::earlier::build(&place),
+        Task::Previous => prerequisite::earlier::previous(&place),
         Task::Release { processors } => release::make(&place, &processors),
         Task::Test { groups } => test::run(&place, &groups),
         Task::Verify => verify::verify(&place),

@@ -7,9 +7,10 @@ use clap::ValueEnum;
 
 use crate::count::{Count, Parts};
 use crate::place::Place;
+use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
 use crate::processor::{self, Processor};
 use crate::run::{self, Failure};
-use crate::{azurite, build, clients, debian, earlier, images, release, schemathesis, tools};
+use crate::{build, release};
 
 /// A group of tests that need the same preparation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

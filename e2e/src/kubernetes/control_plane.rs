@@ -8,15 +8,14 @@ use super::access::{Access, User};
 use super::api::Api;
 use super::network::{self, Version};
 use super::sandbox::Sandbox;
-use crate::Error;
 use crate::binaries::tool;
 use crate::process::Process;
-use crate::wait;
+use crate::{Error, wait};
 
 /// Time limit from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
 const READY_LIMIT: Duration = Duration::from_secs(120);
 /// Seconds without a sign of life after which a node counts as lost. The default of 50 s is too long for tests. The
-/// tests' kubelets renew their leases every [`super::settings::LEASE_S`] / 4 seconds.
+/// tests' kubelets renew their leases every [`super::node::settings::LEASE_S`] / 4 seconds.
 const SILENCE_LIMIT_S: u32 = 12;
 /// Seconds after which pods are evicted from a lost node, unless they have their own toleration. The default is 300 s.
 const TOLERATION_S: u32 = 10;

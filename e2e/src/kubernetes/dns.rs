@@ -1,7 +1,7 @@
 //! The name server for pods: a Deployment of CoreDNS, and the Service that every pod uses as its resolver.
 
-use super::image::Image;
 use super::network::{self, Version};
+use super::node::image::Image;
 
 /// Returns the manifest of the name server. Its answers expire after a second, so that tests don't wait for changed
 /// names.

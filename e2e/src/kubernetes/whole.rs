@@ -15,16 +15,15 @@ use super::api::{Api, is_true};
 use super::control_plane::ControlPlane;
 use super::datastore::{Datastore, Members};
 use super::dns;
-use super::image::Image;
 use super::inside::Inside;
 use super::network::{self, Stack};
+use super::node::image::Image;
+use super::node::volumes::Provisioner;
 use super::node::{self, Node};
 use super::sandbox::{Kind, Sandbox, run};
-use super::volumes::Provisioner;
-use crate::Error;
 use crate::binaries::{plugin, tool};
-use crate::ctl::{Ctl, Output};
-use crate::wait;
+use crate::client::ctl::{Ctl, Output};
+use crate::{Error, wait};
 
 /// Time limit from the start of a kubelet until its node is ready, on a busy machine.
 const NODE_LIMIT: Duration = Duration::from_secs(120);

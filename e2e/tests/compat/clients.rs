@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_e2e::binaries::{Flavour, clients_dir};
 use quorate_e2e::certs::{Authority, Wanted};
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// Commands that create a user with a role for its own keys. The second prefix is for the Python library etcd3, which

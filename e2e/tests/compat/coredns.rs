@@ -10,7 +10,7 @@ use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverConfi
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 use quorate_e2e::binaries::{Flavour, tool};
-use quorate_e2e::ctl::Ctl;
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
 use quorate_e2e::secured::Secured;

@@ -1,6 +1,6 @@
 //! Sends the same requests to our JSON gateway and upstream's. Status, content type and body must be the same.
 
-use quorate_e2e::gateway::{Step, both, of, post};
+use quorate_e2e::client::gateway::{Step, both, of, post};
 
 /// Calls for keys, with names and numbers in all accepted spellings.
 const KV: &[Step] = &[

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 use serde_json::{Map, Value};
 
 /// Calls to a cluster of one member. `SNAPSHOT` is a free path, and `MEMBER` is the id of the added member.

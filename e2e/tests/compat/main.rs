@@ -2,25 +2,16 @@
 //! them can run at any time.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
-mod auth;
 mod auth_table;
 mod bad_input;
-mod check;
 mod clients;
 mod coredns;
-mod dump_logs;
-mod etcdutl;
 mod gateway;
 mod gateway_tables;
 mod kube_apiserver;
-mod lock;
 mod log_lines;
 mod metrics;
-mod mirror;
 mod openapi;
-mod reconnect;
-mod repair;
 mod rules;
-mod snapshot;
 mod surface;
-mod transcripts;
+mod tools;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use etcd_client::{Client, CompactionOptions, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::health;
 use quorate_e2e::wait::{self, Look};
 
 /// Metrics that count the calls of clients. For durations, only the number of measurements is compared (`_count`).

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use etcd_client::{Client, CompactionOptions, Compare, CompareOp, GetOptions, LeaseGrantOptions, Txn, TxnOp};
 use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::prometheus::Scrapes;
 use quorate_e2e::cluster::{Builder, Cluster};
-use quorate_e2e::link::Link;
+use quorate_e2e::environment::link::Link;
 use quorate_e2e::process::Process;
-use quorate_e2e::prometheus::Scrapes;
 use quorate_e2e::wait::{self, Look};
 
 const LIMIT: Duration = Duration::from_secs(30);

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use etcd_client::{CompactionOptions, PutOptions, WatchOptions};
 use quorate_e2e::binaries::{Flavour, repository};
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
-use quorate_e2e::health;
 use quorate_e2e::surface::{self, Surface, UNEXPLAINED, differences};
 
 /// Paths that are compared on the client port.

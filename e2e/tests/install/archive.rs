@@ -1,8 +1,8 @@
 //! Tests the archives.
 
 use quorate_e2e::binaries::released;
-use quorate_e2e::ctl::Ctl;
-use quorate_e2e::root::Root;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::environment::root::Root;
 
 use super::ARCHITECTURE;
 

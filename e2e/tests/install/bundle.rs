@@ -1,8 +1,8 @@
 //! Tests the bundle for the Operator Lifecycle Manager.
 
 use quorate_e2e::binaries::{self, released};
-use quorate_e2e::ctl::Ctl;
-use quorate_e2e::root::Root;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
 async fn the_bundle_has_the_operator_of_the_chart_and_all_definitions() {

@@ -1,8 +1,8 @@
 //! Tests the packed charts.
 
 use quorate_e2e::binaries::{self, released};
-use quorate_e2e::ctl::Ctl;
-use quorate_e2e::root::Root;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
 async fn the_charts_name_images_of_the_layout() {

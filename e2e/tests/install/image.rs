@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_e2e::binaries::released;
+use quorate_e2e::environment::root::Root;
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Image, Kubernetes};
-use quorate_e2e::root::Root;
 use serde_json::Value;
 
 use super::ARCHITECTURE;

@@ -1,7 +1,7 @@
 //! Tests the Debian package.
 
 use quorate_e2e::binaries::released;
-use quorate_e2e::debian::Debian;
+use quorate_e2e::environment::debian::Debian;
 
 use super::ARCHITECTURE;
 

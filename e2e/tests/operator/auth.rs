@@ -7,14 +7,14 @@ use std::process::Command;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use quorate_e2e::ctl::Output;
+use quorate_e2e::client::ctl::Output;
 use quorate_e2e::kubernetes::operated::LIMIT;
 use quorate_e2e::kubernetes::{Kubernetes, Operated, bucket};
 use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
-use crate::etcdctl;
-use crate::namespace::{Namespace, is_current, items, resource, single, text};
+use crate::support::etcdctl;
+use crate::support::namespace::{Namespace, is_current, items, resource, single, text};
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -81,7 +81,7 @@ async fn certificate(site: &Operated, cluster: &str, user: &str) -> (PathBuf, Pa
 async fn as_user(site: &Operated, cluster: &str, user: &str, arguments: &[&str]) -> Output {
     let (cert, key) = certificate(site, cluster, user).await;
     let authority = site.kubernetes.folder().join(format!("{cluster}-{user}.ca.crt"));
-    let mut etcdctl = crate::etcdctl::at_service(&site.kubernetes, cluster, "default");
+    let mut etcdctl = crate::support::etcdctl::at_service(&site.kubernetes, cluster, "default");
     for (flag, file) in [("cacert", authority), ("cert", cert), ("key", key)] {
         etcdctl = etcdctl.argument(format!("--{flag}={}", file.display()));
     }

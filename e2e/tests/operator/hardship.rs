@@ -11,10 +11,10 @@ use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
 use crate::THREE;
-use crate::etcdctl::{self, etcdctl};
-use crate::export;
-use crate::namespace::Namespace;
-use crate::verdicts::Verdicts;
+use crate::data::export;
+use crate::install::verdicts::Verdicts;
+use crate::support::etcdctl::{self, etcdctl};
+use crate::support::namespace::Namespace;
 
 const QUOTA: &str = "
 apiVersion: v1

@@ -4,9 +4,11 @@ use hyper::Method;
 use quorate_e2e::kubernetes::Kubernetes;
 use serde_json::{Value, json};
 
-use crate::extremes::Extremes;
-use crate::namespace::{Namespace, condition, is_current, items, once, plural, resource, single, text, to_bucket};
 use crate::scenarios;
+use crate::support::extremes::Extremes;
+use crate::support::namespace::{
+    Namespace, condition, is_current, items, once, plural, resource, single, text, to_bucket,
+};
 
 /// Seed of the generated objects, unless `QUORATE_E2E_SEED` has another one.
 const SEED: u64 = 1;

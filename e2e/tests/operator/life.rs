@@ -11,8 +11,8 @@ use quorate_e2e::kubernetes::{Datastore, Operated};
 use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
-use crate::etcdctl::etcdctl;
-use crate::writer::Writer;
+use crate::support::etcdctl::etcdctl;
+use crate::support::writer::Writer;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";

@@ -3,8 +3,8 @@
 use quorate_e2e::kubernetes::Kubernetes;
 use serde_json::{Value, json};
 
-use crate::namespace::{Namespace, items, single, text};
-use crate::store;
+use crate::support::namespace::{Namespace, items, single, text};
+use crate::support::store;
 
 const MANIFEST: &str = r#"
 apiVersion: quorate.io/v1alpha1

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use hyper::Method;
-use quorate_e2e::health;
+use quorate_e2e::client::health;
 use quorate_e2e::kubernetes::operated::LIMIT;
 use quorate_e2e::kubernetes::{Inside, Operated};
 use quorate_e2e::wait::{self, Look};

@@ -14,8 +14,8 @@ use quorate_e2e::kubernetes::{Image, Operated};
 use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
-use crate::etcdctl::etcdctl;
-use crate::verdicts::Verdicts;
+use crate::install::verdicts::Verdicts;
+use crate::support::etcdctl::etcdctl;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SAMPLES_EVERY: Duration = Duration::from_millis(50);
@@ -104,7 +104,7 @@ async fn the_guides_examples_are_taken(site: &Operated) {
     }
     assert!(count >= 10, "{count}");
     // Catalogues of operators show these.
-    let examples = binaries::repository().join("packaging/olm/examples.yaml").display().to_string();
+    let examples = binaries::repository().join("dev/packaging/olm/examples.yaml").display().to_string();
     let checks = ["create", "--dry-run=server", "--validate=strict", "--filename", &examples];
     site.kubernetes.kubectl(&checks).await.unwrap().success().unwrap();
 }

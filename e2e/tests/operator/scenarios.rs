@@ -3,8 +3,9 @@
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Operated, bucket};
 
-use crate::namespace::{Namespace, side_by_side};
-use crate::{admission, auth, comeback, export, manifests, permissions};
+use crate::data::{admission, comeback, export, permissions};
+use crate::support::namespace::{Namespace, side_by_side};
+use crate::{auth, manifests};
 
 /// Starts a Kubernetes with the operator and the bucket.
 pub async fn start() -> Operated {

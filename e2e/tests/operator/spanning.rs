@@ -11,7 +11,7 @@ use quorate_e2e::kubernetes::Operated;
 use quorate_e2e::kubernetes::operated::LIMIT;
 use serde_json::{Value, json};
 
-use crate::etcdctl::etcdctl;
+use crate::support::etcdctl::etcdctl;
 
 /// Creates a namespace with certificates from an authority that both parts trust.
 async fn give(site: &Operated, authority: &mut Authority, namespace: &str) {

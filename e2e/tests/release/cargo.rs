@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_e2e::binaries;
-use quorate_e2e::root::Root;
+use quorate_e2e::environment::root::Root;
 
 /// Installs the programs of a package into `folder`.
 fn install(package: &str, folder: &Path) {

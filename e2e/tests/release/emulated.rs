@@ -1,7 +1,7 @@
 //! Tests the programs for a 64-bit ARM. `make test GROUPS=release` also runs the transcripts with them.
 
 use quorate_e2e::binaries::released;
-use quorate_e2e::root::Root;
+use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
 async fn the_programs_for_arm_need_nothing_else() {

@@ -1,7 +1,7 @@
 //! Upgrades the Debian package.
 
 use quorate_e2e::binaries::{released, tool};
-use quorate_e2e::debian::Debian;
+use quorate_e2e::environment::debian::Debian;
 
 /// Ending of the package's name for this machine. The release has packages for other processors too.
 const ENDING: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };

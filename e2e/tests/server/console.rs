@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{Client, LeaseGrantOptions, LockOptions, Txn, TxnOp};
 use futures::future::join_all;
 use quorate_e2e::binaries::{Flavour, repository};
-use quorate_e2e::browser::Browser;
+use quorate_e2e::client::browser::Browser;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::cost::Cost;
 use quorate_e2e::process::Process;
@@ -17,7 +17,7 @@ use quorate_e2e::secured::Secured;
 use quorate_e2e::wait::{self, Look};
 use serde_json::json;
 
-use crate::grpc_proxy::{until_watchers, watchers};
+use crate::proxy::grpc_proxy::{until_watchers, watchers};
 
 /// Time during which keys are written for the charts in a picture.
 const TRAFFIC: Duration = Duration::from_secs(60);

@@ -7,10 +7,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_format::{
-    bbolt::{self, Bucket, Reader, RowWriter},
-    revision::{Revision, RevisionKey},
-};
+use quorate_format::bbolt::{self, Bucket, Reader, RowWriter};
+use quorate_format::revision::{Revision, RevisionKey};
 
 use crate::leases::Leases;
 use crate::log::{COMMIT_TERM, commit_index};

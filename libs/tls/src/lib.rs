@@ -12,27 +12,20 @@
 //! - [`self_signed`]: generated certificates for members without their own.
 //! - [`Authorities`], [`Pem`]: verification and parsing of certificates that aren't in files.
 
-pub mod address;
 mod allowed;
 mod authorities;
 mod certificate;
 pub mod client;
-pub mod dial;
 mod error;
 mod files;
-pub mod grpc;
 mod handshake;
-pub mod keepalive;
-pub mod listen;
-mod names;
+pub mod net;
 pub mod peer;
 mod pem;
 pub mod protocol;
 mod revoked;
 pub mod self_signed;
 pub mod server;
-mod stream;
-mod tcp;
 mod verifier;
 
 pub use allowed::Allowed;
@@ -40,6 +33,6 @@ pub use authorities::Authorities;
 pub use certificate::refusal::{End, Reason, Refusal};
 pub use error::Error;
 pub use handshake::{explain, explained};
-pub use names::look_up_without_libraries;
+pub use net::names::look_up_without_libraries;
+pub use net::tcp::lookup;
 pub use pem::{Pem, Problem, private_key};
-pub use tcp::lookup;

@@ -1,4 +1,4 @@
-//! Retains disks whose claims may be deleted, gives them new claims, and releases them again. [`crate::plan::disk`] decides which of these
+//! Retains disks whose claims may be deleted, gives them new claims, and releases them again. [`crate::plan::storage::disk`] decides which of these
 //! is needed.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use super::refusal::is_refusal;
 use crate::crd::{EtcdCluster, EtcdMember, label};
 use crate::desired;
 use crate::observe::{Member, World};
-use crate::plan::disk::{self, Need};
+use crate::plan::storage::disk::{self, Need};
 
 /// Annotation on a PersistentVolume: its reclaim policy before the operator retained it.
 const RECLAIM: &str = "quorate.io/reclaim-policy";

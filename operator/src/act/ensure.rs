@@ -16,7 +16,8 @@ use crate::desired;
 use crate::desired::volume::RELEASE;
 use crate::observe::cache::{self, Caches};
 use crate::observe::{Etcd, Member, World};
-use crate::plan::{claim, detach, presence};
+use crate::plan::membership::presence;
+use crate::plan::storage::{claim, detach};
 
 /// Creates and updates all objects of a cluster. If Kubernetes refuses one, the others are still created.
 pub async fn ensure_all(

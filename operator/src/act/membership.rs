@@ -11,7 +11,7 @@ use crate::crd::{EtcdMember, label};
 use crate::desired::name;
 use crate::etcd_client;
 use crate::observe::View;
-use crate::observe::ask::Asked;
+use crate::observe::members::ask::Asked;
 use crate::plan::Step;
 
 #[derive(Debug, thiserror::Error)]

@@ -7,9 +7,9 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use super::refusal::{Refusals, is_refusal};
-pub use crate::apply::{Objects, apply};
 use crate::crd::label::{self, FIELD_MANAGER};
 use crate::digest;
+pub use crate::kubernetes::apply::{Objects, apply};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -1,7 +1,7 @@
 //! Collects the objects that Kubernetes refuses. They are reported in the status, and the reconcile continues.
 
 use super::objects::Error;
-pub use crate::api_error::{is_invalid, is_refusal, sentence};
+pub use crate::kubernetes::api_error::{is_invalid, is_refusal, sentence};
 
 /// Limit on the length of one message, in characters.
 const WORDS: usize = 500;

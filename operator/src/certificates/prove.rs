@@ -14,8 +14,7 @@ use tokio_rustls::TlsConnector;
 
 use super::exchange::Question;
 use super::material::{Pair, Trust};
-use crate::client_tls;
-use crate::etcd_client::Target;
+use crate::etcd_client::{Target, client_tls};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Time in which a member refuses a certificate that it doesn't trust.

@@ -13,14 +13,13 @@ use super::issue;
 use super::material::{self, Material, Pair};
 use super::prove::{self, Doubt, Probe};
 use super::wanted::{self, Kind, Wanted};
-use crate::api_error::{is_refusal, sentence as sentence_of};
-use crate::client_tls;
 use crate::crd::EtcdCluster;
 use crate::crd::status::CertificateStatus;
 use crate::crd::tls::Mode;
 use crate::desired::name;
 use crate::digest;
-use crate::etcd_client::Target;
+use crate::etcd_client::{Target, client_tls};
+use crate::kubernetes::api_error::{is_refusal, sentence as sentence_of};
 
 /// Annotation on the cluster: a new value makes the operator create a new authority. Annotation on the authority's Secret: the last value
 /// that was handled.

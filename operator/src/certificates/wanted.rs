@@ -153,24 +153,24 @@ pub(crate) mod tests {
     use super::{Kind, Leaf, Wanted, foreign, is_rotation_due, kinds, names, secret, source};
     use crate::certificates::material::{Material, Pair, Trust, read};
     use crate::certificates::{issue, rotation};
-    use crate::client_tls;
     use crate::crd::EtcdCluster;
+    use crate::etcd_client::client_tls;
 
-    pub(super) fn cluster(tls: serde_json::Value) -> EtcdCluster {
+    pub(crate) fn cluster(tls: serde_json::Value) -> EtcdCluster {
         let mut cluster = EtcdCluster::new("a", serde_json::from_value(json!({"tls": tls})).unwrap());
         cluster.metadata.namespace = Some("ns".to_owned());
         cluster
     }
 
-    pub(super) fn now() -> Timestamp {
+    pub(crate) fn now() -> Timestamp {
         Timestamp::from_second(1_800_000_000).unwrap()
     }
 
-    pub(super) fn authority() -> Trust {
+    pub(crate) fn authority() -> Trust {
         Trust::read(&issue::authority("a", now()).unwrap().certificate).unwrap()
     }
 
-    pub(super) fn as_secret(pair: &Pair, trust: &Trust) -> Secret {
+    pub(crate) fn as_secret(pair: &Pair, trust: &Trust) -> Secret {
         let data = [("tls.crt", pair.certificate.clone()), ("tls.key", pair.key.clone()), ("ca.crt", trust.pem())];
         Secret {
             data: Some(data.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes()))).into()),
@@ -178,7 +178,7 @@ pub(crate) mod tests {
         }
     }
 
-    pub(super) fn made(cluster: &EtcdCluster, kind: Kind, authority: &Pair) -> Material {
+    pub(crate) fn made(cluster: &EtcdCluster, kind: Kind, authority: &Pair) -> Material {
         let pair = issue::leaf(kind, "a", &names(cluster, kind), authority, now()).unwrap();
         read(&as_secret(&pair, &Trust::read(&authority.certificate).unwrap())).unwrap()
     }

@@ -11,8 +11,8 @@ use super::issue;
 use super::material::{Material, Pair};
 use super::rotation::{CHANGED, Error, RESTARTS, Site, find};
 use super::wanted::{Leaf, Wanted};
-use crate::apply::apply;
 use crate::desired;
+use crate::kubernetes::apply::apply;
 
 impl Site<'_> {
     pub(super) async fn write(

@@ -12,41 +12,38 @@
 
 #![allow(clippy::duplicated_attributes, reason = "columns of a kind may have one type")]
 
-pub mod auth;
+pub use spec::auth;
 pub mod backup;
-pub mod bootstrap;
-mod bounds;
+pub mod schema;
+pub mod spec;
+pub use spec::bootstrap;
 pub mod cluster;
 pub mod condition;
 pub mod label;
-pub mod maintenance;
+pub use spec::maintenance;
 pub mod member;
-mod named;
-pub mod pod;
-pub mod reference;
+pub use schema::reference;
+pub use spec::pod;
 pub mod rehearsal;
-pub mod repair;
+pub use spec::repair;
 pub mod restore;
 pub mod schedule;
-pub mod services;
-pub mod settings;
+pub use spec::{services, settings};
 pub mod status;
-pub mod storage;
+pub use spec::storage;
 pub mod store;
-pub mod tls;
-pub mod values;
-
+pub use backup::{EtcdBackup, EtcdBackupSpec};
+pub use cluster::{EtcdCluster, EtcdClusterSpec};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use kube::CustomResourceExt;
-use serde_json::json;
-
-pub use backup::{EtcdBackup, EtcdBackupSpec};
-pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use member::{EtcdMember, EtcdMemberSpec};
 pub use restore::{EtcdRestore, EtcdRestoreSpec};
 pub use schedule::{EtcdBackupSchedule, EtcdBackupScheduleSpec};
+pub use schema::values;
+use serde_json::json;
+pub use spec::tls;
 
 pub const GROUP: &str = "quorate.io";
 
@@ -62,7 +59,7 @@ pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
     let versions = definitions.iter_mut().flat_map(|(_, definition)| &mut definition.spec.versions);
     for schema in versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()) {
         terse(schema);
-        bounds::add(schema);
+        schema::bounds::add(schema);
         mark_unobserved(schema);
     }
     definitions

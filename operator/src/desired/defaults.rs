@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
+use super::backup::origin::From;
 use super::member;
-use super::origin::From;
 use super::pod::{self, Build};
 use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;

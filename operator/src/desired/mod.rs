@@ -9,22 +9,17 @@
 //!   operator's defaults.
 
 pub mod auth;
+pub mod backup;
 pub mod defaults;
-pub mod fetch;
 pub mod flags;
-pub mod follower;
-pub mod job;
 pub mod member;
 pub mod monitor;
 pub mod name;
-pub mod origin;
 pub mod platform;
 pub mod pod;
 pub mod quantity;
-pub mod rehearsal;
 pub mod services;
 pub mod volume;
-pub mod worker;
 
 #[cfg(test)]
 mod tests {
@@ -35,10 +30,11 @@ mod tests {
     use kube::ResourceExt;
     use serde_json::{Value, json};
 
-    use super::origin::From;
+    use super::backup::origin::From;
+    use super::backup::worker::Errand;
+    use super::backup::{fetch, job, origin};
     use super::platform::Platform;
-    use super::worker::Errand;
-    use super::{fetch, job, member, monitor, origin, pod, services, volume};
+    use super::{member, monitor, pod, services, volume};
     use crate::crd::member::Begins;
     use crate::crd::services::PodMonitor;
     use crate::crd::tls::Mode;

@@ -5,8 +5,8 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, Pod, PodSecurityContext, PodSpec};
 
+use super::backup::worker;
 use super::pod::{restricted, variable};
-use super::worker;
 
 /// Registry of the images that no setting names.
 const REGISTRY: &str = "ghcr.io/";

@@ -12,8 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Resource, ResourceExt};
 
-use super::origin::From;
-use super::{fetch, flags, member, name, origin};
+use super::backup::origin::From;
+use super::backup::{fetch, origin};
+use super::{flags, member, name};
 use crate::crd::bootstrap::Spanning;
 use crate::crd::member::Begins;
 use crate::crd::pod::AntiAffinity;

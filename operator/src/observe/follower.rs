@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::pod;
 use crate::crd::schedule::Gap;
-use crate::desired::follower::PORT;
+use crate::desired::backup::follower::PORT;
 
 const LIMIT: Duration = Duration::from_secs(2);
 /// Time limit for a cut-over. The mirror itself takes at most 10 s.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::pod;
-use crate::desired::worker::CONTAINER;
+use crate::desired::backup::worker::CONTAINER;
 
 /// Label that Kubernetes adds to the pods of a Job.
 pub const LABEL: &str = "batch.kubernetes.io/job-name";

@@ -7,16 +7,14 @@
 //! - [`pod`]: the state of a pod. [`job`]: the result of a Job that works on a backup. [`follower`]: the status of recorders and mirrors.
 //! - [`source`]: the data that a restored cluster starts from. [`auth`]: users, roles and passwords. [`fleet`]: the other clusters.
 
-pub mod ask;
-pub mod auth;
 pub mod cache;
 pub mod decode;
-pub mod etcd;
 pub mod faults;
 pub mod fleet;
 pub mod follower;
 pub mod job;
 pub mod kubernetes;
+pub mod members;
 pub mod named;
 pub mod pod;
 pub mod saved;
@@ -24,5 +22,5 @@ pub mod secrets;
 pub mod source;
 pub mod world;
 
-pub use etcd::{Alarm, Answer, Etcd, Row, Silence, View};
+pub use members::etcd::{Alarm, Answer, Etcd, Row, Silence, View};
 pub use world::{Member, RestoreRequest, World};

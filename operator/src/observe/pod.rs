@@ -7,8 +7,8 @@ use quorate_format::secret;
 
 use super::job;
 use crate::crd::label;
+use crate::desired::backup::worker;
 use crate::desired::pod::CONTAINER;
-use crate::desired::worker;
 
 /// Time after the end of a pod's grace period from which its node counts as dead.
 const NODE_PATIENCE: SignedDuration = SignedDuration::from_secs(30);

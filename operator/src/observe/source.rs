@@ -10,7 +10,7 @@ use crate::crd::bootstrap::Origin;
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore};
-use crate::desired::origin::{self, From, Lack, Source};
+use crate::desired::backup::origin::{self, From, Lack, Source};
 
 /// Returns the source of the first member's data. The source is needed only until the first member has served; after that, this returns
 /// [`From::Nothing`].

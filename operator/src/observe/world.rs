@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 
-use super::etcd::{Etcd, Row, View};
 use super::fleet::Fleet;
 use super::follower::Mirrored;
+use super::members::etcd::{Etcd, Row, View};
 use super::pod;
 use crate::certificates::Certificates;
 use crate::crd::auth::AuthStatus;
@@ -18,7 +18,7 @@ use crate::crd::member::Leaves;
 use crate::crd::status::{EtcdClusterStatus, RestoredStatus};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, EtcdMember, label};
-use crate::desired::origin::From;
+use crate::desired::backup::origin::From;
 use crate::desired::platform::Platform;
 use crate::desired::volume;
 

@@ -9,7 +9,7 @@ use std::fmt;
 use quorate_format::prefix_end;
 
 use crate::crd::auth::{Access, Auth, AuthPermission, AuthStatus, AuthUserStatus, ROOT};
-use crate::observe::auth::{Accounts, Password, Permissions, Range, Text};
+use crate::observe::members::auth::{Accounts, Password, Permissions, Range, Text};
 
 /// Entry in the status for a user without a password.
 pub const NO_PASSWORD: &str = "none";
@@ -260,7 +260,7 @@ mod tests {
             match change.clone() {
                 Change::AddRole { role } => assert!(found.roles.insert(role, Permissions::new()).is_none(), "{change}"),
                 Change::Allow { role, range, access } => {
-                    drop(found.roles.get_mut(&role).unwrap().insert(range, access))
+                    found.roles.get_mut(&role).unwrap().insert(range, access);
                 }
                 Change::Disallow { role, range } => drop(found.roles.get_mut(&role).unwrap().remove(&range).unwrap()),
                 Change::DeleteRole { role } => {

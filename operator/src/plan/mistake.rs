@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kube::ResourceExt;
 
-use super::restore_request::old_users;
+use super::recovery::restore_request::old_users;
 use super::step::{Decision, Step};
 use crate::crd::condition;
 use crate::crd::status::EtcdClusterStatus;

@@ -18,47 +18,22 @@
 //! - [`presence`]: which members need a pod and a volume. [`quorum_rules`]: which steps are safe for the quorum.
 //! - [`readiness`]: the conditions that all kinds have. [`step`]: the types of a plan. [`cron`]: cron lines and time zones.
 
-pub mod adopt;
-pub mod advice;
 pub mod auth;
 pub mod backup;
-pub mod claim;
 pub mod cron;
-pub mod detach;
-pub mod disk;
-pub mod grow;
 pub mod membership;
-pub mod migrate;
 pub mod mistake;
-pub mod presence;
-pub mod quorum_rules;
-pub mod quota;
-pub mod readdress;
 pub mod readiness;
-pub mod recover;
-pub mod rehearsal;
-pub mod replace;
-pub mod restore;
-pub mod restore_request;
-pub mod revive;
-pub mod roll;
-pub mod schedule;
-pub mod shrink;
-pub mod space;
+pub mod recovery;
+pub mod rollout;
 pub mod step;
-pub mod turn;
-pub mod update;
-pub mod version;
-pub mod volume;
-pub mod window;
+pub mod storage;
 
 pub use membership::next;
 pub use step::{Decision, Situation, Step};
 
 #[cfg(test)]
 pub(crate) mod fixture;
-#[cfg(test)]
-mod fixture_claim;
 
 #[cfg(test)]
 mod tests {
@@ -71,7 +46,7 @@ mod tests {
     use crate::observe::Row;
 
     /// Returns a cluster with two members in this Kubernetes cluster and one in another.
-    fn sim() -> Sim {
+    fn spanning() -> Sim {
         let mut sim = Sim::new(2);
         let spanning = json!({
             "peerUrl": "https://$(MEMBER).east.test:2380", "clientUrl": "https://$(MEMBER).east.test:2379",
@@ -83,7 +58,7 @@ mod tests {
 
     #[test]
     fn all_first_members_are_made_before_any_is_waited_for() {
-        let mut sim = sim();
+        let mut sim = spanning();
         for name in ["e-1", "e-2"] {
             let decision = sim.reconcile(Fault::None);
             let Some(Step::Intend(member)) = decision.step else { panic!("{decision:?}") };
@@ -95,7 +70,7 @@ mod tests {
     #[test]
     fn a_new_member_waits_for_a_learner_elsewhere() {
         let mut sim = Sim::settled(2);
-        sim.cluster.spec.bootstrap = sim().cluster.spec.bootstrap;
+        sim.cluster.spec.bootstrap = spanning().cluster.spec.bootstrap;
         sim.rows.push(Row {
             id: 77,
             name: "w-1".to_owned(),
@@ -118,7 +93,7 @@ mod tests {
     #[test]
     fn members_elsewhere_are_neither_strangers_nor_counted() {
         let mut sim = Sim::settled(2);
-        sim.cluster.spec.bootstrap = sim().cluster.spec.bootstrap;
+        sim.cluster.spec.bootstrap = spanning().cluster.spec.bootstrap;
         sim.rows.push(Row {
             id: 77,
             name: "w-1".to_owned(),

@@ -79,7 +79,7 @@ pub(crate) mod tests {
     use crate::status;
 
     /// Returns what kstatus makes of a resource whose kind it doesn't know.
-    pub(super) fn kstatus(generation: Option<i64>, status: &impl Serialize) -> &'static str {
+    pub(crate) fn kstatus(generation: Option<i64>, status: &impl Serialize) -> &'static str {
         let status = json!(status);
         let generations = generation.zip(status["observedGeneration"].as_i64());
         if generations.is_some_and(|(generation, observed)| generation != observed) {

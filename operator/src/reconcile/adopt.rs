@@ -1,4 +1,4 @@
-//! Gives a cluster back its status and the objects that have lost their owners. [`crate::plan::adopt`] decides which.
+//! Gives a cluster back its status and the objects that have lost their owners. [`crate::plan::recovery::adopt`] decides which.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::crd::{EtcdCluster, EtcdMember};
 use crate::desired::{member, name};
 use crate::observe::cache;
 use crate::observe::saved::{self, Saved};
-use crate::plan::adopt::{self, Restored, Return};
+use crate::plan::recovery::adopt::{self, Restored, Return};
 use crate::{events, status};
 
 /// Returns the time until the next reconcile if this one must end here, because something has changed or is still missing.

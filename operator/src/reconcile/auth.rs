@@ -13,19 +13,18 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
 use super::Context;
-use crate::act;
 use crate::certificates::rotation;
 use crate::crd::EtcdCluster;
 use crate::crd::auth::{AuthStatus, PASSWORD, ROOT};
 use crate::crd::condition::{self, Reason};
 use crate::desired::{self, name};
-use crate::digest;
 use crate::etcd_client::{self, Client};
-use crate::observe::ask::Asked;
-use crate::observe::auth::{Password, Text, found, password};
+use crate::observe::members::ask::Asked;
+use crate::observe::members::auth::{Password, Text, found, password};
 use crate::observe::world::Authentication;
 use crate::observe::{Etcd, World, named};
 use crate::plan::auth::{self, Change, DeclaredAccounts};
+use crate::{act, digest};
 
 /// Length of a generated password. It has 190 bits of randomness.
 const CHARACTERS: usize = 32;

@@ -13,14 +13,13 @@ use serde_json::json;
 use super::job::{Followed, follow};
 use super::saved::{recall, write_and_save};
 use super::{Context, Error, TROUBLED, WAITING, backups_of, find, fresh};
-use crate::act;
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
 use crate::crd::{EtcdBackupSchedule, label};
-use crate::desired::job;
-use crate::events;
+use crate::desired::backup::job;
 use crate::observe::job::Outcome;
 use crate::observe::{cache, source};
 use crate::plan::backup::{self, Act, Decision, FINALIZER, REFERENCE_MISSING, Seen};
+use crate::{act, events};
 
 pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result<Action, Error> {
     if !context.knows_all().await {

@@ -19,13 +19,15 @@ use crate::certificates::{Certificates, issuer, rotation};
 use crate::crd::status::Phase;
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore, backup};
 use crate::desired::name;
-use crate::events;
-use crate::observe::ask::Asked;
 use crate::observe::kubernetes::Objects;
+use crate::observe::members::ask;
+use crate::observe::members::ask::Asked;
 use crate::observe::saved::{Saved, new_branch};
-use crate::observe::{self, Etcd, Member, RestoreRequest, World, ask, decode, source, world};
-use crate::plan::{self, Decision, Step, detach, presence};
-use crate::status;
+use crate::observe::{self, Etcd, Member, RestoreRequest, World, decode, source, world};
+use crate::plan::membership::presence;
+use crate::plan::storage::detach;
+use crate::plan::{self, Decision, Step};
+use crate::{events, status};
 
 /// Number of consecutive failures after which the conditions of a cluster count as unknown.
 const LASTING: u32 = 3;
@@ -128,12 +130,12 @@ async fn take_step(
     if *step == Step::CutOver {
         return migration::cut_over(namespace, world, context).await;
     }
-    if let Some(member) = plan::disk::endangered(world, step)
+    if let Some(member) = plan::storage::disk::endangered(world, step)
         && !act::disk::secure(&context.client, namespace, world, member).await?
     {
         return Ok(Action::requeue(TROUBLED));
     }
-    if let Some(member) = plan::disk::released(world, step) {
+    if let Some(member) = plan::storage::disk::released(world, step) {
         act::disk::release(&context.client, namespace, member).await?;
     }
     let view = match &world.etcd {
@@ -178,7 +180,7 @@ async fn ensure(
     let is_in_the_way = world.members.is_empty() && refusals.has_foreign();
     let decision = if taken && !is_in_the_way { decision } else { decision.hold() };
     let (words, mut small) = (refusals.into_words(), small.into_words());
-    small.extend(plan::volume::refusal(world));
+    small.extend(plan::storage::volume::refusal(world));
     Ok((decision.despite(&words).with_small_volumes(&small), !words.is_empty() || !small.is_empty()))
 }
 

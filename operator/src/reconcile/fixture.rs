@@ -20,9 +20,9 @@ use crate::backoff::Backoff;
 use crate::crd::EtcdCluster;
 use crate::desired::platform::Platform;
 use crate::events::Events;
+use crate::kubernetes::unwatched::Unwatched;
 use crate::observe::cache::Caches;
 use crate::observe::secrets::Secrets;
-use crate::unwatched::Unwatched;
 
 /// Method and path of each request, in order.
 pub(crate) type Requests = Arc<Mutex<Vec<String>>>;

@@ -13,10 +13,10 @@ use crate::act;
 use crate::crd::member::Begins;
 use crate::crd::status::{EtcdClusterStatus, MigrationPhase, MigrationStatus};
 use crate::crd::{EtcdCluster, label};
-use crate::desired::{follower, job};
-use crate::observe::World;
-use crate::observe::follower as observed;
-use crate::plan::{Step, migrate};
+use crate::desired::backup::{follower, job};
+use crate::observe::{World, follower as observed};
+use crate::plan::Step;
+use crate::plan::recovery::migrate;
 
 /// Length of the token with which the operator authenticates to the mirror.
 const TOKEN_CHARACTERS: usize = 32;

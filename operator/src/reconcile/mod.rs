@@ -17,14 +17,12 @@ pub mod schedule;
 mod turns;
 pub mod undecodable;
 
-pub use auth::Looks;
-pub use turns::Turns;
-
 use std::collections::HashSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use auth::Looks;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
@@ -34,19 +32,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, SetOnce};
+pub use turns::Turns;
 
-use crate::act;
 use crate::backoff::Backoff;
 use crate::certificates::rotation;
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::platform::Platform;
-use crate::digest;
 use crate::events::Events;
+use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
 use crate::observe::fleet::Fleet;
 use crate::observe::secrets::Secrets;
-use crate::unwatched::Unwatched;
+use crate::{act, digest};
 
 /// Time until the next attempt while the user has to fix a Secret or another object that isn't watched.
 pub const TROUBLED: Duration = Duration::from_secs(5);
@@ -254,7 +252,7 @@ fn active_restore(restores: &[Arc<EtcdRestore>], namespace: Option<&str>, cluste
     let is_its = |restore: &&Arc<EtcdRestore>| {
         restore.namespace().as_deref() == namespace
             && restore.spec.cluster_name == cluster
-            && crate::plan::restore_request::is_at_work(restore)
+            && crate::plan::recovery::restore_request::is_at_work(restore)
     };
     restores.iter().find(is_its).cloned()
 }

@@ -7,17 +7,16 @@ use kube::ResourceExt;
 use kube::api::Api;
 
 use super::{Context, Error};
-use crate::act;
 use crate::certificates::rotation;
 use crate::crd::backup::EtcdBackup;
 use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::EtcdBackupSchedule;
 use crate::crd::{EtcdCluster, condition};
-use crate::desired;
 use crate::etcd_client::Client;
 use crate::observe::kubernetes;
-use crate::plan::rehearsal::{self, Decision, Seen};
-use crate::plan::schedule;
+use crate::plan::backup::rehearsal::{self, Decision, Seen};
+use crate::plan::backup::schedule;
+use crate::{act, desired};
 
 /// Continues or starts a rehearsal. Returns its status, and the time until the next check if the rehearsal needs one.
 pub async fn rehearse(
@@ -32,7 +31,7 @@ pub async fn rehearse(
     }
     let namespace = schedule.namespace().unwrap_or_default();
     let clusters: Api<EtcdCluster> = Api::namespaced(context.client.clone(), &namespace);
-    let name = desired::rehearsal::name(schedule);
+    let name = desired::backup::rehearsal::name(schedule);
     let found = clusters.get_opt(&name).await?;
     let uid = schedule.uid();
     let is_ours = |found: &EtcdCluster| found.owner_references().iter().any(|owner| Some(&owner.uid) == uid.as_ref());

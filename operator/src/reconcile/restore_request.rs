@@ -14,15 +14,15 @@ use kube::{Client, Resource, ResourceExt};
 use super::job::follow;
 use super::saved::{recall, write_and_save};
 use super::{Context, Error, TROUBLED, WAITING, fresh};
-use crate::act;
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase};
 use crate::crd::storage::Medium;
 use crate::crd::{EtcdBackup, EtcdCluster};
-use crate::desired::origin::{Lack, Source};
-use crate::desired::{job, member, name, origin, volume};
-use crate::events;
+use crate::desired::backup::origin::{Lack, Source};
+use crate::desired::backup::{job, origin};
+use crate::desired::{member, name, volume};
 use crate::observe::{Member, cache, source};
-use crate::plan::restore_request::{self, Copy, Decision, Fetch, Seen};
+use crate::plan::recovery::restore_request::{self, Copy, Decision, Fetch, Seen};
+use crate::{act, events};
 
 pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Result<Action, Error> {
     if restore.metadata.deletion_timestamp.is_some() || !context.knows_all().await {

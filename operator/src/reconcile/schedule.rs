@@ -11,16 +11,14 @@ use kube::{Resource, ResourceExt};
 
 use super::saved::{recall, write_and_save};
 use super::{AFTER_STEP, Context, Error, TROUBLED, WAITING, backups_of, fresh, keep_deployment, rehearsal};
-use crate::act;
 use crate::crd::backup::EtcdBackup;
 use crate::crd::schedule::EtcdBackupSchedule;
 use crate::crd::{EtcdCluster, condition, label};
-use crate::desired::follower;
-use crate::events;
-use crate::observe::follower as observed;
-use crate::observe::source;
+use crate::desired::backup::follower;
+use crate::observe::{follower as observed, source};
 use crate::plan::backup::REFERENCE_MISSING;
-use crate::plan::schedule::{self, Decision, Seen};
+use crate::plan::backup::schedule::{self, Decision, Seen};
+use crate::{act, events};
 
 pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>) -> Result<Action, Error> {
     if schedule.metadata.deletion_timestamp.is_some() || !context.knows_all().await {

@@ -6,10 +6,12 @@ use std::path::Path;
 
 use quorate_format::secret;
 
-use super::args::{self, Stop};
-use super::given::Given;
+use super::flag::help;
 use super::resolved::Config;
-use super::{Error, Notice, env, file, help, resolve};
+use super::source::args::{self, Stop};
+use super::source::given::Given;
+use super::source::{env, file};
+use super::{Error, Notice, resolve};
 
 /// Release of etcd whose API this server implements.
 pub const API_VERSION: &str = "3.7.3";
@@ -79,7 +81,7 @@ impl Command {
         if let Some(argument) = positional {
             return Self::Refuse { notices, error: Error::Positional(argument) };
         }
-        if given.get("version") == Some(&super::value::Value::Bool(true)) {
+        if given.get("version") == Some(&super::flag::value::Value::Bool(true)) {
             return Self::Print(Output { stdout: help::version(), ..Output::default() });
         }
         match serve(sources, given, &mut notices) {
@@ -91,7 +93,7 @@ impl Command {
 
 fn serve(sources: &Sources, mut given: Given, notices: &mut Vec<Notice>) -> Result<Config, Error> {
     let path = match given.get("config-file") {
-        Some(super::value::Value::Text(path)) if !path.is_empty() => Some(path.clone()),
+        Some(super::flag::value::Value::Text(path)) if !path.is_empty() => Some(path.clone()),
         _ => {
             let variable = sources.variables.iter().find(|(key, value)| key == "ETCD_CONFIG_FILE" && !value.is_empty());
             variable.map(|(_, value)| value.clone())
@@ -128,10 +130,11 @@ fn default_host() -> Option<IpAddr> {
 /// Each test passes a command line, environment variables and files, and checks the resulting `Command`.
 #[cfg(test)]
 pub(crate) mod tests {
+    use crate::flag::table;
     use crate::*;
 
     /// Reads the configuration as the process would, with these arguments, variables and files.
-    pub(super) fn read(args: &[&str], variables: &[(&str, &str)], files: &[(&str, &str)]) -> Command {
+    pub(crate) fn read(args: &[&str], variables: &[(&str, &str)], files: &[(&str, &str)]) -> Command {
         let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let files: Vec<(String, String)> = files.iter().map(pair).collect();
         Command::read(&Sources {
@@ -146,14 +149,14 @@ pub(crate) mod tests {
         })
     }
 
-    pub(super) fn serve(command: Command) -> (Config, Vec<Notice>) {
+    pub(crate) fn serve(command: Command) -> (Config, Vec<Notice>) {
         match command {
             Command::Serve { config, notices } => (*config, notices),
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) fn refusal(command: Command) -> String {
+    pub(crate) fn refusal(command: Command) -> String {
         match command {
             Command::Refuse { error, .. } => error.line(),
             other => panic!("{other:?}"),

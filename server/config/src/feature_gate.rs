@@ -117,7 +117,7 @@ impl FeatureGates {
                 Some((name, value)) => (name.trim(), value.trim()),
                 None => return Err(Error::MissingValue(item.trim().to_owned())),
             };
-            let on = super::value::parse_bool(value)
+            let on = super::flag::value::parse_bool(value)
                 .map_err(|_| Error::NotBool { name: name.to_owned(), value: value.to_owned() })?;
             match name {
                 "AllAlpha" => stages.push((Stage::Alpha, on)),

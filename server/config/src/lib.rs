@@ -5,30 +5,22 @@
 //! ([`file`], parsed by [`yaml`]) and the help text ([`help`]) all use it. Then `legacy` maps the flags of older releases,
 //! `resolve` checks the values and fills in defaults, and `unbuilt` refuses features that this server doesn't support yet.
 
-mod args;
 mod command;
-mod env;
 mod error;
 mod feature_gate;
-mod file;
-mod given;
-mod help;
-mod legacy;
+pub mod flag;
 mod notice;
 mod resolve;
 mod resolved;
 mod sections;
-mod table;
+mod source;
 mod threads;
-mod unbuilt;
 pub mod url;
-pub mod value;
-mod yaml;
 
 pub use command::{API_VERSION, Command, Output, Sources};
 pub use error::Error;
 pub use feature_gate::{FeatureGates, Gate, Stage};
-pub use help::{COMMIT, git_sha, go_arch};
+pub use flag::help::{COMMIT, git_sha, go_arch};
 pub use notice::Notice;
 pub use resolved::{
     AuthToken, AutoCompaction, Config, Discovery, DiscoveryKeys, DiscoveryUrl, InitialClusterState, Log, LogFormat,

@@ -2,7 +2,7 @@
 
 use quorate_format::secret;
 
-use super::table::{self, Effect};
+use super::flag::table::{self, Effect};
 
 /// One log message.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::feature_gate::{FeatureGates, Gate};
-use super::given::Given;
+use super::flag::table;
+use super::flag::value::{self, Value};
 use super::resolved::{Config, InitialClusterState, OnDataLoss};
-use super::table;
+use super::source::given::Given;
 use super::url::{self, Url};
-use super::value::{self, Value};
 use super::{Error, Notice, Sources, sections};
 
 /// Longest election timeout that etcd accepts.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use quorate_format::secret;
 
-use super::Error;
+use super::flag::value;
 use super::resolve::Reader;
 use super::resolved::{
     AuthToken, AutoCompaction, Discovery, DiscoveryKeys, DiscoveryUrl, Log, LogFormat, LogLevel, LogOutput,
     LogRotation, Tls, TlsVersion, Tracing,
 };
-use super::{url, value};
+use super::{Error, url};
 
 pub(super) fn client_tls(r: &Reader) -> Result<Tls, Error> {
     let tls = Tls {

@@ -29,46 +29,19 @@
 //! [`trace`] tells the story, and [`said`] has the members' own words. [`simulation`] runs one seed, [`runs`] many of them, and [`tally`] sums up
 //! their reports.
 
-mod administrator;
 mod agenda;
-mod bounds;
-mod calm;
 mod checks;
-mod clients;
-mod damage;
-mod database;
-mod disk;
-mod disk_faults;
 mod drills;
-mod elections;
-mod fate;
-mod flags;
-mod hardware;
-mod host;
-mod kernel;
-mod leases;
-mod ledger;
-mod link_faults;
-mod liveness;
-mod machine;
-mod maintenance;
+mod environment;
+mod faults;
 mod member;
-mod network;
-mod operation;
-mod process;
-mod process_faults;
 mod random;
-mod relapse;
 pub mod runs;
 mod said;
-mod scenarios;
 pub mod simulation;
-mod snapshots;
-mod stream;
 pub mod tally;
 mod trace;
-mod voters;
-mod watchers;
+mod workload;
 mod world;
 
 /// Number of a machine, or id of a member. See [`member`].

@@ -3,17 +3,17 @@
 //! A process may run only one: tokio and other crates have counters for the whole process, which a second simulation would find changed.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use quorate_server::threads;
+use quorate_machine::threads;
 use serde::{Deserialize, Serialize};
 
+use crate::environment::{hardware, kernel};
+use crate::said;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::{hardware, kernel, said};
 
 /// A simulation counts as stuck if it takes this many times as long as the time that it simulates.
 const PATIENCE: u32 = 5;

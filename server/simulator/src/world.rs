@@ -3,25 +3,26 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::administrator::Administrator;
 use crate::agenda::{Agenda, Event};
 use crate::checks::Checks;
-use crate::clients::Clients;
-use crate::elections::Elections;
-use crate::fate::Fate;
-use crate::flags::Flags;
-use crate::leases::Leases;
-use crate::liveness::Liveness;
-use crate::maintenance::Maintenance;
+use crate::checks::elections::Elections;
+use crate::checks::liveness::Liveness;
+use crate::environment::kernel;
+use crate::environment::network::Network;
+use crate::faults::fate::Fate;
+use crate::faults::relapse::Relapse;
+use crate::faults::snapshots::Snapshots;
+use crate::member::flags::Flags;
+use crate::member::process::{Ended, Parts};
 use crate::member::{Death, Member, machine_of};
-use crate::network::Network;
-use crate::process::{Ended, Parts};
 use crate::random::Random;
-use crate::relapse::Relapse;
-use crate::snapshots::Snapshots;
 use crate::trace::{Actor, Trace};
-use crate::watchers::Watchers;
-use crate::{Id, Time, kernel, said};
+use crate::workload::administrator::Administrator;
+use crate::workload::clients::Clients;
+use crate::workload::leases::Leases;
+use crate::workload::maintenance::Maintenance;
+use crate::workload::watchers::Watchers;
+use crate::{Id, Time, said};
 
 /// Time before the first faults, in which the members elect a leader.
 const BEGINNING: Duration = Duration::from_secs(4);

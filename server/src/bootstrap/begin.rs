@@ -1,11 +1,12 @@
 //! Starts a member for the first time.
 
+use quorate_config::url::texts;
+use quorate_config::{Config, Discovery, InitialClusterState, Url};
+use quorate_consensus as consensus;
+use quorate_store::Store;
+use quorate_tls::net::dial::Dial;
+
 use super::{Error, InitialCluster, Peers, discovery, join, srv, static_list};
-use crate::config::url::texts;
-use crate::config::{Config, Discovery, InitialClusterState, Url};
-use crate::dial::Dial;
-use crate::raft;
-use crate::store::Store;
 
 /// The identity of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,15 +24,15 @@ impl Identified {
         Self { member_id, cluster_id, first_members: None, joined: None }
     }
 
-    pub fn identity(&self) -> raft::Identity {
-        raft::Identity { cluster_id: self.cluster_id, member_id: self.member_id }
+    pub fn identity(&self) -> consensus::Identity {
+        consensus::Identity { cluster_id: self.cluster_id, member_id: self.member_id }
     }
 }
 
 /// Refuses to restart a member whose cluster has more learners than `max_learners`, as etcd does.
 pub fn check_learners(store: &Store, max_learners: usize) -> Result<(), Error> {
     let Some((_, data)) = store.membership() else { return Ok(()) };
-    let members = raft::members_of(&data).map_err(Error::Membership)?;
+    let members = consensus::members_of(&data).map_err(Error::Membership)?;
     let learners = members.iter().filter(|member| member.is_learner).count();
     match learners > max_learners {
         true => Err(Error::TooManyLearners { learners, max_learners }),
@@ -74,7 +75,7 @@ async fn first_members(config: &Config) -> Result<(String, String), Error> {
         Discovery::Url(discovery) => &discovery.url,
         Discovery::Keys(discovery) => &discovery.token,
     };
-    let member_id = crate::identity::member_id(&config.advertise_peer_urls, token, None);
+    let member_id = quorate_member::identity::member_id(&config.advertise_peer_urls, token, None);
     let own: Vec<String> = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name)).collect();
     let own = own.join(",");
     let list = match discovery {

@@ -3,10 +3,13 @@
 use std::io;
 use std::path::PathBuf;
 
+use quorate_consensus as consensus;
 use quorate_format::{bbolt, wal as wal_format};
+use quorate_member::data_folder;
+use quorate_store as store;
+use quorate_wal as wal;
 
 use super::{discovery, srv, static_list};
-use crate::{data_folder, raft, store, wal};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -71,7 +74,7 @@ pub enum Error {
     )]
     PeersRunEtcd(Vec<String>),
     #[error("the stored list of members is invalid")]
-    Membership(#[source] raft::MembershipError),
+    Membership(#[source] consensus::MembershipError),
     #[error("failed to write the log")]
     Wal(#[from] wal::Error),
     #[error("failed to write the first members to the log")]

@@ -4,18 +4,19 @@
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_config::{Config, Url};
 use quorate_format::bbolt;
+use quorate_member::data_folder;
+use quorate_member::identity::Identity;
+use quorate_member::process_id::ProcessId;
+use quorate_store::Bucket;
+use quorate_tls::net::dial::Dial;
+use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
 use super::peers::{Answer, Listed, Peers, parse_urls};
 use super::{Error, static_list};
-use crate::config::{Config, Url};
-use crate::dial::Dial;
-use crate::identity::Identity;
-use crate::process_id::ProcessId;
-use crate::store::Bucket;
-use crate::wal::{self, Wal};
-use crate::{data_folder, own_address};
+use crate::own_address;
 
 const AGAIN: Duration = Duration::from_millis(200);
 /// Shortest time between two log lines about waiting.

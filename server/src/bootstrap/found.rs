@@ -1,18 +1,19 @@
 //! Creates the first entry of a new cluster's log, which has the cluster's members. Each member writes the same entry, so it doesn't
 //! matter which one starts first.
 
+use quorate_config::{Config, InitialClusterState};
+use quorate_consensus as consensus;
+use quorate_format::position::Position;
+use quorate_tls::net::dial::Dial;
+use quorate_wal::{Entry, EntryKind, Wal, receipt};
+
 use super::{Error, Identified, begin};
-use crate::config::{Config, InitialClusterState};
-use crate::dial::Dial;
-use crate::position::Position;
-use crate::raft;
-use crate::wal::{Entry, EntryKind, Wal, receipt};
 
 /// Returns the first entry. Returns `None` for a member that joins a running cluster, because it gets its log from the others.
 pub fn first_entry(identified: &Identified) -> Result<Option<Entry>, Error> {
     let Some(members) = &identified.first_members else { return Ok(None) };
     let members = members.iter().map(|(id, peer_urls)| (*id, peer_urls.clone(), false)).collect();
-    let data = raft::membership_entry(members).map_err(Error::Membership)?;
+    let data = consensus::membership_entry(members).map_err(Error::Membership)?;
     Ok(Some(Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data }))
 }
 

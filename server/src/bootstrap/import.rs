@@ -11,20 +11,20 @@ use std::io::{self, BufReader};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use quorate_config::Config;
+use quorate_consensus as consensus;
 use quorate_format::bbolt;
+use quorate_format::position::Position;
 use quorate_format::wal::{Decoder, EntryType, Record, SegmentName};
+use quorate_member::data_folder::DataFolder;
+use quorate_member::identity::Identity;
+use quorate_member::process_id::ProcessId;
+use quorate_store::{self as store, Bucket};
+use quorate_tls::net::dial::Dial;
+use quorate_wal::{self as wal, PUT_ASIDE, Wal};
 
 use super::Error;
 use super::etcd_cluster::{EtcdCluster, members_in};
-use crate::config::Config;
-use crate::data_folder::DataFolder;
-use crate::dial::Dial;
-use crate::identity::Identity;
-use crate::position::Position;
-use crate::process_id::ProcessId;
-use crate::raft;
-use crate::store::{self, Bucket};
-use crate::wal::{self, PUT_ASIDE, Wal};
 
 /// Suffix of an empty database that etcd has left.
 const BLANK: &str = "empty";
@@ -310,7 +310,7 @@ fn copy(database: &Path, target: &Path) -> Result<Position, Error> {
         return Err(Error::NoMembers(database.to_owned()));
     }
     let members = members.iter().map(|member| (member.id, member.peer_urls.clone(), member.is_learner)).collect();
-    import.set_membership(&raft::membership_entry(members).map_err(Error::Membership)?);
+    import.set_membership(&consensus::membership_entry(members).map_err(Error::Membership)?);
     Ok(import.finish()?.applied)
 }
 
@@ -442,7 +442,7 @@ mod tests {
         assert_eq!((recovered.purged, recovered.last), (applied, applied));
         let (store, _writer) = store::Store::open(&folder.store(), store::Options::default()).unwrap();
         let (position, members) = store.membership().unwrap();
-        assert_eq!((position, raft::members_of(&members).unwrap()[0].id), (applied, 1));
+        assert_eq!((position, consensus::members_of(&members).unwrap()[0].id), (applied, 1));
     }
 
     #[test]

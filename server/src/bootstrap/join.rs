@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_config::url::texts;
+use quorate_config::{Config, Url};
+use quorate_tls::net::dial::Dial;
 use tokio::time::Instant;
 
 use super::peers::{self, Answer, Peers};
 use super::static_list::{self, check_advertised, same_hosts};
 use super::{Error, Identified};
-use crate::config::url::texts;
-use crate::config::{Config, Url};
-use crate::dial::Dial;
 
 /// Longest time to ask again. The other members may be electing a leader, restarting, or lagging. But a wrong list
 /// stays wrong.

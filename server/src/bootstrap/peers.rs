@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use quorate_config::{Config, Url};
+use quorate_consensus::{CLUSTER_ID_HEADER, Timing, is_quorum};
+use quorate_member::fetch;
+use quorate_tls::net::dial::Dial;
 use serde::Deserialize;
 
 use super::Error;
-use crate::config::{Config, Url};
-use crate::dial::Dial;
-use crate::fetch;
-use crate::raft::{CLUSTER_ID_HEADER, Timing, is_quorum};
 
 /// Client for the other members, for a process that doesn't run as a member yet.
 #[derive(Clone, Copy)]

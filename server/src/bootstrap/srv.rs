@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use crate::config::{Config, Scheme, Url};
+use quorate_config::{Config, Scheme, Url};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -55,7 +55,7 @@ pub async fn list(config: &Config, domain: &str) -> Result<String, Error> {
     match found.iter().any(is_own) {
         true => Ok(list),
         false => {
-            let advertised = crate::config::url::join(&config.advertise_peer_urls);
+            let advertised = quorate_config::url::join(&config.advertise_peer_urls);
             let details = left_out.iter().map(|reason| format!("; {reason}")).collect();
             Err(Error::NotAmong { name: config.name.clone(), found: list, advertised, details })
         }

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_config::{Config, Url, url};
 use quorate_format::initial_cluster;
-
-use crate::config::{Config, Url, url};
-use crate::identity::{Identity, cluster_id, member_id};
+use quorate_member::identity::{Identity, cluster_id, member_id};
 
 /// Time for which names are looked up again, because members may start before DNS knows all of them.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,11 +1,11 @@
 //! Announces the start and the end of a member in its log, with etcd's texts and fields.
 
+use quorate_config::url::texts;
+use quorate_config::{self as config, API_VERSION, Config};
+use quorate_wal::{self as wal, Wal};
 use serde_json::Value;
 
 use super::settings::settings;
-use crate::config::url::texts;
-use crate::config::{self, API_VERSION, Config};
-use crate::wal::{self, Wal};
 
 pub(super) fn start(config: &Config) {
     let has_run = Wal::exists(&config.wal_path(), &wal::Options::default()).unwrap_or_default();
@@ -66,16 +66,16 @@ pub(super) fn end(config: &Config, message: &str) {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
+    use quorate_config::{Command, Notice, Sources, Url};
+    use quorate_telemetry::{capture, command_line};
+    use serde_json::Value;
+
     use super::super::test_config::config;
     use super::*;
-    use crate::command_line;
-    use crate::config::Url;
-    use crate::config::{Command, Notice, Sources};
     use crate::node::settings::settings;
     use crate::node::test_config::read;
-    use crate::telemetry::capture;
-    use serde_json::Value;
-    use std::ffi::OsString;
 
     #[tokio::test]
     async fn the_first_line_has_the_settings() {

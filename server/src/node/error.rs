@@ -2,12 +2,15 @@
 
 use std::path::PathBuf;
 
+use quorate_api::client::auth;
+use quorate_api::{gateway, listener};
+use quorate_consensus as consensus;
+use quorate_member::data_folder;
+use quorate_proxy::grpc;
+use quorate_telemetry::traces;
+
 use super::security;
-use crate::http::client::auth;
-use crate::http::{gateway, listener};
-use crate::proxy::grpc;
-use crate::telemetry::traces;
-use crate::{bootstrap, data_folder, raft, recovery};
+use crate::{bootstrap, recovery};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -28,7 +31,7 @@ pub enum Error {
     #[error(transparent)]
     Traces(#[from] traces::Error),
     #[error(transparent)]
-    Raft(#[from] raft::StartError),
+    Raft(#[from] consensus::StartError),
     #[error("cannot read or write {}, which records that this server is a proxy", path.display())]
     Proxy { path: PathBuf, source: std::io::Error },
     #[error("cannot serve as a proxy")]
@@ -49,34 +52,34 @@ impl Error {
 /// Compares the messages with which a member ends with the table in docs/recovery.md.
 #[cfg(test)]
 mod tests {
-    const MAIN: &str = include_str!("../../main.rs");
+    const MAIN: &str = include_str!("../main.rs");
 
     /// All errors whose messages can be the reason of an end, each with its source. Other errors are only the cause of one of these.
     const ERRORS: [(&str, &str); 14] = [
-        ("auth::Error", include_str!("../../http/client/auth/jwt.rs")),
-        ("bootstrap::Error", include_str!("../../bootstrap/error.rs")),
-        ("data_folder::Error", include_str!("../../data_folder.rs")),
-        ("discovery::keys::Error", include_str!("../../bootstrap/discovery/keys.rs")),
-        ("discovery::url::Error", include_str!("../../bootstrap/discovery/url.rs")),
-        ("listener::Error", include_str!("../../http/listener.rs")),
-        ("node::Error", include_str!("../error.rs")),
-        ("raft::StartError", include_str!("../../raft/start.rs")),
-        ("recovery::Error", include_str!("../../recovery/error.rs")),
-        ("security::Error", include_str!("../security.rs")),
-        ("srv::Error", include_str!("../../bootstrap/srv.rs")),
-        ("static_list::Error", include_str!("../../bootstrap/static_list.rs")),
-        ("telemetry::Error", include_str!("../../telemetry/mod.rs")),
-        ("traces::Error", include_str!("../../telemetry/traces/mod.rs")),
+        ("auth::Error", include_str!("../../api/src/client/auth/jwt.rs")),
+        ("bootstrap::Error", include_str!("../bootstrap/error.rs")),
+        ("data_folder::Error", include_str!("../../member/src/data_folder.rs")),
+        ("discovery::keys::Error", include_str!("../bootstrap/discovery/keys.rs")),
+        ("discovery::url::Error", include_str!("../bootstrap/discovery/url.rs")),
+        ("listener::Error", include_str!("../../api/src/listener/mod.rs")),
+        ("node::Error", include_str!("error.rs")),
+        ("consensus::StartError", include_str!("../../consensus/src/start.rs")),
+        ("recovery::Error", include_str!("../recovery/error.rs")),
+        ("security::Error", include_str!("security.rs")),
+        ("srv::Error", include_str!("../bootstrap/srv.rs")),
+        ("static_list::Error", include_str!("../bootstrap/static_list.rs")),
+        ("telemetry::Error", include_str!("../../telemetry/src/lib.rs")),
+        ("traces::Error", include_str!("../../telemetry/src/traces.rs")),
     ];
 
     /// Other files with texts that the page quotes.
     const QUOTED: [&str; 6] = [
-        include_str!("../../../config/src/args.rs"),
-        include_str!("../../../config/src/error.rs"),
-        include_str!("../../../wal/src/error.rs"),
-        include_str!("../../bootstrap/join.rs"),
-        include_str!("../../jobs/corruption/initial.rs"),
-        include_str!("../../raft/rejoin.rs"),
+        include_str!("../../config/src/source/args.rs"),
+        include_str!("../../config/src/error.rs"),
+        include_str!("../../wal/src/error.rs"),
+        include_str!("../bootstrap/join.rs"),
+        include_str!("../../jobs/src/corruption/initial.rs"),
+        include_str!("../../consensus/src/membership/rejoin.rs"),
     ];
 
     /// Messages without a row: only a test can cause the first one, and the second one is for subcommands, which aren't members.

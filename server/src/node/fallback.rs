@@ -3,26 +3,25 @@
 //! `<data-dir>/proxy/cluster` records that the process is a proxy, as with etcd. So a restart doesn't ask the discovery
 //! service again. The proxy has no data. It asks the members at their peer URLs for their client URLs.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use futures::future::LocalBoxFuture;
+use quorate_api::listener;
+use quorate_config::{Config, Discovery, Url};
+use quorate_proxy::grpc;
+use quorate_telemetry as telemetry;
+use quorate_telemetry::metrics::Metrics;
 use quorate_tls::client;
+use quorate_tls::net::dial::Dial;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::security::{self, Security};
 use super::{Ended, Error};
 use crate::bootstrap::{self, Peers, discovery_url};
-use crate::config::{Config, Discovery, Url};
-use crate::dial::Dial;
-use crate::http::listener;
-use crate::metrics::Metrics;
-use crate::proxy::grpc;
-use crate::telemetry;
 
 /// Time between two updates of the members' client URLs, and pause between two attempts to get any.
 const REFRESH: Duration = Duration::from_secs(30);

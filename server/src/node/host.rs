@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use quorate_api::waiting::Waiting;
+use quorate_config::{Config, Gate, Url};
+use quorate_machine::disk::RealDisk;
+use quorate_member::full_disk::Patience;
+use quorate_member::process_id::ProcessId;
+use quorate_store as store;
+use quorate_telemetry::metrics::Metrics;
+use quorate_wal as wal;
+
 use super::observers::WalTimes;
 use super::sockets::Sockets;
-use crate::config::{Config, Gate, Url};
-use crate::disk::RealDisk;
-use crate::full_disk::Patience;
-use crate::http::waiting::Waiting;
-use crate::metrics::Metrics;
-use crate::process_id::ProcessId;
-use crate::{open_files, own_address, recovery, store, wal};
+use crate::{open_files, own_address, recovery};
 
 pub struct Host<'a> {
     pub config: &'a Config,

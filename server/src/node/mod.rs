@@ -17,32 +17,35 @@ pub(crate) mod test_config;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-
-use crate::config::url::texts;
-use crate::config::{Config, Gate};
-use crate::data_folder::DataFolder;
-use crate::dial::Dial;
-use crate::full_disk::{Disks, Patience};
-use crate::http::listener::Listener;
-use crate::http::waiting::Waiting;
-use crate::http::{admin, client, gateway, peer};
-use crate::jobs::{self, Lessor};
-use crate::metrics::Metrics;
-pub use crate::recovery::Ended;
-use crate::recovery::{Opened, Recovery, Supervisor};
-use crate::store::Store;
-use crate::telemetry::traces::Traces;
-use crate::traffic::Totals;
-use crate::{bootstrap, last_words, notify, open_files, raft, telemetry};
 pub use error::Error;
 use host::Host;
 use observers::RaftTimes;
 pub use parts::{client_member, raft_options, run_jobs};
+use quorate_api::listener::Listener;
+use quorate_api::waiting::Waiting;
+use quorate_api::{admin, client, gateway, peer};
+use quorate_config::url::texts;
+use quorate_config::{Config, Gate};
+use quorate_consensus as consensus;
+use quorate_jobs::{self as jobs, Lessor};
+use quorate_member::data_folder::DataFolder;
+use quorate_member::full_disk::{Disks, Patience};
+use quorate_member::{last_words, notify};
+use quorate_store::Store;
+use quorate_telemetry as telemetry;
+use quorate_telemetry::metrics::Metrics;
+use quorate_telemetry::traces::Traces;
+use quorate_telemetry::traffic::Totals;
+use quorate_tls::net::dial::Dial;
 use security::Security;
 use sockets::Sockets;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+pub use crate::recovery::Ended;
+use crate::recovery::{Opened, Recovery, Supervisor};
+use crate::{bootstrap, open_files};
 
 /// Runs a member until `stop`, or until a part of it fails.
 pub async fn run(
@@ -95,7 +98,7 @@ async fn run_opened(
     let observer = Arc::new(RaftTimes::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
     let options = raft_options(config, identity, folder, dial.clone(), observer.clone());
     let is_rebuilt = was_here && store.applied().index == 0;
-    let starting = raft::start(options, wal.clone(), store.clone(), writer);
+    let starting = consensus::start(options, wal.clone(), store.clone(), writer);
     let started = match is_rebuilt {
         true => sockets.answer_if_slow(config, metrics, Waiting::Rebuild, starting).await,
         false => starting.await,
@@ -151,7 +154,7 @@ async fn run_opened(
 }
 
 /// Waits until the next start has space for the log entries that the store must apply first. This one has failed with `error`.
-async fn wait_for_space(error: &raft::StartError, disks: Disks, stop: &CancellationToken) -> Ended {
+async fn wait_for_space(error: &consensus::StartError, disks: Disks, stop: &CancellationToken) -> Ended {
     let reason = last_words::chain(error);
     tracing::error!(reason, "no space left on the disk of this member to start: waiting for some; nothing is lost");
     match stop.run_until_cancelled(jobs::wait_for_space(disks)).await {
@@ -170,7 +173,7 @@ fn look_at_disks(config: &Config, folder: &DataFolder) -> Disks {
 
 /// Does what must be done before clients are served: publishes the member's name and URLs, and compares its data with
 /// that of the other members.
-async fn get_ready(config: &Config, raft: &raft::Handle, store: &Store, was_here: bool) {
+async fn get_ready(config: &Config, raft: &consensus::Handle, store: &Store, was_here: bool) {
     let identity = raft.identity();
     let client_urls = texts(&config.advertise_client_urls);
     jobs::publish_attributes(raft, store, &config.name, client_urls.clone()).await;
@@ -188,7 +191,7 @@ async fn get_ready(config: &Config, raft: &raft::Handle, store: &Store, was_here
 
 /// Transfers the leadership before a leader stops, so that no client has to wait for an election. Waits no longer than
 /// an election would take, because the other members may be stopping too.
-async fn hand_over(raft: &raft::Handle, limit: Duration) {
+async fn hand_over(raft: &consensus::Handle, limit: Duration) {
     if !raft.is_leader() {
         return;
     }
@@ -219,7 +222,7 @@ struct Running {
     lessor: Lessor,
     metrics: Arc<Metrics>,
     traces: Option<Traces>,
-    observer: Arc<dyn raft::Observer>,
+    observer: Arc<dyn consensus::Observer>,
     access: admin::Access,
     rests_on_defrag: bool,
     watch: client::watch::Service,
@@ -236,7 +239,7 @@ impl Running {
         member: client::Member,
         lessor: Lessor,
         metrics: Arc<Metrics>,
-        observer: Arc<dyn raft::Observer>,
+        observer: Arc<dyn consensus::Observer>,
         traces: Option<Traces>,
         log: telemetry::Handle,
     ) -> Self {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::metrics::{Metrics, Peer};
-use crate::operation::Operation;
-use crate::raft::{self, Direction};
-use crate::store::{self, Done};
-use crate::traffic::Meter;
-use crate::wal;
+use quorate_consensus::{self as consensus, Direction};
+use quorate_store::operation::Operation;
+use quorate_store::{self as store, Done};
+use quorate_telemetry::metrics::{Metrics, Peer};
+use quorate_telemetry::traffic::Meter;
+use quorate_wal as wal;
 
 /// Longest duration of a sync that isn't logged as slow; etcd's value.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
@@ -55,7 +54,7 @@ impl RaftTimes {
     }
 }
 
-impl raft::Observer for RaftTimes {
+impl consensus::Observer for RaftTimes {
     fn meter(&self, member_id: u64) -> Arc<dyn Meter> {
         Arc::new(PeerMeter(self.peer(member_id)))
     }
@@ -231,10 +230,11 @@ impl Meter for PeerMeter {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus::Observer as _;
+    use quorate_telemetry::capture;
+    use quorate_wal::Observer as _;
+
     use super::*;
-    use crate::raft::Observer as _;
-    use crate::telemetry::capture;
-    use crate::wal::Observer as _;
 
     #[test]
     fn slow_syncs_and_applies_are_logged_as_in_etcd() {

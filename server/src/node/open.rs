@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use quorate_api::waiting::Waiting;
 use quorate_format::go_size::format_size;
+use quorate_store::{self as store, Store};
 
 use super::Error;
 use super::host::Host;
 use super::observers::StoreTimes;
 use super::sockets::Sockets;
 use crate::bootstrap;
-use crate::http::waiting::Waiting;
 use crate::recovery::{self, Host as _, Opened, Recovery, Start};
-use crate::store::{self, Store};
 
 /// Returns `None` if the other members have removed this one.
 pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<Option<Opened>, Error> {
@@ -79,8 +79,9 @@ async fn defragment_at_start(store: &Store, threshold_megabytes: Option<u64>) ->
 
 #[cfg(test)]
 mod tests {
+    use quorate_telemetry::capture::Capture;
+
     use super::*;
-    use crate::telemetry::capture::Capture;
 
     #[tokio::test]
     async fn a_defragmentation_at_the_start_is_logged_as_in_etcd() {

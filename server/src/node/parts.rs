@@ -3,24 +3,27 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::config::{Config, Gate};
-use crate::data_folder::DataFolder;
-use crate::dial::Dial;
-use crate::full_disk::{Look, Patience};
-use crate::http::client;
-use crate::http::client::auth::{self, Authority};
-use crate::identity::Identity;
-use crate::store::Store;
-use crate::{jobs, raft, recovery};
+use quorate_api::client;
+use quorate_api::client::auth::{self, Authority};
+use quorate_config::{Config, Gate};
+use quorate_consensus as consensus;
+use quorate_jobs as jobs;
+use quorate_member::data_folder::DataFolder;
+use quorate_member::full_disk::{Look, Patience};
+use quorate_member::identity::Identity;
+use quorate_store::Store;
+use quorate_tls::net::dial::Dial;
+
+use crate::recovery;
 
 pub fn raft_options(
     config: &Config,
     identity: Identity,
     folder: &DataFolder,
     dial: Dial,
-    observer: Arc<dyn raft::Observer>,
-) -> raft::Options {
-    raft::Options {
+    observer: Arc<dyn consensus::Observer>,
+) -> consensus::Options {
+    consensus::Options {
         identity,
         heartbeat: config.heartbeat_interval,
         election: config.election_timeout,
@@ -34,7 +37,7 @@ pub fn raft_options(
         first_urls: folder.peers().unwrap_or_default(),
         dial,
         observer,
-        rules: raft::Rules { strict: config.strict_reconfig_check, max_learners: config.max_learners },
+        rules: consensus::Rules { strict: config.strict_reconfig_check, max_learners: config.max_learners },
         was_forced: folder.was_ever_forced(),
     }
 }
@@ -42,7 +45,7 @@ pub fn raft_options(
 /// Returns the member as the services for clients use it.
 pub fn client_member(
     config: &Config,
-    raft: &raft::Handle,
+    raft: &consensus::Handle,
     store: &Store,
     folder: &DataFolder,
 ) -> Result<client::Member, auth::Error> {

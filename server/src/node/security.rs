@@ -5,13 +5,12 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_api::listener::{Endpoint, Secured};
+use quorate_config::url::texts;
+use quorate_config::{Config, Gate, Tls, TlsVersion, Url};
+use quorate_tls::net::dial::Dial;
 use quorate_tls::protocol::Protocol;
 use quorate_tls::{Allowed, client, self_signed, server};
-
-use crate::config::url::texts;
-use crate::config::{Config, Gate, Tls, TlsVersion, Url};
-use crate::dial::Dial;
-use crate::http::listener::{Endpoint, Secured};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -200,10 +199,11 @@ fn allowed(tls: &Tls) -> Allowed {
 
 #[cfg(test)]
 mod tests {
+    use quorate_member::last_words;
+    use quorate_telemetry::capture;
+
     use super::super::test_config::config;
     use super::*;
-    use crate::last_words;
-    use crate::telemetry::capture;
 
     #[test]
     fn settings_without_effect_are_logged_as_in_etcd() {

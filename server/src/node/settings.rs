@@ -5,17 +5,17 @@
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_config::url::texts;
+use quorate_config::{
+    AuthToken, AutoCompaction, Config, Discovery, Gate, InitialClusterState, Log, LogFormat, LogOutput, Tls,
+    TlsVersion, Tracing,
+};
 use quorate_format::go_value::format_duration;
 use quorate_format::secret;
 use serde_json::{Map, Value, json};
 
 use super::keepalive_timeout;
 use super::security::local_address;
-use crate::config::url::texts;
-use crate::config::{
-    AuthToken, AutoCompaction, Config, Discovery, Gate, InitialClusterState, Log, LogFormat, LogOutput, Tls,
-    TlsVersion, Tracing,
-};
 
 type Settings = Vec<(&'static str, Value)>;
 
@@ -265,9 +265,10 @@ fn duration(duration: Duration) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use quorate_config::Command;
+
     use super::super::test_config::{config, read};
     use super::*;
-    use crate::config::Command;
 
     /// Flags that have no effect in this server, or whose value must stay secret.
     const WITHOUT_SETTING: [&str; 12] = [

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::admin;
+use quorate_api::listener::{self, Listener};
+use quorate_api::waiting::{self, Waiting};
+use quorate_config::Config;
+use quorate_member::process_id::ProcessId;
+use quorate_telemetry::metrics::Metrics;
+
 use super::security::Security;
 use super::{access, keepalive_timeout};
-use crate::config::Config;
-use crate::http::admin;
-use crate::http::listener::{self, Listener};
-use crate::http::waiting::{self, Waiting};
-use crate::metrics::Metrics;
-use crate::process_id::ProcessId;
 
 /// Time for which a member that rebuilds its store lets callers wait. Most rebuilds are over by then, and `etcdctl` waits for five seconds.
 const SILENCE: Duration = Duration::from_secs(4);
@@ -92,9 +93,10 @@ impl Sockets {
 
 #[cfg(test)]
 mod tests {
+    use quorate_api::testing::{ask, listen_in};
+
     use super::super::test_config;
     use super::*;
-    use crate::http::waiting::tests::{ask, listen_in};
 
     /// Without the answers, this rebuild would never end.
     #[tokio::test]

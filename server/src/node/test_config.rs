@@ -1,6 +1,6 @@
 //! Configurations for tests.
 
-use crate::config::{Command, Config, Sources};
+use quorate_config::{Command, Config, Sources};
 
 /// Returns the configuration of a member that is started with these arguments.
 pub(crate) fn config(args: &[&str]) -> Config {

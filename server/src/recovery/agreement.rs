@@ -11,10 +11,11 @@
 use std::io;
 use std::path::Path;
 
+use quorate_format::position::Position;
+use quorate_store::Store;
+use quorate_wal::{Wal, receipt};
+
 use super::Error;
-use crate::position::Position;
-use crate::store::Store;
-use crate::wal::{Wal, receipt};
 
 /// Makes the log continue after the store's last entry, if the log lacks this entry although no disk has lost anything. Returns an error if
 /// log and store don't fit together; it names `folder`, the member's data folder.
@@ -49,9 +50,10 @@ async fn follow(wal: &Wal, applied: Position) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_store::{self as store, Writer, apply};
+    use quorate_wal::{self as wal, Entry, EntryKind};
+
     use super::*;
-    use crate::store::{self, Writer, apply};
-    use crate::wal::{self, Entry, EntryKind};
 
     async fn append(wal: &Wal, term: u64, index: u64) {
         let entry = Entry { kind: EntryKind::Normal, position: Position::new(term, index), data: Default::default() };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::OnDataLoss;
+use quorate_config::OnDataLoss;
 
 /// Time after which a fault that can pass leads to a replacement, which can't be undone.
 pub const GRACE_BEFORE_REPLACEMENT: Duration = Duration::from_secs(60);

@@ -3,7 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::{bootstrap, data_folder, full_disk, raft, store, wal};
+use quorate_consensus as consensus;
+use quorate_member::{data_folder, full_disk};
+use quorate_store as store;
+use quorate_wal as wal;
+
+use crate::bootstrap;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -56,7 +61,7 @@ pub enum Error {
     #[error("{}", stopped_by_policy(.0))]
     Policy(String),
     #[error("{lost} ({said})")]
-    OthersLost { lost: raft::CommittedLost, said: String },
+    OthersLost { lost: consensus::CommittedLost, said: String },
     #[error(
         "member {member_id:x} is running already, and {} is a copy of its data folder: add this one as a new member, with an empty folder{}",
         data_dir.display(),
@@ -83,7 +88,7 @@ pub enum Error {
     #[error("failed to continue the log after the last entry that the store has applied")]
     FollowStore(#[source] io::Error),
     #[error("the stored list of members is invalid")]
-    Membership(#[from] raft::MembershipError),
+    Membership(#[from] consensus::MembershipError),
 }
 
 impl Error {

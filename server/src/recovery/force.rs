@@ -3,15 +3,16 @@
 //! A new entry at the end of the log makes this member the only one. Uncommitted entries stay in the log: a quorum may have
 //! acknowledged them, and no other member is left to ask. So a write that seemed to fail may still take effect.
 
+use quorate_config::Url;
+use quorate_config::url::texts;
+use quorate_consensus as consensus;
+use quorate_format::position::Position;
+use quorate_member::identity::Identity;
+use quorate_wal::{self as wal, EntryKind, HardState, Wal, receipt};
+
 use super::decision::Force;
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{Listed, Peers, parse_urls};
-use crate::config::Url;
-use crate::config::url::texts;
-use crate::identity::Identity;
-use crate::position::Position;
-use crate::raft;
-use crate::wal::{self, EntryKind, HardState, Wal, receipt};
 
 /// Another member that runs, and knows this one as a member.
 struct Running {
@@ -26,7 +27,7 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) async fn force_if_due(
         &self,
         wal: &Wal,
-        members: &[raft::Member],
+        members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
         let force = self.force();
@@ -44,7 +45,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     /// Returns whether any other member of this cluster answers.
-    async fn others_run(&self, members: &[raft::Member], identity: Identity) -> bool {
+    async fn others_run(&self, members: &[consensus::Member], identity: Identity) -> bool {
         let others = members.iter().filter(|member| member.id != identity.member_id);
         let urls = parse_urls(others.flat_map(|other| &other.peer_urls));
         !Peers::new(self.config, self.dial).ask_cluster(identity.cluster_id, &urls).await.is_empty()
@@ -54,7 +55,7 @@ impl<H: Host> Recovery<'_, H> {
     /// from it that they were removed, and end. Members that have removed this one don't call it.
     pub(super) async fn ensure_cluster_is_lost(
         &self,
-        members: &[raft::Member],
+        members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
         let own = members.iter().find(|member| member.id == identity.member_id);
@@ -62,7 +63,7 @@ impl<H: Host> Recovery<'_, H> {
             return Ok(());
         }
         let peers = Peers::new(self.config, self.dial);
-        let ask = async |other: &raft::Member| {
+        let ask = async |other: &consensus::Member| {
             let urls = parse_urls(&other.peer_urls);
             let answers = peers.ask_cluster(identity.cluster_id, &urls).await;
             let mut lists = answers.into_iter().map(|answer| answer.members);
@@ -85,7 +86,7 @@ impl<H: Host> Recovery<'_, H> {
 /// Makes this member the only one of `members`. `peer_urls` are used if they have no URLs for it.
 async fn force_new_cluster(
     wal: &Wal,
-    members: &[raft::Member],
+    members: &[consensus::Member],
     member_id: u64,
     peer_urls: Vec<String>,
 ) -> Result<(), Error> {
@@ -100,7 +101,7 @@ async fn force_new_cluster(
     } else {
         let own = members.iter().find(|member| member.id == member_id);
         let data =
-            raft::membership_entry(vec![(member_id, own.map_or(peer_urls, |own| own.peer_urls.clone()), false)])?;
+            consensus::membership_entry(vec![(member_id, own.map_or(peer_urls, |own| own.peer_urls.clone()), false)])?;
         let position = Position::new(term, wal.last().index + 1);
         let (done, written) = receipt();
         wal.append(vec![wal::Entry { kind: EntryKind::ConfChangeV2, position, data }], done).await?;

@@ -4,8 +4,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::data_folder::{self, DataFolder, FORMER};
-use crate::disk::Disk;
+use quorate_machine::disk::Disk;
+use quorate_member::data_folder::{self, DataFolder, FORMER};
 
 /// Moves the files of the store and the log to a data directory of their own, if there is enough space to keep them next to the new data. Does
 /// nothing if they have been moved before, and continues a move that a crash interrupted.

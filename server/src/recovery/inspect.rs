@@ -3,17 +3,19 @@
 use std::error::Error as _;
 
 use bytes::Bytes;
+use quorate_config::url::texts;
+use quorate_consensus as consensus;
+use quorate_format::position::Position;
+use quorate_machine::threads;
+use quorate_member::data_folder::{self, Loss};
+use quorate_member::identity::Identity;
+use quorate_member::last_words;
+use quorate_store::{self as store, Store, Writer};
+use quorate_wal::{self as wal, EntryKind, Readable, Wal};
 
 use super::decision::{Fault, Others};
 use super::{Error, Host, Recovery, agreement};
 use crate::bootstrap::static_list;
-use crate::config::url::texts;
-use crate::data_folder::{self, Loss};
-use crate::identity::Identity;
-use crate::position::Position;
-use crate::store::{self, Store, Writer};
-use crate::wal::{self, EntryKind, Readable, Wal};
-use crate::{last_words, raft, threads};
 
 /// Bytes of entries to read at once.
 const CHUNK_BYTES: usize = 8 << 20;
@@ -206,7 +208,7 @@ impl<H: Host> Recovery<'_, H> {
             }
         };
         let members = match changed {
-            Some(data) => raft::members_of(&data)?,
+            Some(data) => consensus::members_of(&data)?,
             None => newest_members(wal, store)?,
         };
         let others = members.iter().filter(|member| member.id != identity.member_id);
@@ -228,13 +230,13 @@ impl<H: Host> Recovery<'_, H> {
 }
 
 /// Returns the last membership in the log. Falls back to the store's, and then to an empty list.
-pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<raft::Member>, Error> {
+pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<consensus::Member>, Error> {
     let mut newest = store.and_then(Store::membership).map(|(_, data)| data);
     let applied = store.map(Store::applied).unwrap_or_default();
     if let Some(wal) = wal {
         newest = last_in_log(wal, applied.index + 1)?.or(newest);
     }
-    Ok(newest.map_or(Ok(Vec::new()), |data| raft::members_of(&data))?)
+    Ok(newest.map_or(Ok(Vec::new()), |data| consensus::members_of(&data))?)
 }
 
 fn last_in_log(wal: &Wal, first: u64) -> Result<Option<Bytes>, Error> {

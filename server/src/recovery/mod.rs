@@ -32,15 +32,14 @@ use std::path::Path;
 
 pub use error::Error;
 pub use peers::record_peers;
+use quorate_config::{Config, Url};
+use quorate_member::data_folder::DataFolder;
+use quorate_member::process_id::ProcessId;
+use quorate_store as store;
+use quorate_tls::net::dial::Dial;
+use quorate_wal::{self as wal, Wal};
 pub use running::{Ended, Supervisor};
 pub use start::{Opened, Start};
-
-use crate::config::{Config, Url};
-use crate::data_folder::DataFolder;
-use crate::dial::Dial;
-use crate::process_id::ProcessId;
-use crate::store;
-use crate::wal::{self, Wal};
 
 /// What recovery needs from its machine, besides the disk of the [`DataFolder`] and the network of the [`Dial`].
 pub trait Host {

@@ -1,10 +1,9 @@
 //! Keeps a record of the other members' addresses, for a start at which neither the log nor the store has them.
 
+use quorate_consensus::Status;
+use quorate_machine::background;
+use quorate_member::data_folder::DataFolder;
 use tokio::sync::watch;
-
-use crate::background;
-use crate::data_folder::DataFolder;
-use crate::raft::Status;
 
 /// Records the other members' peer URLs in the data folder whenever they change.
 pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, folder: DataFolder) {
@@ -26,8 +25,9 @@ pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, fol
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus::Member;
+
     use super::*;
-    use crate::raft::Member;
 
     #[tokio::test]
     async fn the_addresses_of_the_others_are_recorded_as_soon_as_they_are_known() {

@@ -5,19 +5,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_config::Url;
+use quorate_consensus::{Asking, CommittedLost, Refused, Replacement};
+use quorate_member::data_folder::Loss;
+use quorate_member::identity::Identity;
+use quorate_member::last_words;
+use quorate_member::process_id::ProcessId;
+use quorate_wal::Wal;
 use tokio::time::Instant;
 
 use super::inspect::Remains;
 use super::start::Opened;
 use super::{Error, Host, Recovery, former};
 use crate::bootstrap::{self, Peers, static_list};
-use crate::config::Url;
-use crate::data_folder::Loss;
-use crate::identity::Identity;
-use crate::process_id::ProcessId;
-use crate::raft::{Asking, CommittedLost, Refused, Replacement};
-use crate::wal::Wal;
-use crate::{last_words, own_address};
+use crate::own_address;
 
 const AGAIN: Duration = Duration::from_millis(200);
 /// Shortest time between two log lines about waiting.

@@ -7,6 +7,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_consensus::{self as consensus, Change, FatalReason, Remedy, Replacement};
+use quorate_machine::{background, threads};
+use quorate_member::data_folder::Loss;
+use quorate_member::full_disk::Patience;
+use quorate_member::last_words;
+use quorate_store::Store;
+use quorate_wal::Wal;
 use tokio::time::Instant;
 
 use super::decision::{Action, Facts, Fault, Force, GRACE_BEFORE_REPLACEMENT, Others, decide};
@@ -14,12 +21,6 @@ use super::error::stopped_by_policy;
 use super::inspect::Remains;
 use super::scrub::{LogDamage, ReadLog, read_log_at, scrub};
 use super::{Error, Host, Recovery};
-use crate::data_folder::Loss;
-use crate::full_disk::Patience;
-use crate::raft::{self, Change, FatalReason, Remedy, Replacement};
-use crate::store::Store;
-use crate::wal::Wal;
-use crate::{background, last_words, threads};
 
 /// Pause between two requests for a replacement.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -62,7 +63,7 @@ impl From<FatalReason> for Ended {
 /// Watches the parts of a running member.
 pub struct Supervisor<'a, H> {
     recovery: &'a Recovery<'a, H>,
-    raft: raft::Handle,
+    raft: consensus::Handle,
     wal: Wal,
     store: Store,
     read_log: ReadLog,
@@ -77,7 +78,7 @@ enum Source {
 }
 
 impl<'a, H: Host> Supervisor<'a, H> {
-    pub fn new(recovery: &'a Recovery<'a, H>, raft: raft::Handle, wal: Wal, store: Store) -> Result<Self, Error> {
+    pub fn new(recovery: &'a Recovery<'a, H>, raft: consensus::Handle, wal: Wal, store: Store) -> Result<Self, Error> {
         let has_asked = Cell::new(recovery.folder.successor(raft.identity().member_id)?.is_some());
         let read = wal.clone();
         let read_log: ReadLog = Arc::new(move |first, bytes| match read.verify(first, bytes) {
@@ -275,7 +276,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         let asked = async {
             if raft.is_leader() {
                 // The leader sends its rows to other members, so a damaged member must not lead.
-                let successor = raft.successor().ok_or(raft::Error::NoLeader)?;
+                let successor = raft.successor().ok_or(consensus::Error::NoLeader)?;
                 raft.move_leader(successor, raft.request_timeout()).await?;
             }
             let committed = self.store.applied();
@@ -323,8 +324,9 @@ fn log_advice(source: &Source, reason: &str) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_store as store;
+
     use super::*;
-    use crate::store;
 
     #[tokio::test]
     async fn a_store_that_can_be_read_is_kept_after_an_io_error() {

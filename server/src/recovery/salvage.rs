@@ -1,12 +1,13 @@
 //! `--force-new-cluster` on a member whose log is damaged, incomplete or missing: continues with the store, and with the entries after it that can
 //! still be read.
 
+use quorate_member::identity::Identity;
+use quorate_store::Store;
+use quorate_wal::{self as wal, Wal};
+
 use super::inspect::{Finding, Remains, newest_members};
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, Peers};
-use crate::identity::Identity;
-use crate::store::Store;
-use crate::wal::{self, Wal};
 
 impl<H: Host> Recovery<'_, H> {
     /// Replaces the log by one that can be opened.

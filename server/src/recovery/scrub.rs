@@ -4,10 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_machine::background;
+use quorate_store::Store;
 use tokio::time::sleep;
-
-use crate::background;
-use crate::store::Store;
 
 /// Time between two checks. A start reads everything too.
 const PAUSE: Duration = Duration::from_secs(24 * 3600);

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_consensus as consensus;
+use quorate_member::identity::Identity;
+use quorate_member::process_id::ProcessId;
+use quorate_store::{Store, Writer};
+use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
 use super::decision::{Action, Facts, Force, Obstacle, decide};
@@ -9,11 +14,6 @@ use super::inspect::{Finding, Found, Whole, newest_members};
 use super::replace::{Outcome, Request};
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, Identified};
-use crate::identity::Identity;
-use crate::process_id::ProcessId;
-use crate::raft;
-use crate::store::{Store, Writer};
-use crate::wal::{self, Wal};
 
 /// Shortest time between two looks at data that has a fault.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
@@ -55,14 +55,15 @@ impl<H: Host> Recovery<'_, H> {
             // Even if this start fails, the flag has its effect at the next one.
             self.folder.forget_forced()?;
         }
-        self.folder.tidy(raft::tidy_snapshots)?;
+        self.folder.tidy(consensus::tidy_snapshots)?;
         let begun = Instant::now();
         let (finding, action) = match self.settle(begun).await? {
             Settled::Ready(start) => return Ok(start),
             Settled::Waits(finding, action) => (finding, action),
         };
         let identity = finding.remains.as_ref().map(|remains| remains.identity);
-        let process_id = ProcessId::new(identity.unwrap_or(Identity { cluster_id: 0, member_id: raft::NO_MEMBER }));
+        let process_id =
+            ProcessId::new(identity.unwrap_or(Identity { cluster_id: 0, member_id: consensus::NO_MEMBER }));
         self.host.answer_during(finding.reason(), process_id, self.wait(*finding, action, begun, process_id)).await
     }
 
@@ -146,7 +147,7 @@ impl<H: Host> Recovery<'_, H> {
                 Action::SalvageWal => self.salvage(&finding).await?,
                 Action::Stop(Obstacle::Fault) | Action::Serve => return Err(finding.error),
                 Action::Stop(Obstacle::OthersUnknown) => {
-                    return Err(Error::OthersUnknown(crate::last_words::chain(&finding.error)));
+                    return Err(Error::OthersUnknown(quorate_member::last_words::chain(&finding.error)));
                 }
                 Action::Stop(Obstacle::Policy) => return Err(Error::Policy(finding.reason())),
             }
@@ -198,7 +199,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     /// Returns an error if another process runs as this member. Two processes with the same id could elect two leaders.
-    async fn ensure_not_running(&self, members: &[raft::Member], identity: Identity) -> Result<(), Error> {
+    async fn ensure_not_running(&self, members: &[consensus::Member], identity: Identity) -> Result<(), Error> {
         let own = members.iter().filter(|member| member.id == identity.member_id);
         let mut at = Vec::new();
         for url in bootstrap::parse_urls(own.flat_map(|member| &member.peer_urls)) {
@@ -206,7 +207,7 @@ impl<H: Host> Recovery<'_, H> {
                 at.push(url.to_string());
             }
         }
-        if at.is_empty() || !raft::runs_already(identity, &at, self.timing(), self.dial.clone()).await {
+        if at.is_empty() || !consensus::runs_already(identity, &at, self.timing(), self.dial.clone()).await {
             return Ok(());
         }
         Err(Error::FolderCopied { member_id: identity.member_id, data_dir: self.config.data_dir.clone(), at })
@@ -217,8 +218,8 @@ impl<H: Host> Recovery<'_, H> {
         Ok(self.folder.choose_successor(former_id, self.host.successor_of(former_id))?)
     }
 
-    pub(super) fn timing(&self) -> raft::Timing {
-        raft::Timing::of(self.config)
+    pub(super) fn timing(&self) -> consensus::Timing {
+        consensus::Timing::of(self.config)
     }
 }
 
@@ -229,21 +230,22 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use quorate_format::position::Position;
+    use quorate_member::data_folder::{DataFolder, Loss};
+    use quorate_member::full_disk::Patience;
+    use quorate_member::identity::Identity;
+    use quorate_store::apply;
+    use quorate_telemetry::metrics::Metrics;
+    use quorate_tls::net::dial::Dial;
+    use quorate_wal as wal;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
 
-    use crate::data_folder::{DataFolder, Loss};
-    use crate::dial::Dial;
-    use crate::full_disk::Patience;
-    use crate::identity::Identity;
-    use crate::metrics::Metrics;
+    use crate::bootstrap;
     use crate::node::host::Host;
     use crate::node::test_config;
-    use crate::position::Position;
     use crate::recovery::inspect::{Found, Remains, newest_members};
     use crate::recovery::{Error, Opened, Recovery, Start};
-    use crate::store::apply;
-    use crate::{bootstrap, wal};
 
     const FORCE: &str = "--force-new-cluster";
     const NO_FORCE: &str = "--force-new-cluster=false";

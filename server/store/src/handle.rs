@@ -1,34 +1,34 @@
 //! The handle for reading the store.
 
-use std::{path::Path, sync::Arc, time::Instant};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_machine::disk::Disk;
-use quorate_proto::{
-    membershippb::Attributes,
-    served::etcdserverpb::{self as pb, response_op::Response},
-};
+use quorate_proto::membershippb::Attributes;
+use quorate_proto::served::etcdserverpb::response_op::Response;
+use quorate_proto::served::etcdserverpb::{self as pb};
 
-use super::{
-    apply::Writer,
-    auth::{Registry, Tokens},
-    backend::{Backend, Family},
-    cluster::Downgrade,
-    damage::Damage,
-    error::Error,
-    kv::{self, compactor::Compactor, hash::HashKv},
-    lease::LeaseView,
-    observer::Observer,
-    open,
-    options::Options,
-    shared::Shared,
-    size::Size,
-    snapshot::folder::Folder,
-    state::meta,
-    sums::{Sum, Sums},
-    watch::Hub,
-};
+use super::apply::Writer;
+use super::auth::{Registry, Tokens};
+use super::backend::{Backend, Family};
+use super::cluster::Downgrade;
+use super::error::Error;
+use super::integrity::damage::Damage;
+use super::integrity::sums::{Sum, Sums};
+use super::kv::compactor::Compactor;
+use super::kv::hash::HashKv;
+use super::lease::LeaseView;
+use super::observer::Observer;
+use super::options::Options;
+use super::shared::Shared;
+use super::size::Size;
+use super::snapshot::folder::Folder;
+use super::state::meta;
+use super::watch::Hub;
+use super::{kv, open};
 
 /// Gives read access to the store. Clones are cheap and refer to the same store.
 #[derive(Clone)]

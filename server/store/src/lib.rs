@@ -13,10 +13,10 @@ pub mod apply;
 pub mod auth;
 pub mod backend;
 mod cluster;
-mod damage;
 mod defragment;
 mod error;
 mod handle;
+mod integrity;
 pub mod kv;
 pub mod lease;
 mod observer;
@@ -24,13 +24,10 @@ mod open;
 pub mod operation;
 mod options;
 pub mod repair;
-mod scrub;
 mod shared;
 mod size;
 pub mod snapshot;
 mod state;
-mod sums;
-mod terms;
 pub mod watch;
 
 #[cfg(test)]
@@ -38,18 +35,16 @@ mod tests;
 
 pub use apply::Writer;
 pub use cluster::Downgrade;
-pub use damage::Damage;
 pub use error::{Error, Refusal};
 pub use handle::Store;
+pub use integrity::damage::Damage;
+pub use integrity::scrub::Scrub;
+pub use integrity::sums::Sum;
 pub use kv::hash::HashKv;
 pub use lease::LeaseView;
 pub use observer::{Done, Observer};
 pub use options::Options;
-pub use scrub::Scrub;
 pub use size::Size;
-pub use snapshot::{
-    export::{Bucket, Exported, MemberRows},
-    import::{Import, Imported, import},
-    replace::Prepared,
-};
-pub use sums::Sum;
+pub use snapshot::export::{Bucket, Exported, MemberRows};
+pub use snapshot::import::{Import, Imported, import};
+pub use snapshot::replace::Prepared;

@@ -1,25 +1,25 @@
 //! Rebuilds the in-memory state from the stored rows.
 
-use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::authpb::{Role, User};
-use quorate_proto::{leasepb, membershippb::Attributes, served::etcdserverpb as pb};
+use quorate_proto::leasepb;
+use quorate_proto::membershippb::Attributes;
+use quorate_proto::served::etcdserverpb as pb;
 
-use super::{
-    auth::{Registry, row},
-    backend::{Backend, Family, View},
-    cluster::Downgrade,
-    error::Error,
-    kv::{
-        index::{RestoredRow, Version},
-        row::{Pair, RowKey},
-    },
-    size::row_bytes,
-    state::{State, meta},
-    terms::Terms,
-};
+use super::auth::{Registry, row};
+use super::backend::{Backend, Family, View};
+use super::cluster::Downgrade;
+use super::error::Error;
+use super::integrity::terms::Terms;
+use super::kv::index::{RestoredRow, Version};
+use super::kv::row::{Pair, RowKey};
+use super::size::row_bytes;
+use super::state::{State, meta};
 
 /// Builds the state by reading every row once. The key index, the keys of each lease and the size of the rows exist
 /// only in memory.

@@ -1,14 +1,13 @@
 //! Settings of a store.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_machine::full_disk::Patience;
 
-use super::{
-    backend::{Engine, RocksEngine},
-    damage::Damage,
-    watch,
-};
+use super::backend::{Engine, RocksEngine};
+use super::integrity::damage::Damage;
+use super::watch;
 
 /// Limits on the store's use of memory, files and time, and what keeps its rows.
 #[derive(Debug, Clone)]

@@ -1,32 +1,26 @@
 //! The data that all handles of one store share.
 
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicI64, Ordering},
-    },
-    time::Duration,
-};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use quorate_format::position::Position;
 use tokio::sync::watch;
 
-use super::{
-    alarm::Alarms,
-    auth::{Registry, Tokens},
-    cluster::Cluster,
-    error::Error,
-    kv::hash::HashKv,
-    observer::Observer,
-    options::Options,
-    size::Size,
-    snapshot::folder::Folder,
-    state::State,
-    sums::Sums,
-};
+use super::alarm::Alarms;
+use super::auth::{Registry, Tokens};
+use super::cluster::Cluster;
+use super::error::Error;
+use super::integrity::sums::Sums;
+use super::kv::hash::HashKv;
+use super::observer::Observer;
+use super::options::Options;
+use super::size::Size;
+use super::snapshot::folder::Folder;
+use super::state::State;
 
 /// Longest time for which a thread that serves clients and members waits for the state.
 const BRIEF: Duration = Duration::from_micros(200);

@@ -6,18 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_format::position::Position;
 
-use super::{
-    alarm::Alarms,
-    auth::{Registry, Tokens},
-    backend::Backend,
-    cluster::Cluster,
-    error::{Error, Refusal},
-    kv::index::Index,
-    lease::Leases,
-    size::{self, Size},
-    sums::Sum,
-    terms::Terms,
-};
+use super::alarm::Alarms;
+use super::auth::{Registry, Tokens};
+use super::backend::Backend;
+use super::cluster::Cluster;
+use super::error::{Error, Refusal};
+use super::integrity::sums::Sum;
+use super::integrity::terms::Terms;
+use super::kv::index::Index;
+use super::lease::Leases;
+use super::size::{self, Size};
 
 /// All state that log entries read or change. Readers share its lock. The writer locks it exclusively while it applies a batch.
 pub(super) struct State {

@@ -17,22 +17,13 @@
 //! - All queues and caches are bounded by [`Options`].
 
 mod catalog;
-mod create;
 mod entry;
 mod error;
-mod leftovers;
 mod log;
 mod options;
 mod read;
-mod receipt;
 mod recovery;
-mod replay;
-mod rewrite;
-mod salvage;
-mod segment;
 mod shared;
-mod spare;
-mod synced;
 mod tail;
 mod terms;
 mod writer;
@@ -40,13 +31,12 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-use quorate_machine::disk;
-
 pub use entry::{ConfState, Entry, EntryKind, HardState, Metadata};
 pub use error::{Error, Failure};
 pub use log::Wal;
 pub use options::{ENTRY_OVERHEAD_BYTES, Observer, Options};
-pub use receipt::receipt;
+use quorate_machine::disk;
+pub use recovery::salvage::Readable;
 pub use recovery::{PUT_ASIDE, Recovered};
-pub use salvage::Readable;
+pub use writer::receipt::receipt;
 pub use writer::{Step, Writer};

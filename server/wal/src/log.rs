@@ -12,11 +12,11 @@ use tokio::sync::{oneshot, watch};
 use super::entry::{ConfState, Entry, EntryKind, HardState, Metadata};
 use super::error::{Error, Failure};
 use super::options::Options;
+use super::read;
+use super::recovery::salvage::{self, Readable};
 use super::recovery::{self, Recovered};
-use super::salvage::{self, Readable};
 use super::shared::{Command, Shared};
-use super::writer::Writer;
-use super::{create, read};
+use super::writer::{Writer, create};
 
 /// A handle to the log and to the thread that writes it. Clones share the same log.
 ///

@@ -8,12 +8,11 @@ use object_store::ObjectStore;
 use quorate_format::hex;
 use sha2::{Digest, Sha256};
 
-use crate::layout;
 use crate::manifest::{Manifest, Part};
 use crate::progress::Progress;
 use crate::report::Reason;
 use crate::seal::{self, Keys, PartReader, Seal};
-use crate::store;
+use crate::{layout, store};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -9,11 +9,10 @@ use object_store::{ObjectMeta, ObjectStore};
 use serde::{Deserialize, Serialize};
 
 use crate::changes::Name;
-use crate::layout;
 use crate::manifest::{self, BYTES_MAX, FORMAT, Manifest};
 use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
-use crate::store;
+use crate::{layout, store};
 
 /// Maximum number of backups in a list. Each takes about 500 bytes of memory, because the list of parts is removed.
 const BACKUPS_MAX: usize = 50_000;

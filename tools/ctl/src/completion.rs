@@ -1,8 +1,8 @@
 //! The command `completion` of both programs.
 
 use clap_complete::Shell;
-
-use crate::{failure::Failure, output};
+use quorate_client::failure::Failure;
+use quorate_client::output;
 
 /// Generate completion script
 ///

@@ -3,14 +3,12 @@
 use std::ffi::OsString;
 
 use clap::{ArgAction, Command};
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::log;
+use quorate_client::output::Json;
 use quorate_format::secret;
 
-use crate::{
-    command_line::Line,
-    failure::{Exit, Failure},
-    log,
-    output::Json,
-};
+use crate::command_line::Line;
 
 const PREFIX: &str = "ETCDCTL_";
 
@@ -99,12 +97,10 @@ fn variable(flag: &str) -> String {
 #[cfg(test)]
 mod tests {
     use clap::{CommandFactory, Parser};
+    use quorate_client::globals::Globals;
 
     use super::*;
-    use crate::{
-        command_line::{self, Read},
-        globals::Globals,
-    };
+    use crate::command_line::{self, Read};
 
     #[derive(Parser)]
     struct Program {

@@ -4,18 +4,10 @@
 //! prints the replies through `output/`. The flags that all of them take are in `globals`. The pages of `etcdctl console`
 //! are in `console/`, and the commands of etcdutl, which work on files, in `utl/`.
 
-pub mod client;
 pub mod command;
 pub mod command_line;
 pub mod completion;
-pub mod console;
 pub mod environment;
-pub mod failure;
-pub mod globals;
-pub mod go;
-mod key_range;
-pub mod log;
-pub mod output;
 pub mod utl;
 
 #[doc(hidden)]

@@ -12,12 +12,12 @@ use quorate_e2e::process::Process;
 use tokio::time::sleep;
 
 use super::program::{Console, etcdctl};
-use crate::figures::{self, QUOTA};
-use crate::fill;
-use crate::pace::steadily;
-use crate::pair::Pair;
-use crate::publish::publish;
-use crate::rows::{Row, table};
+use crate::driver::figures::{self, QUOTA};
+use crate::driver::fill;
+use crate::driver::pace::steadily;
+use crate::driver::pair::Pair;
+use crate::report::publish::publish;
+use crate::report::rows::{Row, table};
 
 /// Pages with all keys, and with a hundred of the folders that they are in.
 const ALL: &str = "keys";

@@ -10,7 +10,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::browser::Browser;
+use quorate_e2e::client::browser::Browser;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Look};

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_e2e::Error;
-use quorate_e2e::machines::Machines;
+use quorate_e2e::environment::machines::Machines;
 use quorate_e2e::member::connect;
 use quorate_e2e::wait::{self, Look};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::rows::{Fault, Members};
-use crate::fill;
+use crate::driver::fill;
 
 /// Time to live of the leases that must not expire during the measurement.
 const STAYING_SECONDS: i64 = 3600;

@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
-use quorate_e2e::machines::Machines;
+use quorate_e2e::environment::machines::Machines;
 
 use super::distance::{self, ROUND_TRIPS_MS, Seen};
 use super::load::{Figures, Load};
 use super::rows::{ROWS, Row};
 use super::table::{Rounds, cells, table};
 use super::{distance_table, faults};
-use crate::publish::publish;
-use crate::rows::FLAVOURS;
+use crate::report::publish::publish;
+use crate::report::rows::FLAVOURS;
 
 /// Causes failures of disks, machines and networks in upstream's clusters and in ours, puts their members far apart,
 /// and prints how clients are affected.

@@ -11,7 +11,7 @@ use quorate_e2e::wait::{self, Look};
 use tokio::task::JoinSet;
 
 use super::objects::{self, EVENTS, LEASES, NODES, PODS, PODS_PER_NODE, PODS_PER_SLICE, SLICES};
-use crate::pace::{Calls, steadily};
+use crate::driver::pace::{Calls, steadily};
 
 /// Time limit for the API server to create its namespaces.
 const NAMESPACE_LIMIT: Duration = Duration::from_secs(60);

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_e2e::Error;
 use quorate_e2e::binaries::{Flavour, tool};
+use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
-use quorate_e2e::ctl::Ctl;
 use quorate_e2e::kubernetes::ApiServer;
 
 use super::load::Load;
 use super::objects::PODS_PER_NODE;
-use crate::figures::{QUOTA, costs};
-use crate::median::median;
-use crate::percentile::percentile;
-use crate::publish::publish;
-use crate::rows::{FLAVOURS, Row, table};
+use crate::driver::figures::{QUOTA, costs};
+use crate::report::median::median;
+use crate::report::percentile::percentile;
+use crate::report::publish::publish;
+use crate::report::rows::{FLAVOURS, Row, table};
 
 /// Time after the creation of the objects, in which members and API server finish its consequences.
 const SETTLING: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@
 //! ```text
 //! A member sends its vote before that is on its disk.
 //!
-//! server/src/raft/log_store.rs
+//! server/consensus/src/storage/log_store.rs
 //! -if is_given { Ok(()) } else { saved.await }
 //! +Ok(())
 //! ```

@@ -31,7 +31,9 @@ pub fn put_in(checkout: &Path) -> Result<Switched, Failure> {
     for (name, text) in read_all(&checkout.join(FOLDER))? {
         match Mutant::parse(&name, &text) {
             Some(mutant) => by_source.entry(mutant.source.clone()).or_default().push(mutant),
-            None => switched.misfits.push(format!("{FOLDER}/{name}.txt: write it as xtask/src/mutants/mutant.rs says")),
+            None => {
+                switched.misfits.push(format!("{FOLDER}/{name}.txt: write it as dev/xtask/src/mutants/mutant.rs says"))
+            }
         }
     }
     let roots = by_source.keys().map(|source| crate_root(source)).collect::<Result<BTreeSet<_>, _>>()?;

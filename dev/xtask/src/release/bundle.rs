@@ -1,14 +1,15 @@
 //! Makes the bundle by which the Operator Lifecycle Manager installs the operator, on OpenShift and elsewhere. The chart and the resource
-//! definitions say what is installed, and `packaging/olm/` what catalogues show.
+//! definitions say what is installed, and `dev/packaging/olm/` what catalogues show.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::{Release, image, parcel};
+use crate::files;
 use crate::place::Place;
+use crate::prerequisite::tools;
 use crate::run::{self, Failure};
-use crate::{files, tools};
 
 /// Name of the package in catalogues.
 const PACKAGE: &str = "quorate-operator";
@@ -79,7 +80,7 @@ fn service_version(place: &Place, release: &Release, chart: &[Value], definition
     examples.extend(parse(&text(place, "examples.yaml")?)?);
     let created = format!("--date=@{}", release.time);
     let created = run::output(run::command(place, "date", &["--utc", &created, "+%Y-%m-%dT%H:%M:%SZ"]))?;
-    let icon = run::output(run::command(place, "base64", &["--wrap=0", "ctl/src/console/assets/icon.svg"]))?;
+    let icon = run::output(run::command(place, "base64", &["--wrap=0", "tools/console/src/assets/icon.svg"]))?;
     let images = image::images(release).map(|(name, images)| json!({"name": name, "image": images.first()}));
 
     version["metadata"]["name"] = json!(format!("{PACKAGE}.v{}", release.version));
@@ -197,7 +198,7 @@ fn only<'a>(objects: &'a [Value], kind: &str) -> Result<&'a Value, Failure> {
 
 /// Reads a file with texts for catalogues.
 fn text(place: &Place, name: &str) -> Result<String, Failure> {
-    files::read(&place.checkout.join("packaging/olm").join(name))
+    files::read(&place.checkout.join("dev/packaging/olm").join(name))
 }
 
 /// Parses the documents of a YAML file. Those with nothing but comments are left out.

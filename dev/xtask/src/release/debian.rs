@@ -1,4 +1,4 @@
-//! Makes the Debian package of the server and its tools from `packaging/debian/`.
+//! Makes the Debian package of the server and its tools from `dev/packaging/debian/`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::run::{self, Failure};
 const PROGRAMS: [&str; 4] = ["etcd", "etcdctl", "etcdutl", "quorate-backup"];
 /// Path of the settings in the package. Upgrades replace them only if the administrator hasn't changed them.
 const SETTINGS: &str = "etc/default/quorate";
-/// Files of `packaging/debian/`, each with its path in the package.
+/// Files of `dev/packaging/debian/`, each with its path in the package.
 const FILES: [(&str, &str); 5] = [
     ("quorate.service", "usr/lib/systemd/system/quorate.service"),
     ("quorate.default", SETTINGS),
@@ -33,7 +33,7 @@ pub(super) fn package(
     let version = format!("{}-1", release.version);
     let root = release.folder.join("package");
     let _ = std::fs::remove_dir_all(&root);
-    let sources = place.checkout.join("packaging/debian");
+    let sources = place.checkout.join("dev/packaging/debian");
     let mut bytes = 0;
     for program in PROGRAMS {
         bytes += files::copy(&programs.join(program), &root.join("usr/bin").join(program))?;

@@ -32,7 +32,7 @@ pub(super) fn layout(place: &Place, release: &Release, processors: &[Processor],
     for processor in processors {
         let name = processor.name();
         let programs = work.join(name);
-        let mut root = run::command(place, place.checkout.join("scripts/image-root"), &[&programs, &programs]);
+        let mut root = run::command(place, place.checkout.join("dev/scripts/image-root"), &[&programs, &programs]);
         root.arg(name);
         run::run(root)?;
     }

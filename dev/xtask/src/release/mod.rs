@@ -126,11 +126,12 @@ fn sums(folder: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::process::Command;
+
     use super::*;
     use crate::files;
     use crate::place::Place;
-    use std::path::Path;
-    use std::process::Command;
 
     #[test]
     fn the_charts_and_the_packages_have_the_same_version() {
@@ -189,7 +190,7 @@ mod tests {
             files::write(&folder.join("bin/release").join(file), "other").unwrap();
         }
         let path = std::env::var("PATH").unwrap();
-        let mut script = Command::new(Place::find().unwrap().checkout.join("scripts/publish"));
+        let mut script = Command::new(Place::find().unwrap().checkout.join("dev/scripts/publish"));
         script.arg("registry.test/q").env("PATH", format!("{}:{path}", folder.join("programs").display()));
         let succeeded = run(script.env_remove("REGISTRY_PASSWORD"));
         (succeeded, std::fs::read_to_string(notes).unwrap_or_default())

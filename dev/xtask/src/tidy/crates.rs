@@ -24,7 +24,7 @@ const CRATES: [(&str, &[&str]); 20] = [
         ],
     ),
     ("server/config", &["quorate-format"]),
-    ("server/histogram", &[]),
+    ("dev/patches/base2histogram", &[]),
     ("server/machine", &[]),
     ("server/simulator", &["quorate-proto", "quorate-server"]),
     // The log and the store don't know each other.
@@ -44,7 +44,7 @@ const CRATES: [(&str, &[&str]); 20] = [
 pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
     let Some(folder) = file.path.strip_suffix("/Cargo.toml") else { return };
     let Some((_, allowed)) = CRATES.iter().find(|(name, _)| *name == folder) else {
-        breaches.push(format!("{}: add the new crate to the list in xtask/src/tidy/crates.rs", file.path));
+        breaches.push(format!("{}: add the new crate to the list in dev/xtask/src/tidy/crates.rs", file.path));
         return;
     };
     for (number, line) in (1..).zip(file.text.lines()) {
@@ -67,9 +67,9 @@ mod tests {
 
     #[test]
     fn products_do_not_depend_on_each_other() {
-        assert_eq!(breaches("ctl/Cargo.toml", "[dependencies]\nquorate-server.workspace = true\n"), 1);
+        assert_eq!(breaches("tools/ctl/Cargo.toml", "[dependencies]\nquorate-server.workspace = true\n"), 1);
         assert_eq!(breaches("server/Cargo.toml", "[dependencies]\nquorate-ctl = { path = \"../ctl\" }\n"), 1);
-        assert_eq!(breaches("ctl/Cargo.toml", "[dependencies]\nquorate-proto.workspace = true\n"), 0);
+        assert_eq!(breaches("tools/ctl/Cargo.toml", "[dependencies]\nquorate-proto.workspace = true\n"), 0);
     }
 
     #[test]

@@ -17,9 +17,8 @@ mod text;
 
 use std::path::Path;
 
-use crate::mutants;
 use crate::run::Failure;
-use crate::sources;
+use crate::{mutants, sources};
 
 /// Extensions of the files that are checked.
 const READ: [&str; 9] = ["rs", "toml", "md", "sh", "yaml", "yml", "proto", "mod", "json"];
@@ -78,8 +77,8 @@ mod tests {
     fn this_repository_is_read() {
         let crate_dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
         let files = read(crate_dir.parent().unwrap()).unwrap();
-        assert!(files.iter().any(|file| file.path == "xtask/src/tidy/mod.rs"));
-        assert!(files.iter().any(|file| file.path.starts_with("ctl/src/bin/")));
+        assert!(files.iter().any(|file| file.path == "dev/xtask/src/tidy/mod.rs"));
+        assert!(files.iter().any(|file| file.path.starts_with("tools/ctl/src/bin/")));
         assert!(!files.iter().any(|file| file.path.starts_with(".git/")));
     }
 

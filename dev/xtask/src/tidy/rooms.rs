@@ -133,14 +133,14 @@ mod tests {
     #[test]
     fn the_direction_of_dependencies_is_kept() {
         for (path, allowed) in [
-            ("server/src/http/client/kv.rs", "use crate::raft::Handle;"),
-            ("server/src/http/client/watch.rs", "use crate::store::watch::Hub;"),
-            ("server/src/raft/log.rs", "use crate::wal::Wal;"),
-            ("server/src/raft/read.rs", "use crate::position::Position;"),
-            ("server/src/raft/read.rs", "use crate::raft::Error;"),
+            ("server/api/src/client/kv/mod.rs", "use crate::raft::Handle;"),
+            ("server/api/src/client/watch.rs", "use crate::store::watch::Hub;"),
+            ("server/consensus/src/log.rs", "use crate::wal::Wal;"),
+            ("server/consensus/src/request/read.rs", "use crate::position::Position;"),
+            ("server/consensus/src/request/read.rs", "use crate::raft::Error;"),
             ("server/src/node.rs", "use crate::{http, raft, store, wal};"),
-            ("ctl/src/main.rs", "use crate::store::X;"),
-            ("operator/src/plan/grow.rs", "use crate::observe::View;"),
+            ("tools/ctl/src/main.rs", "use crate::store::X;"),
+            ("operator/src/plan/membership/grow.rs", "use crate::observe::View;"),
             ("operator/src/watch.rs", "use crate::reconcile;"),
         ] {
             assert!(breaches(path, allowed).is_empty(), "{path}: {allowed}");
@@ -150,15 +150,15 @@ mod tests {
     #[test]
     fn an_edge_against_the_direction_is_refused() {
         for (path, refused) in [
-            ("server/src/http/peer/append.rs", "use crate::wal::Wal;"),
-            ("server/src/raft/log.rs", "use crate::http::status;"),
-            ("server/src/http/mod.rs", "fn f(w: &crate::wal::Wal) {}"),
-            ("server/src/traffic.rs", "use crate::{clock, raft::{Handle, Status}};"),
-            ("server/src/traffic.rs", "use crate::{\n    clock,\n    raft::{Handle, Status},\n};"),
-            ("server/src/jobs/mod.rs", "use crate::wal;"),
+            ("server/api/src/peer/append.rs", "use crate::wal::Wal;"),
+            ("server/consensus/src/log.rs", "use crate::http::status;"),
+            ("server/api/src/lib.rs", "fn f(w: &crate::wal::Wal) {}"),
+            ("server/telemetry/src/traffic.rs", "use crate::{clock, raft::{Handle, Status}};"),
+            ("server/telemetry/src/traffic.rs", "use crate::{\n    clock,\n    raft::{Handle, Status},\n};"),
+            ("server/jobs/src/lib.rs", "use crate::wal;"),
             ("server/src/memory.rs", "use crate::raft::Handle;"),
-            ("server/src/http/mod.rs", "use crate::node::Node;"),
-            ("operator/src/observe/auth.rs", "use crate::plan::auth::Found;"),
+            ("server/api/src/lib.rs", "use crate::node::Node;"),
+            ("operator/src/observe/members/auth.rs", "use crate::plan::auth::Found;"),
             ("operator/src/quorum_size.rs", "use crate::observe::View;"),
         ] {
             assert_eq!(breaches(path, refused).len(), 1, "{path}: {refused}");
@@ -167,6 +167,6 @@ mod tests {
 
     #[test]
     fn a_comment_is_no_dependency() {
-        assert!(breaches("server/src/http/mod.rs", "//! Unlike [`crate::wal`], bytes only.").is_empty());
+        assert!(breaches("server/api/src/lib.rs", "//! Unlike [`crate::wal`], bytes only.").is_empty());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::disk::Lost;
+use crate::environment::disk::Lost;
 use crate::member::Death;
 use crate::world::World;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::Id;
-use crate::fate::MS;
-use crate::flags::{ELECTION, HEARTBEAT};
+use crate::faults::fate::MS;
 use crate::member::Death;
+use crate::member::flags::{ELECTION, HEARTBEAT};
 use crate::world::World;
 
 const LONGEST_ROUND_TRIP_MS: u64 = 400;

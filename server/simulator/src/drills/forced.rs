@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::Id;
 use crate::member::Death;
-use crate::operation::{Operation, Outcome};
-use crate::process::Parts;
+use crate::member::process::Parts;
+use crate::workload::operation::{Operation, Outcome};
 use crate::world::World;
 
 /// The recovered member must keep its own history and serve, and the members that it has removed must end.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_server::raft::Change;
+use quorate_consensus::Change;
 
 use crate::Id;
-use crate::fate::{MS, SECOND};
+use crate::faults::fate::{MS, SECOND};
 use crate::member::Death;
 use crate::world::World;
 

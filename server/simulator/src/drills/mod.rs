@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_server::raft::Change;
+use quorate_consensus::Change;
 
 use crate::Id;
+use crate::member::process::Parts;
 use crate::member::{Member, machine_of};
-use crate::operation::{KEYS, Operation};
-use crate::process::Parts;
+use crate::workload::operation::{KEYS, Operation};
 use crate::world::World;
 
 /// Time between two looks at a condition.
@@ -157,7 +157,10 @@ impl World {
         // The strict check wants the members to be connected for five seconds.
         for _ in 0..RECOVERY {
             let (leader, _) = self.cast()?;
-            self.change(leader, Change::Add { id, peer_urls: vec![crate::network::url(id)], learner: false })?;
+            self.change(
+                leader,
+                Change::Add { id, peer_urls: vec![crate::environment::network::url(id)], learner: false },
+            )?;
             if self.known_members().iter().any(|member| machine_of(member.id) == id) {
                 return Ok(id);
             }

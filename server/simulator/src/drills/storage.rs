@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::disk::Outage;
+use crate::environment::disk::Outage;
 use crate::member::Death;
 use crate::world::World;
 

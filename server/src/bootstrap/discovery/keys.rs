@@ -3,20 +3,21 @@
 //! All keys begin with `/_etcd/registry/TOKEN`. The user has stored the number of members at `_config/size`. Each member stores
 //! `name=url` at `members/ID`. The members that registered first form the cluster.
 
+use quorate_config::DiscoveryKeys;
 use quorate_format::secret;
-use quorate_proto::etcdserverpb::{
-    self as pb, auth_client::AuthClient, kv_client::KvClient, range_request, watch_client::WatchClient, watch_request,
-};
-use quorate_tls::address::{self, Address};
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::watch_client::WatchClient;
+use quorate_proto::etcdserverpb::{self as pb, range_request, watch_request};
 use quorate_tls::client::{Connector, Settings};
-use quorate_tls::grpc;
+use quorate_tls::net::address::{self, Address};
+use quorate_tls::net::dial::Dial;
+use quorate_tls::net::grpc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use super::Waits;
-use crate::config::DiscoveryKeys;
-use crate::dial::Dial;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -10,13 +10,13 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use quorate_tls::address::Address;
+use quorate_config::DiscoveryUrl;
 use quorate_tls::client::{Connector, Settings};
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Dial;
 
 use super::Waits;
 use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, Reply, Standing, standing};
-use crate::config::DiscoveryUrl;
-use crate::dial::Dial;
 
 /// Longest time for one answer.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -242,7 +242,7 @@ impl<'a> Service<'a> {
             let limit = if path.contains("wait=true") { NEWS } else { ANSWER };
             let response = match tokio::time::timeout(limit, self.client.request(request)).await {
                 Ok(Ok(response)) => response,
-                Ok(Err(error)) => return Err(self.away(crate::last_words::chain(&error))),
+                Ok(Err(error)) => return Err(self.away(quorate_member::last_words::chain(&error))),
                 Err(_) => return Err(self.away(format!("no answer within {limit:?}"))),
             };
             if !response.status().is_redirection() {

@@ -1,24 +1,21 @@
 //! The execution of one batch of log entries.
 
-use std::{mem, sync::Arc};
+use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{
-    backend::{Batch, Family},
-    error::Error,
-    kv::{
-        Selection, Source,
-        index::Version,
-        revision::Revision,
-        row::{Pair, RowKey, key_range},
-    },
-    observer::Done,
-    size::row_bytes,
-    state::State,
-    sums,
-    watch::{Event, Frame, Kind},
-};
+use crate::backend::{Batch, Family};
+use crate::error::Error;
+use crate::integrity::sums;
+use crate::kv::index::Version;
+use crate::kv::revision::Revision;
+use crate::kv::row::{Pair, RowKey, key_range};
+use crate::kv::{Selection, Source};
+use crate::observer::Done;
+use crate::size::row_bytes;
+use crate::state::State;
+use crate::watch::{Event, Frame, Kind};
 
 /// The locked state, and the writes of this batch. Reads see what the batch has written so far.
 pub(super) struct Execution<'a> {

@@ -1,12 +1,16 @@
 //! Stores rows in memory, for tests and simulation.
 
-use std::{collections::BTreeMap, io, ops::Bound, path::Path, sync::Arc};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Backend, Batch, Error, Family, RowKey, View, Visit};
-use crate::damage::Damage;
+use crate::integrity::damage::Damage;
 
 /// The value is `None` if the row can't be read, because its block is damaged.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;

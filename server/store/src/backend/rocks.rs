@@ -4,28 +4,28 @@
 //! flushed are applied again. With atomic flush, all column families on disk end at the same write. So the applied
 //! position on disk is right for all rows on disk.
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use quorate_machine::background::Slices;
 use quorate_machine::disk::{Disk, RealDisk};
 use quorate_machine::full_disk::{Patience, REWRITE_BYTES, Space};
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::properties::PropName;
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
     DBCompressionType, FlushOptions, IngestExternalFileOptions, LogLevel, ReadOptions, SstFileWriter, WriteBatch,
-    WriteOptions, checkpoint::Checkpoint, properties::PropName,
+    WriteOptions,
 };
 
 use super::{Backend, Batch, Engine, Error, Family, RowKey, View, Visit};
-use crate::{damage::Damage, options::Options, state::meta};
+use crate::integrity::damage::Damage;
+use crate::options::Options;
+use crate::state::meta;
 
 /// Size of a memtable of the families other than [`Family::Key`]. They contain little data, but the applied position is
 /// written with every batch, and a full memtable causes a flush of all families. This size is enough for about 80,000
@@ -111,14 +111,14 @@ impl Rocks {
     /// Opens the database in `folder`, or creates it if `folder` doesn't exist.
     pub fn open(folder: &Path, options: &Options) -> Result<Self, Error> {
         check_current(folder)?;
-        let (database, families) = settings(options);
+        let (database, families) = settings(options).map_err(refusal)?;
         let db = DB::open_cf_descriptors(&database, folder, families).map_err(refusal)?;
         Ok(Self::new(db, folder, options.damage.clone(), options.patience.clone()))
     }
 
     /// Opens the database in `folder` without changing it.
     pub fn open_for_reading(folder: &Path, options: &Options) -> Result<Self, Error> {
-        let (database, families) = settings(options);
+        let (database, families) = settings(options).map_err(refusal)?;
         // These rows may come from another member, so their damage isn't recorded as damage to this store.
         let damage = Damage::default();
         let db = DB::open_cf_descriptors_read_only(&database, folder, families, false).map_err(refusal)?;
@@ -494,8 +494,10 @@ impl Backend for Rocks {
     }
 }
 
-fn settings(options: &Options) -> (rocksdb::Options, [ColumnFamilyDescriptor; Family::ALL.len()]) {
-    let mut database = rocksdb::Options::default();
+fn settings(
+    options: &Options,
+) -> Result<(rocksdb::Options, [ColumnFamilyDescriptor; Family::ALL.len()]), rocksdb::Error> {
+    let mut database = quorate_rocksdb::options()?;
     database.create_if_missing(true);
     database.create_missing_column_families(true);
     database.set_atomic_flush(true);
@@ -511,7 +513,7 @@ fn settings(options: &Options) -> (rocksdb::Options, [ColumnFamilyDescriptor; Fa
     let cache = Cache::new_hyper_clock_cache(options.cache_bytes, GROWING_TABLE);
     let families =
         Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_settings(family, options, &cache)));
-    (database, families)
+    Ok((database, families))
 }
 
 fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb::Options {

@@ -1,12 +1,16 @@
 //! Replaces the store's rows with those of another member.
 
-use std::{
-    fmt,
-    ops::ControlFlow,
-    path::{Path, PathBuf},
-};
+use std::fmt;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 
-use crate::{Store, backend::Family, error::Error, kv::row::RowKey, open, shared::Shared, state::State, sums::Sums};
+use crate::backend::Family;
+use crate::error::Error;
+use crate::integrity::sums::Sums;
+use crate::kv::row::RowKey;
+use crate::shared::Shared;
+use crate::state::State;
+use crate::{Store, open};
 
 /// Number of the latest revisions whose rows are compared before the replacement.
 const COMPARED: i64 = 100;

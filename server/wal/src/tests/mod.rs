@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use quorate_format::position::Position;
 
 use super::disk::{Disk, MemoryDisk};
+use super::writer::create;
 use super::*;
 
 const METADATA: Metadata = Metadata { node_id: 0x8e9e_05c5_2164_694d, cluster_id: 0xcdf8_18194e3a8c32 };

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::revision::{Revision, RevisionKey};
 use quorate_proto::etcdserverpb::WatchResponse;
-use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
+use quorate_proto::mvccpb::event::EventType;
+use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::chunk::{FORMAT, follows};
 use super::{CHUNK_BYTES, Chunk, Lease, Link, Moment, Row};

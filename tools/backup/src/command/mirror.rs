@@ -56,7 +56,7 @@ impl Mirror {
     pub async fn run(self) -> Result<Infallible, Error> {
         let Self { from, from_cacert, from_cert, from_key, to, to_cacert, to_cert, to_key, listen, token_file } = self;
         let failed = |source| Error::Listen { address: listen, source };
-        let listener = quorate_tls::listen::bind(listen, false).map_err(failed)?;
+        let listener = quorate_tls::net::listen::bind(listen, false).map_err(failed)?;
         let source = Members { endpoints: from, authorities: from_cacert, pair: from_cert.zip(from_key), user: None };
         let target = Members { endpoints: to, authorities: to_cacert, pair: to_cert.zip(to_key), user: None };
         Err(mirror::run(source, target, listener, token_file).await.map_err(failed)?.into())

@@ -1,7 +1,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_tls::listen;
+use quorate_tls::net::listen;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 

@@ -1,10 +1,9 @@
 //! `etcdctl console`
 
+use quorate_client::failure::Failure;
+use quorate_console::{self as console, Options};
+
 use super::Setup;
-use crate::{
-    console::{self, Options},
-    failure::Failure,
-};
 
 /// Shows the cluster in a browser on this machine
 ///

@@ -1,12 +1,13 @@
 //! `etcdctl elect`
 
-use std::{ffi::OsString, os::unix::ffi::OsStrExt};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 
-use super::{
-    Session, Setup,
-    concurrency::{self, Contender, Leaders, Signals},
-};
-use crate::{failure::Failure, key_range::to_bytes};
+use quorate_client::failure::Failure;
+use quorate_client::key_range::to_bytes;
+
+use super::concurrency::{self, Contender, Leaders, Signals};
+use super::{Session, Setup};
 
 /// Default TTL of a session in etcd's client, in seconds.
 const TTL_S: i64 = 60;

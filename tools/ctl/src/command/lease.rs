@@ -1,14 +1,11 @@
 //! `etcdctl lease`
 
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::output::{Format, Granted, KeptAlive, LeaseList, Revoked, TimeToLive, write_line};
+use quorate_client::{Error, Renewals, go, keep_alive};
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
 use super::Setup;
-use crate::{
-    client::{Error, Renewals, keep_alive},
-    failure::{Exit, Failure},
-    go,
-    output::{Format, Granted, KeptAlive, LeaseList, Revoked, TimeToLive, write_line},
-};
 
 #[derive(clap::Subcommand, Clone, Debug)]
 pub(super) enum Lease {

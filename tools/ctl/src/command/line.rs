@@ -1,11 +1,10 @@
 //! Splits the lines that `txn` and `watch` read from standard input.
 
-use std::{ffi::OsString, os::unix::ffi::OsStringExt};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 
-use crate::{
-    failure::{Exit, Failure},
-    go,
-};
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::go;
 
 /// Splits a line into words. Words can be in single quotes, without escapes, or in double quotes, with Go's escapes.
 /// Like etcdctl, ignores a quote that is never closed.

@@ -1,23 +1,19 @@
 //! `etcdctl lock`
 
-use std::{
-    ffi::{OsStr, OsString},
-    io,
-    os::unix::{
-        ffi::{OsStrExt, OsStringExt},
-        process::ExitStatusExt,
-    },
-    process::{ExitStatus, Stdio},
-};
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
 
 use bytes::Bytes;
+use quorate_client::failure::Failure;
+use quorate_client::output::Json;
+use quorate_client::{go, log};
 use quorate_proto::etcdserverpb::ResponseHeader;
 
-use super::{
-    Session, Setup,
-    concurrency::{self, Contender, LOST, Signals},
-};
-use crate::{failure::Failure, go, log, output::Json};
+use super::concurrency::{self, Contender, LOST, Signals};
+use super::{Session, Setup};
 
 /// TTL in seconds if `--ttl` isn't positive.
 const DEFAULT_TTL_S: i64 = 60;

@@ -1,46 +1,32 @@
 //! The commands of etcdctl, one per module.
 
-mod alarm;
 mod auth;
 mod check;
-mod compaction;
+pub(crate) mod cluster;
 mod concurrency;
 mod console;
-mod defrag;
-mod del;
-mod downgrade;
 mod elect;
-mod endpoint;
-mod get;
+pub(crate) mod kv;
 mod lease;
 mod line;
 mod lock;
-mod make_mirror;
-mod member;
-mod move_leader;
 mod options;
-mod put;
-mod role;
 mod session;
-mod snapshot;
-pub(crate) mod txn;
-mod user;
 mod version;
 pub(crate) mod watch;
 
-use std::{ffi::OsString, process::ExitCode};
+use std::ffi::OsString;
+use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use quorate_client::failure::Failure;
+use quorate_client::globals::Globals;
+use quorate_client::output;
 
 use self::session::{Session, Setup};
-use crate::{
-    command_line::{self, Help, Line, Read},
-    completion::Completion,
-    environment,
-    failure::Failure,
-    globals::Globals,
-    output, utl,
-};
+use crate::command_line::{self, Help, Line, Read};
+use crate::completion::Completion;
+use crate::{environment, utl};
 
 /// The arguments of etcdctl.
 #[derive(Parser)]
@@ -59,17 +45,17 @@ struct Cli {
 /// The commands, in the order in which etcdctl suggests them.
 #[derive(Subcommand)]
 enum Command {
-    Get(get::Get),
-    Put(put::Put),
-    Del(del::Del),
-    Txn(txn::Txn),
-    Compaction(compaction::Compaction),
+    Get(kv::get::Get),
+    Put(kv::put::Put),
+    Del(kv::del::Del),
+    Txn(kv::txn::Txn),
+    Compaction(kv::compaction::Compaction),
     /// Lists and disarms alarms
     #[command(subcommand)]
-    Alarm(alarm::Alarm),
-    Defrag(defrag::Defrag),
-    Endpoint(endpoint::Endpoint),
-    MoveLeader(move_leader::MoveLeader),
+    Alarm(cluster::alarm::Alarm),
+    Defrag(cluster::defrag::Defrag),
+    Endpoint(cluster::endpoint::Endpoint),
+    MoveLeader(cluster::move_leader::MoveLeader),
     Watch(watch::Watch),
     Version(version::Version),
     /// Grants, revokes and renews leases
@@ -77,11 +63,11 @@ enum Command {
     Lease(lease::Lease),
     /// Lists, adds, removes and changes members
     #[command(subcommand)]
-    Member(member::Member),
+    Member(cluster::member::Member),
     /// Saves a member's data to a file
     #[command(subcommand)]
-    Snapshot(snapshot::Snapshot),
-    MakeMirror(make_mirror::MakeMirror),
+    Snapshot(cluster::snapshot::Snapshot),
+    MakeMirror(kv::make_mirror::MakeMirror),
     Lock(lock::Lock),
     Elect(elect::Elect),
     /// Enables and disables authentication
@@ -89,10 +75,10 @@ enum Command {
     Auth(auth::Auth),
     /// Adds, changes and deletes users, and grants them roles
     #[command(subcommand)]
-    User(user::User),
+    User(auth::user::User),
     /// Adds and deletes roles, and grants them permissions
     #[command(subcommand)]
-    Role(role::Role),
+    Role(auth::role::Role),
     /// Checks whether a cluster is fast and large enough
     #[command(subcommand)]
     Check(check::Check),
@@ -100,7 +86,7 @@ enum Command {
     Completion(Completion),
     /// Starts and cancels the downgrade of a cluster
     #[command(subcommand)]
-    Downgrade(downgrade::Downgrade),
+    Downgrade(cluster::downgrade::Downgrade),
     Options(options::Options),
     Help(Help),
 }
@@ -194,7 +180,7 @@ mod tests {
         line.parse(&command_line::define(Cli::command())).unwrap()
     }
 
-    fn get(line: &str) -> get::Get {
+    fn get(line: &str) -> kv::get::Get {
         let Command::Get(get) = parse(line).command else { panic!("{line} is no get") };
         get
     }

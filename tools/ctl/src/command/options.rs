@@ -1,8 +1,10 @@
 //! `etcdctl options`
 
 use clap::CommandFactory;
+use quorate_client::failure::Failure;
+use quorate_client::output;
 
-use crate::{command_line, failure::Failure, output};
+use crate::command_line;
 
 /// Shows the global command-line flags
 #[derive(clap::Args, Clone, Debug)]

@@ -1,16 +1,15 @@
 //! The global flags and the client that commands work with.
 
-use crate::{
-    client::{self, Client},
-    environment::Remarks,
-    failure::Failure,
-    globals::Globals,
-    output::Output,
-};
+use quorate_client::failure::Failure;
+use quorate_client::globals::Globals;
+use quorate_client::output::Output;
+use quorate_client::{self as client, Client};
+
+use crate::environment::Remarks;
 
 /// The global flags as they were given. As in etcdctl, they take effect only after the command has accepted its
 /// arguments. Until then, the user isn't asked for a password.
-pub(super) struct Setup {
+pub(crate) struct Setup {
     pub globals: Globals,
     pub remarks: Remarks,
     /// Lines to print first, for `--debug`.

@@ -1,6 +1,7 @@
 //! `etcdctl version`
 
-use crate::{failure::Failure, output::write_line};
+use quorate_client::failure::Failure;
+use quorate_client::output::write_line;
 
 /// Version of etcd whose commands and output this program has.
 pub const ETCD_VERSION: &str = "3.7.3";

@@ -1,8 +1,7 @@
 //! Changes definitions of programs so that flags work like those of Go's flag library.
 
 use clap::{ArgAction, Command};
-
-use crate::go;
+use quorate_client::go;
 
 /// Returns a definition for reading command lines. Booleans accept `--flag` and `--flag=false`, and the last value of a
 /// flag is used.

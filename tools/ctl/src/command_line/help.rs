@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Command;
+use quorate_client::failure::Failure;
+use quorate_client::output;
 
 use super::{find, mistake};
-use crate::{failure::Failure, output};
 
 /// Help about any command
 #[derive(clap::Args, Clone, Debug)]

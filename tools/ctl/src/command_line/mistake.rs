@@ -1,14 +1,14 @@
 //! Errors in command lines, with the usage to print.
 
-use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 
-use clap::{
-    Command,
-    error::{ContextKind, ContextValue, ErrorKind},
-};
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use quorate_client::failure::Failure;
+use quorate_client::go;
 
 use super::find::{long, similar};
-use crate::{failure::Failure, go};
 
 /// An error in a command line.
 #[derive(Debug)]

@@ -1,15 +1,13 @@
 //! Parses the flags and arguments after a command's name.
 
-use std::{
-    ffi::{OsStr, OsString},
-    os::unix::ffi::{OsStrExt, OsStringExt},
-    vec,
-};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::vec;
 
 use clap::{Arg, ArgAction, Command};
+use quorate_client::go;
 
 use super::find::{is_bool, long, short};
-use crate::go;
 
 /// The parsed words, up to the first invalid one.
 pub(super) struct Words<'a> {

@@ -1,22 +1,16 @@
 //! `etcdutl defrag`
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-use super::{
-    Session, failed,
-    rewrite::{Database, own_store},
-    source,
-};
-use crate::{
-    failure::Failure,
-    go::{format_duration, format_size},
-    log::info,
-    output::Json,
-};
+use quorate_client::failure::Failure;
+use quorate_client::go::{format_duration, format_size};
+use quorate_client::log::info;
+use quorate_client::output::Json;
+
+use super::rewrite::{Database, own_store};
+use super::{Session, failed, source};
 
 /// Defragments the storage of the etcd
 ///

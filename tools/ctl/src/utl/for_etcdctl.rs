@@ -6,14 +6,13 @@
 use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use quorate_client::failure::Failure;
+use quorate_client::globals::Globals;
+use quorate_client::output;
 
-use super::{Session, snapshot::Snapshot};
-use crate::{
-    command_line::{self, Line, Read},
-    failure::Failure,
-    globals::Globals,
-    output,
-};
+use super::Session;
+use super::snapshot::Snapshot;
+use crate::command_line::{self, Line, Read};
 
 /// The commands that only old releases of etcdctl have.
 #[derive(Parser)]

@@ -1,19 +1,16 @@
 //! `etcdutl hashkv`
 
-use quorate_format::{
-    bbolt::{Bucket, Error, Reader, Row},
-    contents::{self, Contents},
-    error_chain,
-    hash_kv::{Hasher, KeepSet},
-    revision::RevisionKey,
-};
+use quorate_client::failure::Failure;
+use quorate_client::go;
+use quorate_client::output::{Json, Object, Reply, Style, Table, Text};
+use quorate_format::bbolt::{Bucket, Error, Reader, Row};
+use quorate_format::contents::{self, Contents};
+use quorate_format::error_chain;
+use quorate_format::hash_kv::{Hasher, KeepSet};
+use quorate_format::revision::RevisionKey;
 
-use super::{Session, failed, progress::Progress, source};
-use crate::{
-    failure::Failure,
-    go,
-    output::{Json, Object, Reply, Style, Table, Text},
-};
+use super::progress::Progress;
+use super::{Session, failed, source};
 
 /// Prints the KV history hash of a given file
 #[derive(clap::Args, Clone, Debug)]
@@ -129,7 +126,8 @@ impl Hash {
 
 #[cfg(test)]
 mod tests {
-    use quorate_format::{bbolt::Writer, revision::Revision};
+    use quorate_format::bbolt::Writer;
+    use quorate_format::revision::Revision;
 
     use super::*;
 

@@ -8,16 +8,12 @@
 
 use std::path::Path;
 
-use super::{
-    Session, failed,
-    rewrite::{Database, MetaRow},
-    source,
-};
-use crate::{
-    failure::Failure,
-    go,
-    log::{info, line, warn},
-};
+use quorate_client::failure::Failure;
+use quorate_client::go;
+use quorate_client::log::{info, line, warn};
+
+use super::rewrite::{Database, MetaRow};
+use super::{Session, failed, source};
 
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 const TERM: &[u8] = b"term";
@@ -150,7 +146,8 @@ fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
 mod tests {
     use std::time::Duration;
 
-    use super::{super::rewrite::data_folder, *};
+    use super::super::rewrite::data_folder;
+    use super::*;
 
     const LIMIT: Duration = Duration::from_millis(1);
 

@@ -13,19 +13,19 @@ mod source;
 mod status;
 mod version;
 
-use std::{ffi::OsString, process::ExitCode, time::Duration};
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::go;
+use quorate_client::output::{self, Format, Output, Style};
 use quorate_restore::store;
 
 pub use self::repair::{Correction, RepairStore, Repaired};
-use crate::{
-    command_line::{self, Help, Line, Read},
-    completion::Completion,
-    failure::{Exit, Failure},
-    go,
-    output::{self, Format, Output, Style},
-};
+use crate::command_line::{self, Help, Line, Read};
+use crate::completion::Completion;
 
 /// The arguments of etcdutl.
 #[derive(Parser)]

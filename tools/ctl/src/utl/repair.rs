@@ -2,16 +2,19 @@
 //!
 //! [`quorate_restore::repair`] makes the copy, and the program's [`RepairStore`] corrects the store in it.
 
-use std::{
-    fmt::Display,
-    path::{Path, PathBuf},
-};
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 
-use quorate_format::{data_folder::MEMBER, error_chain, position::Position};
+use quorate_client::failure::Failure;
+use quorate_client::log::warn;
+use quorate_client::output;
+use quorate_format::data_folder::MEMBER;
+use quorate_format::error_chain;
+use quorate_format::position::Position;
 use quorate_restore::repair::{Error, MemberCopy, Original};
 
-use super::{Session, failed, progress::Progress, source};
-use crate::{failure::Failure, log::warn, output};
+use super::progress::Progress;
+use super::{Session, failed, source};
 
 /// Copies a data directory, and corrects single flipped bits in the copy's store
 ///

@@ -1,19 +1,16 @@
 //! Replaces the database file of a data folder with a new one.
 
-use std::{
-    fs::{self, File},
-    io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use quorate_format::{
-    bbolt::{self, Reader, Writer},
-    error_chain,
-};
+use quorate_client::go;
+use quorate_format::bbolt::{self, Reader, Writer};
+use quorate_format::error_chain;
 
-use super::{progress::Progress, source};
-use crate::go;
+use super::progress::Progress;
+use super::source;
 
 const META: &[u8] = b"meta";
 /// Prefix of the new file until it is complete. It is that of etcd, which removes such files too.

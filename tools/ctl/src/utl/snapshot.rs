@@ -1,7 +1,10 @@
 //! `etcdutl snapshot`
 
-use super::{Session, restore::Restore, status::Status};
-use crate::failure::Failure;
+use quorate_client::failure::Failure;
+
+use super::Session;
+use super::restore::Restore;
+use super::status::Status;
 
 #[derive(clap::Subcommand, Clone, Debug)]
 pub(super) enum Snapshot {

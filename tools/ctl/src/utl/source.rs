@@ -1,21 +1,18 @@
 //! Opens and locks the files that commands read.
 
-use std::{
-    fs::{self, File, TryLockError},
-    io,
-    os::unix::fs::MetadataExt,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-use quorate_format::{
-    bbolt::Reader,
-    data_folder::{self, FORMAT, MEMBER},
-    error_chain,
-};
+use quorate_client::failure::Failure;
+use quorate_client::go;
+use quorate_format::bbolt::Reader;
+use quorate_format::data_folder::{self, FORMAT, MEMBER};
+use quorate_format::error_chain;
 
 use super::failed;
-use crate::{failure::Failure, go};
 
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 

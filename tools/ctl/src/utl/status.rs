@@ -2,19 +2,16 @@
 
 use std::collections::HashSet;
 
-use quorate_format::{
-    bbolt::{Error, Reader},
-    error_chain,
-    hash_kv::user_key,
-    revision::RevisionKey,
-};
+use quorate_client::failure::Failure;
+use quorate_client::go::format_size;
+use quorate_client::output::{Json, Object, Reply, Style, Table, Text};
+use quorate_format::bbolt::{Error, Reader};
+use quorate_format::error_chain;
+use quorate_format::hash_kv::user_key;
+use quorate_format::revision::RevisionKey;
 
-use super::{Session, failed, progress::Progress, source};
-use crate::{
-    failure::Failure,
-    go::format_size,
-    output::{Json, Object, Reply, Style, Table, Text},
-};
+use super::progress::Progress;
+use super::{Session, failed, source};
 
 /// Gets backend snapshot status of a given file
 #[derive(clap::Args, Clone, Debug)]
@@ -138,7 +135,8 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
-    use quorate_format::{bbolt::Writer, revision::Revision};
+    use quorate_format::bbolt::Writer;
+    use quorate_format::revision::Revision;
 
     use super::*;
 

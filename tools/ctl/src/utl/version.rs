@@ -1,6 +1,7 @@
 //! `etcdutl version`
 
-use crate::{failure::Failure, output::write_line};
+use quorate_client::failure::Failure;
+use quorate_client::output::write_line;
 
 /// Version of etcd whose commands, output and file formats this program has.
 const ETCD_VERSION: &str = "3.7.3";

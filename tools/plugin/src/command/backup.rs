@@ -5,7 +5,7 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use quorate_operator::crd::backup::Phase;
 use quorate_operator::crd::{EtcdBackup, EtcdBackupSchedule};
-use quorate_operator::plan::schedule::new_backup;
+use quorate_operator::plan::backup::schedule::new_backup;
 
 use super::follow::{self, Progress};
 use super::say;

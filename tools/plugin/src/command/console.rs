@@ -1,8 +1,8 @@
 //! `console`: shows the pages of `etcdctl console` for a cluster, through tunnels to its members.
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_ctl::console::{self, Options};
-use quorate_ctl::globals::Globals;
+use quorate_client::globals::Globals;
+use quorate_console::{self as console, Options};
 
 use crate::Error;
 use crate::access::Access;

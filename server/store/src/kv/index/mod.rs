@@ -24,9 +24,9 @@ use std::ops::ControlFlow;
 
 pub use range::KeyRange;
 pub use row::{RestoredRow, Row, Version};
+use tree::{Bounds, Node, Written};
 
 use super::revision::Revision;
-use tree::{Bounds, Node, Written};
 
 /// The order in which [`Index::visit`] visits the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

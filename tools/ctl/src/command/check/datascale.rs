@@ -3,22 +3,15 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
-use tokio::{
-    sync::{Notify, mpsc},
-    time::Instant,
-};
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::globals::Globals;
+use quorate_client::output::write_line;
+use quorate_client::{self as client, go};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 
-use super::{
-    Afterwards, Setup, Workload, delete_all, is_used,
-    load::{self, Shape},
-};
-use crate::{
-    client,
-    failure::{Exit, Failure},
-    globals::Globals,
-    go,
-    output::write_line,
-};
+use super::load::{self, Shape};
+use super::{Afterwards, Setup, Workload, delete_all, is_used};
 
 const KEY_BYTES: usize = 512;
 const VALUE_BYTES: usize = 512;

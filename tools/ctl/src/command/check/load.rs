@@ -1,19 +1,16 @@
 //! Runs puts from many clients concurrently, and measures them.
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use indicatif::ProgressBar;
+use quorate_client::globals::Globals;
+use quorate_client::{Client, Error};
 use quorate_proto::etcdserverpb::PutRequest;
-use tokio::{
-    sync::{Mutex, mpsc},
-    time::{Instant, sleep},
-};
-
-use crate::{
-    client::{Client, Error},
-    globals::Globals,
-};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{Instant, sleep};
 
 /// Time limit for a put. It is a year, so that slow puts are measured and not cancelled.
 const NO_HURRY: Duration = Duration::from_secs(365 * 86_400);

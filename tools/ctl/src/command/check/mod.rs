@@ -7,18 +7,16 @@ mod perf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::globals::Globals;
+use quorate_client::key_range::KeyRange;
+use quorate_client::output::write_line;
+use quorate_client::{Client, Error, go};
 use quorate_proto::etcdserverpb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest};
-use tokio::{sync::Notify, time::Instant};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::Setup;
-use crate::{
-    client::{Client, Error},
-    failure::{Exit, Failure},
-    globals::Globals,
-    go,
-    key_range::KeyRange,
-    output::write_line,
-};
 
 /// Time limit for each deletion, compaction and defragmentation.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(30);

@@ -3,20 +3,14 @@
 use std::time::Duration;
 
 use indicatif::ProgressBar;
-use tokio::{
-    sync::{Notify, mpsc},
-    time::{Instant, MissedTickBehavior, interval},
-};
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::go;
+use quorate_client::output::write_line;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{
-    Afterwards, CLEANUP_LIMIT, Setup, Workload, delete_all, is_used,
-    load::{self, Outcome, Shape},
-};
-use crate::{
-    failure::{Exit, Failure},
-    go,
-    output::write_line,
-};
+use super::load::{self, Outcome, Shape};
+use super::{Afterwards, CLEANUP_LIMIT, Setup, Workload, delete_all, is_used};
 
 const SECONDS: u64 = 60;
 const KEY_BYTES: usize = 256;

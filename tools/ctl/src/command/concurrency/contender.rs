@@ -3,22 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_client::key_range::KeyRange;
+use quorate_client::watch_stream::WatchStream;
+use quorate_client::{Client, Error};
+use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest,
     WatchCreateRequest,
-    compare::{CompareTarget, TargetUnion},
-    range_request::{SortOrder, SortTarget},
-    request_op::Request,
-    response_op::Response,
-    watch_create_request::FilterType,
 };
 use tokio::time::Instant;
-
-use crate::{
-    client::{Client, Error},
-    command::watch::stream::WatchStream,
-    key_range::KeyRange,
-};
 
 /// Error text if the contender's key or lease has disappeared.
 pub(in crate::command) const LOST: &str = "mutex: session is expired";

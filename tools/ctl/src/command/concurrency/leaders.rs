@@ -1,20 +1,19 @@
 //! The leaders of an election: the current one with all its proclamations, then each later one.
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_proto::{
-    etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest, WatchResponse, range_request::SortOrder},
-    mvccpb::{KeyValue, event::EventType},
-};
+use quorate_client::key_range::KeyRange;
+use quorate_client::watch_stream::WatchStream;
+use quorate_client::{Client, Error};
+use quorate_proto::etcdserverpb::range_request::SortOrder;
+use quorate_proto::etcdserverpb::{RangeResponse, ResponseHeader, WatchCreateRequest, WatchResponse};
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::mvccpb::event::EventType;
 use tokio::time::Instant;
 
 use super::contender::{contenders, first_by_creation};
-use crate::{
-    client::{Client, Error},
-    command::watch::stream::WatchStream,
-    key_range::KeyRange,
-};
 
 /// Time limit for calls. It is a year, because observers wait until the cluster is available.
 const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -1,11 +1,12 @@
 //! A lease that is renewed in the background.
 
-use std::{convert::Infallible, time::Duration};
+use std::convert::Infallible;
+use std::time::Duration;
 
+use quorate_client::{Client, Error, keep_alive};
 use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
-use tokio::{task::JoinSet, time::Instant};
-
-use crate::client::{Client, Error, keep_alive};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// A lease that is renewed until this is dropped.
 pub(in crate::command) struct Session {

@@ -1,8 +1,7 @@
 //! The signals that ask a command to end.
 
+use quorate_client::failure::{Exit, Failure};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::failure::{Exit, Failure};
 
 /// Receives SIGINT and SIGTERM. While it exists, they have no other effect.
 pub(in crate::command) struct Signals {

@@ -1,15 +1,15 @@
 //! Finds the key to watch in the command line, in a line of standard input, or in the environment.
 
-use std::{
-    env,
-    ffi::{OsStr, OsString},
-};
+use std::env;
+use std::ffi::{OsStr, OsString};
 
 use bytes::Bytes;
 use clap::Parser;
+use quorate_client::go;
+use quorate_client::key_range::to_bytes;
 
 use super::Options;
-use crate::{command_line::Line, go, key_range::to_bytes};
+use crate::command_line::Line;
 
 pub(super) const SEPARATOR_ALONE: &str = "bad number of arguments (found separator --, but no commands)";
 const BAD_NUMBER: &str = "bad number of arguments";

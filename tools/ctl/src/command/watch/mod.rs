@@ -1,28 +1,21 @@
 //! `etcdctl watch`
 
 mod arguments;
-pub(crate) mod stream;
 
-use std::{
-    ffi::{OsStr, OsString},
-    io,
-    os::unix::ffi::OsStrExt,
-};
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
 
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::go;
+use quorate_client::key_range::KeyRange;
+use quorate_client::output::{Format, Watched, kind_name, write_line};
+use quorate_client::watch_stream::{Happening, WatchStream};
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 
-use self::{
-    arguments::{Environment, Request, Target},
-    stream::{Happening, WatchStream},
-};
+use self::arguments::{Environment, Request, Target};
 use super::{Session, Setup, line};
-use crate::{
-    failure::{Exit, Failure},
-    go,
-    key_range::KeyRange,
-    output::{Format, Watched, kind_name, write_line},
-};
 
 /// Maximum number of input lines that wait while events are printed.
 const INPUT_LINES: usize = 16;

@@ -4,23 +4,21 @@
 
 mod plan;
 
-use std::{fs::File, io, thread};
+use std::fs::File;
+use std::{io, thread};
 
-use quorate_format::{bbolt::Reader, error_chain, snapshot_file};
-use quorate_restore::{
-    Cluster, Error, Folders, Member, Staging,
-    database::{Contents, Written},
-    store,
-};
+use quorate_client::failure::Failure;
+use quorate_client::go;
+use quorate_client::log::{info, warn};
+use quorate_client::output::Json;
+use quorate_format::bbolt::Reader;
+use quorate_format::{error_chain, snapshot_file};
+use quorate_restore::database::{Contents, Written};
+use quorate_restore::{Cluster, Error, Folders, Member, Staging, store};
 
 use self::plan::Plan;
-use super::{failed, progress::Progress, source};
-use crate::{
-    failure::Failure,
-    go,
-    log::{info, warn},
-    output::Json,
-};
+use super::progress::Progress;
+use super::{failed, source};
 
 /// Defaults of flags, which also replace empty values.
 const CLUSTER: &str = "default=http://localhost:2380";
@@ -389,7 +387,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for flags in [["--mark-compacted"], ["--bump-revision=7"]] {
             let failure = restore(folder.path(), &flags).unwrap_err();
-            assert_eq!(failure.exit(), crate::failure::Exit::BadArgs);
+            assert_eq!(failure.exit(), quorate_client::failure::Exit::BadArgs);
         }
         let failure = restore(folder.path(), &[]).unwrap_err();
         assert!(failure.text().ends_with("snapshot.db: no such file or directory"), "{}", failure.text());
@@ -409,7 +407,10 @@ mod tests {
             assert_eq!(is_native(flags, begin), Ok(false), "{flags:?}");
         }
         assert_eq!(is_native(&["--native-format"], begin), Ok(true));
-        assert_eq!(is_native(&["--native-format", "--etcd-format"], begin), Err(crate::failure::Exit::BadArgs));
-        assert_eq!(is_native(&["--native-format"], None), Err(crate::failure::Exit::BadArgs));
+        assert_eq!(
+            is_native(&["--native-format", "--etcd-format"], begin),
+            Err(quorate_client::failure::Exit::BadArgs)
+        );
+        assert_eq!(is_native(&["--native-format"], None), Err(quorate_client::failure::Exit::BadArgs));
     }
 }

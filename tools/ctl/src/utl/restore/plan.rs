@@ -3,11 +3,13 @@
 use std::fs;
 use std::path::{self, Path, PathBuf};
 
+use quorate_client::failure::Failure;
+use quorate_client::go::quote;
+use quorate_client::output::Json;
 use quorate_restore::{Cluster, Format, Leftovers, store};
 
 use super::super::failed;
 use super::{CLUSTER, NAME, PEER_URLS, Restore, TOKEN};
-use crate::{failure::Failure, go::quote, output::Json};
 
 /// The checked flags of a restore.
 #[derive(Clone, Debug)]

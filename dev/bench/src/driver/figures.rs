@@ -1,0 +1,136 @@
+//! Measures single figures of a running cluster.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use etcd_client::{Client, CompactionOptions, GetOptions};
+use quorate_e2e::Error;
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::cost::Cost;
+
+/// Quota above the default of 2 GiB, so that ten million keys fit.
+pub const QUOTA: &str = "--quota-backend-bytes=8589934592";
+/// Time limit of a step.
+pub const STEP_LIMIT: Duration = Duration::from_secs(1800);
+const MIB: f64 = (1 << 20) as f64;
+/// Time before a measurement at rest, in which the cluster finishes work that earlier steps have caused.
+const SETTLING: Duration = Duration::from_secs(5);
+/// Duration of a measurement at rest. The kernel counts processor time in steps of 10 ms.
+const REST: Duration = Duration::from_secs(20);
+
+/// Returns the sum of all members' costs.
+pub fn costs(cluster: &mut Cluster) -> Result<Cost, Error> {
+    let mut sum = Cost::default();
+    for at in 0..cluster.members().len() {
+        let cost = Cost::of(cluster.member(at).running()?.pid())?;
+        sum.cpu_seconds += cost.cpu_seconds;
+        sum.rss_bytes += cost.rss_bytes;
+    }
+    Ok(sum)
+}
+
+/// Returns the resident memory of the member that uses most, in MiB.
+pub fn resident_mib(cluster: &mut Cluster) -> Result<f64, Error> {
+    let mut largest = 0;
+    for at in 0..cluster.members().len() {
+        largest = largest.max(Cost::of(cluster.member(at).running()?.pid())?.rss_bytes);
+    }
+    Ok(largest as f64 / MIB)
+}
+
+/// Returns the processor time in milliseconds that all members use per second while no client calls.
+pub async fn at_rest(cluster: &mut Cluster) -> Result<f64, Error> {
+    tokio::time::sleep(SETTLING).await;
+    let before = costs(cluster)?;
+    tokio::time::sleep(REST).await;
+    let used = costs(cluster)?.cpu_seconds - before.cpu_seconds;
+    Ok(1000.0 * used / REST.as_secs_f64())
+}
+
+/// Returns the size of a member's data folder in MiB.
+pub fn folder_mib(cluster: &Cluster) -> Result<f64, Error> {
+    let folder = cluster.members().iter().map(|member| member.data_dir()).next().unwrap_or_default();
+    let bytes = allocated_bytes(&folder).map_err(Error::io(format!("measuring {}", folder.display())))?;
+    Ok(bytes as f64 / MIB)
+}
+
+/// Returns the space that the folder uses on disk. It isn't the sum of the lengths, because files are preallocated and
+/// have holes.
+fn allocated_bytes(folder: &Path) -> std::io::Result<u64> {
+    use std::os::unix::fs::MetadataExt;
+    let mut sum = 0;
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        sum += if metadata.is_dir() { allocated_bytes(&entry.path())? } else { metadata.blocks() * 512 };
+    }
+    Ok(sum)
+}
+
+/// Counts all keys and returns the seconds that it took. There must be `keys` of them.
+pub async fn count(cluster: &mut Cluster, keys: u64) -> Result<f64, Error> {
+    let options = GetOptions::new().with_all_keys().with_count_only();
+    let (seconds, counted, _) = get(cluster, options).await?;
+    must_be(counted, keys, "count of all keys")?;
+    Ok(seconds)
+}
+
+/// Sends a linearizable range to the first member on an open connection. Returns the seconds that it took, the count in
+/// the reply, and the number of returned keys.
+pub async fn get(cluster: &mut Cluster, options: GetOptions) -> Result<(f64, u64, u64), Error> {
+    let client = patient(&cluster.member(0).endpoint()).await?;
+    let mut kv = client.kv_client().max_decoding_message_size(i32::MAX as usize);
+    kv.get("one key, to connect", None).await.map_err(Error::client("a range of one key"))?;
+    let start = Instant::now();
+    let reply = kv.get("", Some(options)).await.map_err(Error::client("a range of all keys"))?;
+    Ok((start.elapsed().as_secs_f64(), reply.count().unsigned_abs(), reply.kvs().len() as u64))
+}
+
+/// Returns an error unless both numbers are the same.
+pub fn must_be(seen: u64, expected: u64, what: &str) -> Result<(), Error> {
+    let answer = || Error::Answer { what: what.to_owned(), answer: format!("{seen} instead of {expected}") };
+    if seen == expected { Ok(()) } else { Err(answer()) }
+}
+
+/// Compacts up to the revision. Returns after the old versions have been removed.
+pub async fn compact(endpoint: &str, revision: i64) -> Result<(), Error> {
+    let physical = CompactionOptions::new().with_physical();
+    let mut client = patient(endpoint).await?;
+    client.compact(revision, Some(physical)).await.map(drop).map_err(Error::client("a compaction"))
+}
+
+/// Connects to a member without a time limit for calls. With many keys, some calls take longer than the limit of the
+/// harness's clients.
+async fn patient(endpoint: &str) -> Result<Client, Error> {
+    Client::connect([endpoint.to_owned()], None).await.map_err(Error::client("connecting"))
+}
+
+/// Saves a snapshot of the first member and returns the seconds that it took.
+pub async fn save(cluster: &mut Cluster) -> Result<f64, Error> {
+    let file = cluster.folder().join("saved.db");
+    let endpoint = [cluster.members()[0].endpoint()];
+    let start = Instant::now();
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &endpoint)?.limit(STEP_LIMIT);
+    ctl.run(&["snapshot", "save", &file.to_string_lossy()]).await?.success()?;
+    let took = start.elapsed().as_secs_f64();
+    std::fs::remove_file(&file).map_err(Error::io(format!("removing {}", file.display())))?;
+    Ok(took)
+}
+
+/// Stops all members, and returns the seconds from their start until each is healthy.
+pub async fn restart(cluster: &mut Cluster) -> Result<f64, Error> {
+    let members = cluster.members().len();
+    for at in 0..members {
+        cluster.member(at).terminate().await?;
+    }
+    let start = Instant::now();
+    for at in 0..members {
+        cluster.launch(at)?;
+    }
+    for at in 0..members {
+        cluster.member(at).ready().await?;
+    }
+    Ok(start.elapsed().as_secs_f64())
+}

@@ -1,0 +1,8 @@
+//! Starts the clusters of a benchmark, and puts load on them.
+
+pub(crate) mod clients;
+pub(crate) mod figures;
+pub(crate) mod fill;
+pub(crate) mod pace;
+pub(crate) mod pair;
+pub(crate) mod workload;

@@ -1,0 +1,21 @@
+//! Installs Azurite, Microsoft's emulator of Azure's storage, with npm. All of its packages are pinned with hashes. The next release sends
+//! telemetry.
+
+use crate::place::Place;
+use crate::prerequisite::clients;
+use crate::run::{self, Failure};
+
+const NAME: &str = "azurite";
+
+/// Installs Azurite unless the cache has it, and links its server for blobs in `bin/tools/`. If npm can't install it, the tests do without it.
+pub fn build(place: &Place) -> Result<(), Failure> {
+    let sources = place.checkout.join("e2e").join(NAME);
+    let folder = place.cache.join("tools").join(format!("{NAME}-{}", clients::key(&sources)?));
+    match clients::complete(folder, |folder| clients::packages(place, &sources, folder)) {
+        Ok(built) => run::link(&built.join("node_modules/.bin/azurite-blob"), &place.tools(), "azurite-blob"),
+        Err(Failure(text)) => {
+            eprintln!("skipping the tests with Azure's emulator: {text}");
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Builds small programs that use a cluster through the client libraries of other languages.
+//!
+//! Each language has a folder in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a build is cached in a folder named by
+//! the hash of its sources, and `bin/clients/` links to it. Every machine that runs the tests has Go. Other languages are skipped, with a
+//! message, if their toolchain is missing.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use sha2::{Digest, Sha256};
+
+use crate::place::Place;
+use crate::prerequisite::tools;
+use crate::run::{self, Failure};
+
+/// A language with a test program. `name` is also the name of its folder in `e2e/clients/`.
+struct Language {
+    name: &'static str,
+    /// Commands that all succeed if the language's toolchain is installed.
+    toolchain: &'static [&'static [&'static str]],
+    /// Builds the program. The first path is the folder of the sources, the second one receives the result.
+    build: fn(&Place, &Path, &Path) -> Result<(), Failure>,
+}
+
+const LANGUAGES: [Language; 4] = [
+    Language { name: "go", toolchain: &[&["go", "version"]], build: go },
+    Language { name: "python", toolchain: &[&["python3", "-c", "import ensurepip"]], build: python },
+    Language { name: "javascript", toolchain: &[&["node", "--version"], &["npm", "--version"]], build: javascript },
+    Language { name: "java", toolchain: &[&["java", "-version"], &["mvn", "--version"]], build: java },
+];
+
+/// Builds the programs that the cache lacks, and links all of them in `bin/clients/`.
+pub fn build(place: &Place) -> Result<(), Failure> {
+    for language in &LANGUAGES {
+        match language.toolchain.iter().find(|command| !succeeds(command)) {
+            Some(command) => {
+                eprintln!(
+                    "skipping the test client in {}, because its toolchain is missing: `{}` fails",
+                    language.name,
+                    command.join(" ")
+                );
+            }
+            None => run::link(&build_one(place, language)?, &place.clients(), language.name)?,
+        }
+    }
+    Ok(())
+}
+
+fn succeeds(command: &[&str]) -> bool {
+    let mut tried = Command::new(command[0]);
+    tried.args(&command[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    tried.status().is_ok_and(|status| status.success())
+}
+
+fn build_one(place: &Place, language: &Language) -> Result<PathBuf, Failure> {
+    let sources = place.checkout.join("e2e/clients").join(language.name);
+    let folder = place.cache.join("clients").join(format!("{}-{}", language.name, key(&sources)?));
+    complete(folder, |folder| (language.build)(place, &sources, folder))
+}
+
+/// Returns `folder` if an earlier run has completed it. Otherwise empties it and calls `make` to fill it.
+pub fn complete(folder: PathBuf, make: impl FnOnce(&Path) -> Result<(), Failure>) -> Result<PathBuf, Failure> {
+    let complete = folder.join("complete");
+    if complete.is_file() {
+        return Ok(folder);
+    }
+    // Built at its final path, not in another folder that is renamed: a Python environment contains its own path.
+    let _ = std::fs::remove_dir_all(&folder);
+    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("making {}", folder.display())))?;
+    make(&folder)?;
+    std::fs::write(&complete, "").map_err(Failure::io(format!("writing {}", complete.display())))?;
+    Ok(folder)
+}
+
+fn go(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
+    let mut command = tools::go_build(place, "-s -w", &folder.join("client"));
+    command.arg(".").current_dir(sources);
+    run::run(command)
+}
+
+fn python(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
+    environment(place, sources, folder)?;
+    copy(sources, folder, &["client.py"])
+}
+
+/// Creates a Python environment in `environment/` of the folder, with the packages that `requirements.txt` of the sources pins.
+pub fn environment(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
+    let mut environment = run::command(place, "python3", &["-m", "venv"]);
+    environment.arg(folder.join("environment"));
+    run::run(environment)?;
+    let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"];
+    let mut install = run::command(place, folder.join("environment/bin/python"), &pip);
+    install.arg(sources.join("requirements.txt"));
+    run::run(install)
+}
+
+fn javascript(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
+    copy(sources, folder, &["client.js"])?;
+    packages(place, sources, folder)
+}
+
+/// Installs the packages of npm that `package-lock.json` of the sources pins in `node_modules/` of the folder.
+pub fn packages(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
+    copy(sources, folder, &["package.json", "package-lock.json"])?;
+    let mut command = run::command(place, "npm", &["ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    command.current_dir(folder);
+    run::run(command)
+}
+
+fn java(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
+    copy(sources, folder, &["pom.xml", "src/main/java/Client.java"])?;
+    let mut command = run::command(place, "mvn", &["--quiet", "--batch-mode", "package"]);
+    command.current_dir(folder);
+    run::run(command)
+}
+
+fn copy(from: &Path, to: &Path, files: &[&str]) -> Result<(), Failure> {
+    for file in files {
+        let target = to.join(file);
+        let parent = target.parent().unwrap_or(to);
+        std::fs::create_dir_all(parent).map_err(Failure::io(format!("making {}", parent.display())))?;
+        std::fs::copy(from.join(file), &target).map_err(Failure::io(format!("copying {file}")))?;
+    }
+    Ok(())
+}
+
+/// Returns the first 16 hex digits of the hash over the names and contents of all source files.
+pub fn key(sources: &Path) -> Result<String, Failure> {
+    let mut files = Vec::new();
+    list(sources, &mut files)?;
+    files.sort();
+    let mut hash = Sha256::new();
+    for file in files {
+        hash.update(file.strip_prefix(sources).unwrap_or(&file).as_os_str().as_encoded_bytes());
+        hash.update(std::fs::read(&file).map_err(Failure::io(format!("reading {}", file.display())))?);
+    }
+    Ok(run::hex(&hash.finalize()[..8]))
+}
+
+fn list(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
+    let failure = || format!("listing {}", folder.display());
+    for entry in std::fs::read_dir(folder).map_err(Failure::io(failure()))? {
+        let path = entry.map_err(Failure::io(failure()))?.path();
+        if path.is_dir() { list(&path, files)? } else { files.push(path) }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_source_is_another_build() {
+        let sources = tempfile::tempdir().unwrap();
+        std::fs::create_dir(sources.path().join("src")).unwrap();
+        std::fs::write(sources.path().join("src/main"), "a").unwrap();
+        let before = key(sources.path()).unwrap();
+        assert_eq!(key(sources.path()).unwrap(), before);
+        std::fs::write(sources.path().join("src/main"), "b").unwrap();
+        assert_ne!(key(sources.path()).unwrap(), before);
+    }
+
+    #[test]
+    fn every_language_has_its_folder_and_no_other() {
+        let folder = Place::find().unwrap().checkout.join("e2e/clients");
+        let entries = std::fs::read_dir(folder).unwrap();
+        let mut found: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        let mut known: Vec<_> = LANGUAGES.iter().map(|language| language.name.to_owned()).collect();
+        found.sort();
+        known.sort();
+        assert_eq!(found, known);
+    }
+}

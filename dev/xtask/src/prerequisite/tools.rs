@@ -1,0 +1,194 @@
+//! Builds the foreign tools of the tests from pinned Go modules.
+//!
+//! Each group of tools has its own `go.mod` in `e2e/tools/`, because the dependencies of different groups conflict. A
+//! build is cached in a folder named by the hash of the module's files and the build options, and `bin/tools/` links to
+//! it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use sha2::{Digest, Sha256};
+
+use crate::place::Place;
+use crate::prerequisite::mixin;
+use crate::progress::Progress;
+use crate::run::{self, Failure};
+
+/// Tools that share a `go.mod`.
+struct Group {
+    /// Name of the folder in `e2e/tools/`.
+    name: &'static str,
+    /// Options for Go's linker.
+    ldflags: &'static str,
+    /// Seconds that one processor needs for each tool, for the estimate.
+    cost: f64,
+    /// Names of the binaries, each with its Go package.
+    tools: &'static [(&'static str, &'static str)],
+}
+
+/// All groups in the order in which they are built, the quickest first.
+const GROUPS: [Group; 9] = [
+    Group {
+        name: "mixin",
+        ldflags: "-s -w",
+        cost: 20.0,
+        tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")],
+    },
+    // A program of ours that calls the library of this name.
+    Group { name: "kstatus", ldflags: "-s -w", cost: 30.0, tools: &[("kstatus", "quorate.test/tools/kstatus")] },
+    Group {
+        name: "etcd",
+        ldflags: "-s -w",
+        cost: 70.0,
+        tools: &[
+            ("etcd", "go.etcd.io/etcd/server/v3"),
+            ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
+            ("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+        ],
+    },
+    Group {
+        name: "etcd-tools",
+        ldflags: "-s -w",
+        cost: 30.0,
+        tools: &[
+            ("benchmark", "go.etcd.io/etcd/v3/tools/benchmark"),
+            ("etcd-dump-logs", "go.etcd.io/etcd/v3/tools/etcd-dump-logs"),
+        ],
+    },
+    // CoreDNS with only the plugins that the tests use.
+    Group { name: "coredns", ldflags: "-s -w", cost: 200.0, tools: &[("coredns", "quorate.test/tools/coredns")] },
+    Group { name: "helm", ldflags: "-s -w", cost: 200.0, tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
+    Group {
+        name: "versitygw",
+        ldflags: "-s -w",
+        cost: 170.0,
+        tools: &[("versitygw", "github.com/versity/versitygw/cmd/versitygw")],
+    },
+    Group {
+        name: "kube-router",
+        ldflags: "-s -w",
+        cost: 180.0,
+        tools: &[("kube-router", "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router")],
+    },
+    Group {
+        name: "kubernetes",
+        // An unstamped build reports a placeholder as its version, which kubectl refuses.
+        ldflags: "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3",
+        cost: 200.0,
+        tools: &[
+            ("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
+            ("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
+            ("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager"),
+            ("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler"),
+            ("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
+            ("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy"),
+        ],
+    },
+];
+
+/// Builds the named groups, or all groups if `names` is empty, unless the cache has them. Links their tools in
+/// `bin/tools/`.
+pub fn build(place: &Place, names: &[String]) -> Result<(), Failure> {
+    if let Some(unknown) = names.iter().find(|name| !GROUPS.iter().any(|group| group.name == name.as_str())) {
+        let known: Vec<_> = GROUPS.iter().map(|group| group.name).collect();
+        return Err(Failure(format!("no group of tools is named {unknown}: choose from {}", known.join(", "))));
+    }
+    let is_chosen = |group: &&Group| names.is_empty() || names.iter().any(|name| name == group.name);
+    let chosen: Vec<&Group> = GROUPS.iter().filter(is_chosen).collect();
+    let costs = chosen.iter().flat_map(|group| group.tools.iter().map(move |_| group.cost));
+    let mut progress = Progress::new("building tools", costs.sum());
+    for group in chosen {
+        let built = build_group(place, group, &mut progress)?;
+        for (name, _) in group.tools {
+            run::link(&built.join(name), &place.tools(), name)?;
+        }
+        if group.name == "mixin" {
+            mixin::build(place)?;
+        }
+    }
+    Ok(())
+}
+
+fn build_group(place: &Place, group: &Group, progress: &mut Progress) -> Result<PathBuf, Failure> {
+    let module = place.checkout.join("e2e/tools").join(group.name);
+    let folder = place.cache.join("tools").join(format!("{}-{}", group.name, key(&module, group)?));
+    if folder.is_dir() {
+        group.tools.iter().for_each(|_| progress.finish(group.cost, true));
+        return Ok(folder);
+    }
+    // Built in another folder and then renamed, so that a folder with the final name is always complete.
+    let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
+    std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("making {}", unfinished.display())))?;
+    for (name, package) in group.tools {
+        let mut command = go_build(place, group.ldflags, &unfinished.join(name));
+        command.arg(package).current_dir(&module);
+        run::run(command)?;
+        progress.finish(group.cost, false);
+        progress.show();
+    }
+    match std::fs::rename(&unfinished, &folder) {
+        // Another run may have finished the same build first.
+        Err(_) if folder.is_dir() => {
+            std::fs::remove_dir_all(&unfinished).map_err(Failure::io(format!("removing {}", unfinished.display())))?;
+        }
+        renamed => renamed.map_err(Failure::io(format!("renaming {}", unfinished.display())))?,
+    }
+    Ok(folder)
+}
+
+/// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package only once.
+pub fn go_build(place: &Place, ldflags: &str, program: &Path) -> Command {
+    // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is the same.
+    let options = ["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
+    let mut command = run::command(place, "go", &options);
+    command.arg(format!("-ldflags={ldflags}")).arg("-o").arg(program).env("CGO_ENABLED", "0").env("GOGC", "400");
+    command
+}
+
+/// Returns the first 16 hex digits of the hash over everything that affects the build.
+fn key(module: &Path, group: &Group) -> Result<String, Failure> {
+    let mut hash = Sha256::new();
+    let sources = ["go.mod", "go.sum", "main.go"].map(|file| module.join(file));
+    // Only a module with a program of its own has the last one.
+    for path in sources.iter().filter(|path| !path.ends_with("main.go") || path.exists()) {
+        hash.update(std::fs::read(path).map_err(Failure::io(format!("reading {}", path.display())))?);
+    }
+    hash.update(group.ldflags);
+    for (name, package) in group.tools {
+        hash.update(format!("{name}={package};"));
+    }
+    Ok(run::hex(&hash.finalize()[..8]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_go_sum_is_another_build() {
+        let module = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(module.path().join(name), text).unwrap();
+        write("go.mod", "module x\n");
+        write("go.sum", "a\n");
+        let before = key(module.path(), &GROUPS[0]).unwrap();
+        assert_eq!(key(module.path(), &GROUPS[0]).unwrap(), before);
+        assert_ne!(key(module.path(), &GROUPS[1]).unwrap(), before);
+        write("go.sum", "b\n");
+        assert_ne!(key(module.path(), &GROUPS[0]).unwrap(), before);
+        assert_eq!(before.len(), 16);
+    }
+
+    #[test]
+    fn every_tool_is_listed_in_its_go_mod() {
+        let place = Place::find().unwrap();
+        for group in &GROUPS {
+            let text =
+                std::fs::read_to_string(place.checkout.join("e2e/tools").join(group.name).join("go.mod")).unwrap();
+            for (_, package) in group.tools {
+                // `go mod tidy` writes a single tool on the line of the keyword `tool`, and several tools in a list.
+                let is_listed = ["\t", "tool "].iter().any(|before| text.contains(&format!("{before}{package}\n")));
+                assert!(is_listed, "{package} is no tool of {}", group.name);
+            }
+        }
+    }
+}

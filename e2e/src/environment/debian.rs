@@ -1,0 +1,85 @@
+//! A Debian that starts as on a machine of its own, with systemd as its first process. It has no compiler and no network.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::client::ctl::Ctl;
+use crate::process::Process;
+use crate::wait::{self, Look};
+use crate::{Error, binaries};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Each test program may run one at a time, because all of them use the same control group.
+pub struct Debian {
+    /// Ends with everything in it when this process is killed.
+    holder: Process,
+    /// Contains the root folder `root` and the log.
+    folder: TempDir,
+}
+
+impl Debian {
+    /// Copies the prepared root folder and starts it.
+    pub async fn start() -> Result<Debian, Error> {
+        let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
+        let root = folder.path().join("root");
+        let copy = Ctl::of("cp".into()).argument("--archive").argument("--reflink=auto");
+        copy.run(&[&binaries::debian()?, &root]).await?.success()?;
+        // The container is in a process namespace of `unshare`, because it would survive the death of systemd-nspawn alone.
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "systemd-nspawn", "--quiet", "--boot"]);
+        command.args(["--register=no", "--keep-unit", "--private-network"]);
+        command.arg(format!("--directory={}", root.display()));
+        let holder = Process::start("Debian", command, &folder.path().join("log"))?;
+        let mut debian = Debian { holder, folder };
+        debian.until("systemctl is-active basic.target").await?;
+        Ok(debian)
+    }
+
+    /// Copies a file to the folder `/root`. Returns its path there.
+    pub fn receive(&self, file: &Path) -> Result<String, Error> {
+        let name = file.file_name().unwrap_or_default();
+        let target = self.folder.path().join("root/root").join(name);
+        std::fs::copy(file, &target).map_err(Error::io(format!("copying {}", file.display())))?;
+        Ok(PathBuf::from("/root").join(name).display().to_string())
+    }
+
+    /// Runs a shell command as root, and returns its output. A command that fails is an error.
+    pub async fn run(&self, command: &str) -> Result<String, Error> {
+        let first = self.first_process()?;
+        let shell = Ctl::of("nsenter".into()).argument(format!("--target={first}"));
+        let spaces = ["--mount", "--uts", "--ipc", "--net", "--pid", "--root", "--wd", "--"];
+        let shell = spaces.into_iter().fold(shell, |shell, space| shell.argument(space));
+        let shell =
+            shell.variable("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").variable("DEBIAN_FRONTEND", "noninteractive");
+        shell.run(&["sh", "-c", command]).await?.success()
+    }
+
+    /// Waits until a shell command succeeds.
+    pub async fn until(&mut self, command: &str) -> Result<(), Error> {
+        wait::until(command, LIMIT, async || {
+            self.holder.must_run()?;
+            Ok(match self.run(command).await {
+                Ok(_) => Look::Yes(()),
+                Err(error) => Look::NotYet(error.to_string()),
+            })
+        })
+        .await
+    }
+
+    /// Returns the id of systemd, which is the child of systemd-nspawn, which is the child of the holder.
+    fn first_process(&self) -> Result<String, Error> {
+        let holder = self.holder.pid().as_raw_nonzero().to_string();
+        child(&holder).and_then(|nspawn| child(&nspawn))
+    }
+}
+
+fn child(process: &str) -> Result<String, Error> {
+    let path = format!("/proc/{process}/task/{process}/children");
+    let children = std::fs::read_to_string(&path).map_err(Error::io(format!("reading {path}")))?;
+    let first = children.split_whitespace().next().map(str::to_owned);
+    first.ok_or_else(|| Error::Answer { what: format!("the children of process {process}"), answer: "none".to_owned() })
+}

@@ -1,0 +1,212 @@
+//! A cluster whose members run on separate simulated machines. Packets between two machines can be lost, and a disk can be slow.
+//!
+//! ```text
+//! this thread ── bridge ─┬─ member 0
+//!                        ├─ member 1
+//!                        └─ member 2
+//! ```
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::Pid;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use tempfile::TempDir;
+
+use crate::Error;
+use crate::binaries::Flavour;
+use crate::client::health;
+use crate::environment::disk::Disk;
+use crate::kubernetes::sandbox::{Kind, Sandbox};
+use crate::member::connect;
+use crate::process::Process;
+use crate::wait::{self, Look};
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+/// Time limit for the members to be healthy and to have a leader.
+const LIMIT: Duration = Duration::from_secs(60);
+const BRIDGE: &str = "ip link set lo up
+ip link add members type bridge
+ip address add 10.201.0.1/24 dev members
+ip link set members up";
+
+/// Simulated machines and their members. Dropping this value ends the members, then their machines, and removes the folder.
+#[derive(Debug)]
+pub struct Machines {
+    machines: Vec<Machine>,
+    flavour: Flavour,
+    flags: Vec<String>,
+    _bridge: Sandbox,
+    folder: TempDir,
+}
+
+#[derive(Debug)]
+struct Machine {
+    /// Declared before the sandbox that it runs in, because fields are dropped in order.
+    member: Option<Member>,
+    sandbox: Sandbox,
+}
+
+/// A running member.
+#[derive(Debug)]
+pub struct Member {
+    pub process: Process,
+    pub disk: Disk,
+}
+
+impl Machines {
+    /// Creates the machines, but starts no member. Moves this thread into the machines' network. All connections, processes and threads
+    /// that this thread starts later are in that network too.
+    pub async fn prepare(flavour: Flavour, size: usize, flags: &[&str]) -> Result<Machines, Error> {
+        let folder = tempfile::Builder::new()
+            .prefix("quorate-e2e-")
+            .tempdir()
+            .map_err(Error::io("making a temporary folder"))?;
+        let log = folder.path().join("machines.log");
+        let bridge = Sandbox::start::<&str>("the machines' bridge", Kind::Network, &log, BRIDGE, &[]).await?;
+        enter(bridge.pid())?;
+        let mut machines = Vec::new();
+        for at in 0..size {
+            let log = folder.path().join(format!("machine{at}.log"));
+            let name = format!("the machine of m{at}");
+            let sandbox = Sandbox::start::<&str>(&name, Kind::Network, &log, "ip link set lo up", &[]).await?;
+            let cable = format!(
+                "ip link add machine{at} type veth peer name eth0 netns {}; ip link set machine{at} master members up",
+                sandbox.pid().as_raw_nonzero()
+            );
+            run(bridge.command("sh"), ["-ec", &cable]).await?;
+            let plug = format!("ip address add {}/24 dev eth0; ip link set eth0 up", address(at));
+            run(sandbox.command("sh"), ["-ec", &plug]).await?;
+            machines.push(Machine { member: None, sandbox });
+        }
+        let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
+        Ok(Machines { machines, flavour, flags, _bridge: bridge, folder })
+    }
+
+    /// Starts or restarts a member on a disk without a delay.
+    pub fn launch(&mut self, at: usize) -> Result<(), Error> {
+        let mut command = self.machines[at].sandbox.command(self.flavour.etcd()?);
+        let name = format!("m{at}");
+        let [client, peer] =
+            [client_address(at), SocketAddr::from((address(at), PEER_PORT))].map(|at| format!("http://{at}"));
+        let all: Vec<String> =
+            (0..self.machines.len()).map(|at| format!("m{at}=http://{}:{PEER_PORT}", address(at))).collect();
+        command
+            .args(["--name", &name, "--initial-cluster", &all.join(",")])
+            .arg("--data-dir")
+            .arg(self.folder.path().join(format!("{name}.etcd")))
+            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .args(["--log-outputs", "stderr"])
+            .args(&self.flags);
+        let log = self.folder.path().join(format!("{name}.log"));
+        let disk = Disk::below(&mut command)?;
+        let process = Process::start(&format!("{} {name}", self.flavour), command, &log)?;
+        self.machines[at].member = Some(Member { process, disk });
+        Ok(())
+    }
+
+    /// Waits until all running members are healthy, and returns the index of their leader. Returns `None` after a time limit.
+    pub async fn leader(&mut self) -> Result<Option<usize>, Error> {
+        let found = wait::until("the health of all members and a leader", LIMIT, async || {
+            let mut leader = None;
+            for (at, machine) in self.machines.iter_mut().enumerate() {
+                let Some(member) = &mut machine.member else { continue };
+                member.process.must_run()?;
+                if let Err(last) = health::is_healthy(client_address(at)).await {
+                    return Ok(Look::NotYet(format!("m{at}: {last}")));
+                }
+                if known_leader(at).await.is_some_and(|(own, leader)| own == leader) {
+                    leader = Some(at);
+                }
+            }
+            Ok(leader.map_or_else(|| Look::NotYet("no member leads".into()), Look::Yes))
+        })
+        .await;
+        match found {
+            Err(Error::TooLate { .. }) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Returns whether any running member knows a leader.
+    pub async fn has_leader(&self) -> bool {
+        for (at, _) in self.machines.iter().enumerate().filter(|(_, machine)| machine.member.is_some()) {
+            if known_leader(at).await.is_some_and(|(_, leader)| leader != 0) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns the number of machines.
+    pub fn size(&self) -> usize {
+        self.machines.len()
+    }
+
+    /// Returns the client endpoints of all members, including those that don't run.
+    pub fn endpoints(&self) -> Vec<String> {
+        (0..self.size()).map(|at| client_address(at).to_string()).collect()
+    }
+
+    /// Returns the member, or `None` if it isn't running.
+    pub fn member(&self, at: usize) -> Option<&Member> {
+        self.machines[at].member.as_ref()
+    }
+
+    /// Kills the member with SIGKILL and waits until it has ended.
+    pub async fn kill(&mut self, at: usize) -> Result<(), Error> {
+        let Some(member) = self.machines[at].member.take() else { return Ok(()) };
+        // A process that is syncing ends only after its simulated disk has answered. Other tasks of this thread continue meanwhile.
+        tokio::task::spawn_blocking(|| member.process.kill())
+            .await
+            .map_err(|error| Error::Answer { what: format!("a thread that ends m{at}"), answer: error.to_string() })?
+    }
+
+    /// Drops all later packets from machine `from` to machine `to`.
+    pub async fn lose(&self, from: usize, to: usize) -> Result<(), Error> {
+        let source = address(from).to_string();
+        run(self.machines[to].sandbox.command("iptables"), ["--append", "INPUT", "--source", &source, "--jump", "DROP"])
+            .await
+    }
+}
+
+fn address(at: usize) -> Ipv4Addr {
+    Ipv4Addr::new(10, 201, 0, 10 + at as u8)
+}
+
+fn client_address(at: usize) -> SocketAddr {
+    SocketAddr::from((address(at), CLIENT_PORT))
+}
+
+/// Returns a member's id, and the id of the leader that it knows. The second id is 0 if it knows no leader.
+async fn known_leader(at: usize) -> Option<(u64, u64)> {
+    let mut client = connect(&[client_address(at).to_string()]).await.ok()?;
+    let status = client.status().await.ok()?;
+    Some((status.header()?.member_id(), status.leader()))
+}
+
+fn enter(process: Pid) -> Result<(), Error> {
+    let path = format!("/proc/{}/ns/net", process.as_raw_nonzero());
+    let network = File::open(&path).map_err(Error::io(format!("opening {path}")))?;
+    move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
+        .map_err(|errno| Error::Io { what: format!("entering {path}"), source: errno.into() })
+}
+
+/// Runs a short command, which must succeed. Other tasks of this thread continue meanwhile.
+async fn run<A: AsRef<OsStr>>(mut command: Command, arguments: impl IntoIterator<Item = A>) -> Result<(), Error> {
+    command.args(arguments);
+    let what = format!("{command:?}");
+    let output =
+        tokio::process::Command::from(command).kill_on_drop(true).output().await.map_err(Error::io(what.clone()))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let answer = [output.stdout, output.stderr].concat();
+    Err(Error::Answer { what, answer: String::from_utf8_lossy(&answer).into_owned() })
+}

@@ -1,0 +1,10 @@
+//! Networks, disks and root directories that a test controls.
+
+pub mod debian;
+pub mod disk;
+pub mod link;
+pub mod machines;
+pub(crate) mod namespace;
+pub mod network;
+pub mod root;
+pub mod volume;

@@ -1,0 +1,89 @@
+//! Runs programs in a root folder that has only what a test puts there, with a network of their own. Nothing on this machine can help them.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::Error;
+use crate::client::ctl::{Ctl, Output};
+use crate::process::Process;
+use crate::wait::{self, Look};
+
+/// Time limit for the first put. An emulated server needs a while to start.
+const LIMIT: Duration = Duration::from_secs(60);
+/// Name of the emulator in the root folder.
+const EMULATOR: &str = "/emulator";
+
+pub struct Root {
+    /// Contains the root folder `root` and the log.
+    folder: TempDir,
+    is_emulated: bool,
+}
+
+impl Root {
+    /// Makes an empty root folder.
+    pub fn new() -> Result<Root, Error> {
+        let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
+        std::fs::create_dir(folder.path().join("root")).map_err(Error::io("making a root folder"))?;
+        Ok(Root { folder, is_emulated: false })
+    }
+
+    /// Makes a root folder for programs of a 64-bit ARM, which qemu emulates.
+    pub fn emulated() -> Result<Root, Error> {
+        let root = Root::new()?;
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let mut places = std::env::split_paths(&path).map(|folder| folder.join("qemu-aarch64-static"));
+        let remedy = "run `dev/scripts/install-packages release aarch64`";
+        let emulator = places.find(|path| path.is_file());
+        let emulator = emulator.ok_or(Error::Missing { path: PathBuf::from("qemu-aarch64-static"), remedy })?;
+        std::fs::copy(emulator, root.path().join(&EMULATOR[1..])).map_err(Error::io("copying the emulator"))?;
+        Ok(Root { is_emulated: true, ..root })
+    }
+
+    /// Returns the path of the root folder.
+    pub fn path(&self) -> PathBuf {
+        self.folder.path().join("root")
+    }
+
+    /// Extracts an archive into the root folder, without the first `strip` folders of each path.
+    pub async fn unpack(&self, archive: &Path, strip: usize) -> Result<(), Error> {
+        let tar = Ctl::of("tar".into()).argument("--extract").argument(format!("--strip-components={strip}"));
+        let target = self.path();
+        tar.run(&[Path::new("--file"), archive, Path::new("--directory"), &target]).await?.success().map(|_| ())
+    }
+
+    /// Starts a server with its default settings, puts a key with `etcdctl`, and gets it. The programs are in `programs` in the root folder.
+    /// The server runs in `working` as the user and group with the number `user`.
+    pub async fn must_serve(&self, programs: &str, working: &str, user: u32) -> Result<(), Error> {
+        let user = user.to_string();
+        let mut start = Command::new("unshare");
+        // The loopback interface of a new network is down.
+        start.args(["--net", "sh", "-c", r#"ip link set lo up && exec unshare "$@""#, "sh"]);
+        start.arg(format!("--root={}", self.path().display())).arg(format!("--wd={working}"));
+        start.args(["--setgid", &user, "--setuid", &user, "--"]).args(self.command(&format!("{programs}/etcd")));
+        let mut server = Process::start("the server", start, &self.folder.path().join("log"))?;
+        let pid = server.pid().as_raw_nonzero();
+        let inside = Ctl::of("nsenter".into()).argument(format!("--target={pid}"));
+        let inside = inside.argument("--net").argument("--root").argument("--");
+        let ctl = self.command(&format!("{programs}/etcdctl"));
+        let ctl = ctl.into_iter().fold(inside, |ctl, word| ctl.argument(word));
+        wait::until("the first put", LIMIT, async || {
+            server.must_run()?;
+            let Output { code, stdout, stderr } = ctl.run(&["put", "greeting", "hello"]).await?;
+            Ok(if code == 0 { Look::Yes(()) } else { Look::NotYet(format!("{stdout}{stderr}")) })
+        })
+        .await?;
+        match ctl.run(&["get", "greeting"]).await?.success()? {
+            answer if answer == "greeting\nhello\n" => Ok(()),
+            answer => Err(Error::Answer { what: "etcdctl get greeting".to_owned(), answer }),
+        }
+    }
+
+    /// Returns the command that runs a program of the root folder.
+    fn command(&self, program: &str) -> Vec<String> {
+        let emulator = self.is_emulated.then(|| EMULATOR.to_owned());
+        emulator.into_iter().chain([program.to_owned()]).collect()
+    }
+}

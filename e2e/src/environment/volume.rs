@@ -1,0 +1,88 @@
+//! File systems in a separate mount namespace. They have a fixed size that a test can fill, report their size in an unusual
+//! way, or are read-only.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use crate::Error;
+use crate::environment::namespace;
+use crate::process::Process;
+
+static PIECE: [u8; 1 << 20] = [1; 1 << 20];
+
+/// A file system that exists as long as this value.
+#[derive(Debug)]
+pub struct Volume {
+    /// Process that keeps the mount namespace open.
+    holder: Process,
+}
+
+impl Volume {
+    /// Creates an empty file system. `folder` receives the log of the process that keeps it mounted.
+    pub async fn make(folder: &Path, megabytes: u32) -> Result<Volume, Error> {
+        let setup = "mount -t tmpfs -o size=\"$1\"m,mode=700 tmpfs /mnt";
+        let holder =
+            namespace::hold("a volume", &["--mount"], setup, megabytes.to_string(), &folder.join("volume.log")).await?;
+        Ok(Volume { holder })
+    }
+
+    /// Creates an empty file system that reports a size of 0, and no free blocks.
+    pub async fn without_size(folder: &Path) -> Result<Volume, Error> {
+        let setup = "mount -t ramfs -o mode=700 ramfs /mnt";
+        let holder = namespace::hold("a ramfs", &["--mount"], setup, "", &folder.join("ramfs.log")).await?;
+        Ok(Volume { holder })
+    }
+
+    /// Creates an ext4 on which all free blocks, about 1 GiB, are reserved for root. Returns `None` if this user can't mount an image.
+    pub async fn reserved_for_root(folder: &Path) -> Result<Option<Volume>, Error> {
+        if !rustix::process::geteuid().is_root() || !Path::new("/dev/loop-control").exists() {
+            return Ok(None);
+        }
+        let setup = r#"truncate --size=2G "$1" && mkfs.ext4 -q -m 50 -E lazy_itable_init,lazy_journal_init "$1" &&
+            mount -o loop,noinit_itable "$1" /mnt &&
+            fallocate --length $(($(stat --file-system --format '%a * %S' /mnt))) /mnt/filler"#;
+        let (image, log) = (folder.join("ext4.img"), folder.join("ext4.log"));
+        Ok(Some(Volume { holder: namespace::hold("an ext4", &["--mount"], setup, image, &log).await? }))
+    }
+
+    /// Mounts the folder `source` a second time, but read-only. `folder` receives the log.
+    pub async fn for_reading(source: &Path, folder: &Path) -> Result<Volume, Error> {
+        let setup = r#"mount --bind "$1" /mnt && mount -o remount,bind,ro /mnt"#;
+        let holder =
+            namespace::hold("a volume for reading", &["--mount"], setup, source, &folder.join("reading.log")).await?;
+        Ok(Volume { holder })
+    }
+
+    /// Returns the path of the file system for this process and others of the same user.
+    pub fn path(&self) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root/mnt", self.holder.pid().as_raw_nonzero()))
+    }
+
+    fn filler(&self) -> PathBuf {
+        self.path().join("filler")
+    }
+
+    /// Fills all remaining space.
+    pub fn fill(&self) -> Result<(), Error> {
+        let filled = File::options().create(true).append(true).open(self.filler()).and_then(|mut file| {
+            // The last pieces are smaller, so that no space remains.
+            for bytes in [PIECE.len(), 4096, 1] {
+                loop {
+                    match file.write_all(&PIECE[..bytes]) {
+                        Ok(()) => {}
+                        Err(error) if error.kind() == io::ErrorKind::StorageFull => break,
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+            Ok(())
+        });
+        filled.map_err(Error::io("filling a volume"))
+    }
+
+    /// Frees the space that [`Volume::fill`] has used.
+    pub fn free(&self) -> Result<(), Error> {
+        std::fs::remove_file(self.filler()).map_err(Error::io("emptying a volume"))
+    }
+}

@@ -1,0 +1,325 @@
+//! A node: containerd, kubelet and kube-proxy in a sandbox that behaves like a separate machine.
+
+pub mod image;
+pub(crate) mod image_cache;
+pub(crate) mod settings;
+pub(crate) mod volumes;
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use image::Image;
+
+use super::access::{Access, User, write};
+use super::network::{self, Stack, Version};
+use super::sandbox::{self, Kind, Sandbox, run};
+use crate::Error;
+use crate::binaries::tool;
+use crate::process::Process;
+use crate::wait::{self, Look};
+
+const CONTAINERD_LIMIT: Duration = Duration::from_secs(30);
+
+/// Shell script that prepares the machine. It gives the machine its own disk for containers and volumes, its own folder for logs, and a
+/// `/run` that is empty after each start.
+const PREPARATION: &str = r#"
+ip link set lo up
+mount --bind "$1" /var/lib
+mount --bind "$2" /var/log
+mount -t tmpfs tmpfs /run
+# What a kubelet sets for the whole kernel looks set already.
+for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
+  name=${setting%=*}
+  echo "${setting#*=}" >"/run/${name##*/}"
+  mount --bind "/run/${name##*/}" "/proc/sys/$name"
+done
+"#;
+
+/// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the prefix `inet6:`, but
+/// leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The script is in the first folder of `PATH`, the
+/// real program in another one.
+const RESTORE: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
+"#;
+
+/// Shell script that stands in for `ipset`, and hides the existing sets. For each IP version, kube-router 2.1.0 reads all sets, changes those of
+/// that version, and writes all of them back. In half of all cases, it would undo the changes of the other version.
+const IPSET: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+[ "$1" = save ] || exec ipset "$@"
+"#;
+
+/// A node, which may be running or switched off.
+#[derive(Debug)]
+pub struct Node {
+    number: usize,
+    /// Number of nodes in this Kubernetes.
+    count: usize,
+    stack: Stack,
+    /// Folder with the node's disk and configuration files.
+    folder: PathBuf,
+    /// Folder with `kubelet.log` and other logs. Its subfolder `pods/` has the logs of the containers.
+    logs: PathBuf,
+    groups: String,
+    machine: Option<Machine>,
+}
+
+#[derive(Debug)]
+struct Machine {
+    // Declared first, so that all processes in the sandbox have ended before `processes` is dropped.
+    sandbox: Sandbox,
+    processes: Vec<Process>,
+}
+
+impl Node {
+    /// Prepares node `number` of `count`, counted from 1. Starts nothing.
+    pub(super) fn prepare(
+        number: usize,
+        count: usize,
+        stack: Stack,
+        folder: &Path,
+        logs: &Path,
+    ) -> Result<Node, Error> {
+        let name = name(number);
+        // Control groups are shared with other tests on this machine. The folder's name is unique.
+        let unique = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let node = Node {
+            number,
+            count,
+            stack,
+            folder: folder.join(&name),
+            logs: logs.join(&name),
+            groups: format!("{unique}-{name}"),
+            machine: None,
+        };
+        for folder in [node.disk(), node.volumes(), node.folder.join("cni"), node.logs.clone()] {
+            std::fs::create_dir_all(&folder).map_err(Error::io(format!("making {}", folder.display())))?;
+        }
+        let resolver = node.folder.join("resolv.conf");
+        write(&resolver, "")?;
+        write(&node.folder.join("containerd.toml"), &settings::containerd(&node.folder.join("cni")))?;
+        write(&node.folder.join("cni/pods.conflist"), &settings::cni(number, stack))?;
+        write(&node.folder.join("kubelet.yaml"), &settings::kubelet(number, &resolver, stack))?;
+        Ok(node)
+    }
+
+    /// Returns the name, such as `node-1`.
+    pub fn name(&self) -> String {
+        name(self.number)
+    }
+
+    /// Returns the folder that is `/var/lib` on the node.
+    fn disk(&self) -> PathBuf {
+        self.folder.join("disk")
+    }
+
+    /// Returns the folder with the node's volumes, as a path outside the node.
+    pub fn volumes(&self) -> PathBuf {
+        let inside = volumes::FOLDER.trim_start_matches("/var/lib/");
+        self.disk().join(inside)
+    }
+
+    /// Starts the machine for the first time, with these images.
+    pub(super) async fn boot_with(&mut self, control_plane: &Sandbox, images: &[Image]) -> Result<(), Error> {
+        let (cached, root) = (image_cache::Entry::of(images)?, self.disk().join("containerd"));
+        if !cached.restore(&root)? {
+            self.boot(control_plane).await?;
+            for image in images {
+                self.load(*image).await?;
+            }
+            self.lose(control_plane)?;
+            cached.save(&root)?;
+        }
+        self.boot(control_plane).await
+    }
+
+    /// Starts the machine and containerd, and connects the node to the control plane's network.
+    pub(super) async fn boot(&mut self, control_plane: &Sandbox) -> Result<(), Error> {
+        let log = self.logs.join("machine.log");
+        let arguments = [self.disk(), self.logs.clone()];
+        let kind = Kind::Machine { groups: self.groups.clone() };
+        let sandbox = Sandbox::start(&self.name(), kind, &log, PREPARATION, &arguments).await?;
+        run(self.link(control_plane, &sandbox))?;
+        run(self.addresses(&sandbox))?;
+        let mut command = sandbox.command_inside("containerd");
+        command.arg("--config").arg(self.folder.join("containerd.toml"));
+        let name = format!("containerd of {}", self.name());
+        let mut containerd = Process::start(&name, command, &self.logs.join("containerd.log"))?;
+        // The socket is visible only in the machine's mounts, which can be reached through the holder's folder in `/proc`.
+        let socket = format!("/proc/{}/root{}", sandbox.pid().as_raw_nonzero(), settings::CONTAINERD_SOCKET);
+        wait::until(&format!("the socket of {name}"), CONTAINERD_LIMIT, async || {
+            containerd.must_run()?;
+            Ok(if Path::new(&socket).exists() { Look::Yes(()) } else { Look::NotYet("no socket".into()) })
+        })
+        .await?;
+        self.machine = Some(Machine { sandbox, processes: vec![containerd] });
+        Ok(())
+    }
+
+    /// Returns the command that connects the node to the control plane's bridge and adds the route to the node's pods.
+    fn link(&self, control_plane: &Sandbox, sandbox: &Sandbox) -> Command {
+        let (name, pid, bridge) = (self.name(), sandbox.pid().as_raw_nonzero(), network::BRIDGE);
+        let mut script = format!(
+            "ip link add {name} type veth peer name eth0 netns {pid}\n\
+             ip link set {name} master {bridge} up\n"
+        );
+        script.extend(self.stack.versions().iter().map(|version| version.route_to_pods(self.number)));
+        shell(control_plane, &script)
+    }
+
+    fn addresses(&self, sandbox: &Sandbox) -> Command {
+        let mut script = "ip link set eth0 up\n".to_owned();
+        for version in self.stack.versions() {
+            script += version.forward();
+            script += &version.add_address(&version.node(self.number), "eth0");
+            script += &version.add_route(&format!("default via {}", version.control_plane()));
+            let others = (1..=self.count).filter(|other| *other != self.number);
+            script.extend(others.map(|other| version.route_to_pods(other)));
+        }
+        shell(sandbox, &script)
+    }
+
+    /// Imports an image into containerd.
+    pub(super) async fn load(&self, image: Image) -> Result<(), Error> {
+        let archive = image.archive()?.display().to_string();
+        self.images(&["import", &archive]).await?;
+        for name in image.other_names() {
+            self.images(&["tag", "--force", &image.name(), &name]).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs `ctr images`.
+    async fn images(&self, arguments: &[&str]) -> Result<(), Error> {
+        let Some(machine) = &self.machine else { return Ok(()) };
+        let mut command = machine.sandbox.command_inside("ctr");
+        command.args(["--address", settings::CONTAINERD_SOCKET, "--namespace", "k8s.io", "images"]).args(arguments);
+        let what = format!("ctr images {} on {}", arguments.join(" "), self.name());
+        let mut command = tokio::process::Command::from(command);
+        let output = command.kill_on_drop(true).output().await.map_err(Error::io(what.clone()))?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let answer = [output.stdout, output.stderr].concat();
+        Err(Error::Answer { what, answer: String::from_utf8_lossy(&answer).into_owned() })
+    }
+
+    /// Starts kubelet and kube-proxy, which need the API server.
+    pub(super) fn start_kubelet(&mut self, access: &Access) -> Result<(), Error> {
+        let (name, addresses) = (self.name(), self.stack.list(|version| version.node(self.number)));
+        let Some(machine) = &mut self.machine else { return Ok(()) };
+        let mut kubelet = machine.sandbox.command_inside(tool("kubelet")?);
+        kubelet
+            .arg("--config")
+            .arg(self.folder.join("kubelet.yaml"))
+            .arg("--kubeconfig")
+            .arg(access.kubeconfig(&User::Kubelet(name.clone())))
+            .args(["--root-dir=/var/lib/kubelet", "--cert-dir=/var/lib/kubelet/pki"])
+            .arg(format!("--hostname-override={name}"))
+            .arg(format!("--node-ip={addresses}"));
+        let proxy = proxy(&machine.sandbox, access, self.number)?;
+        for (program, command) in [("kubelet", kubelet), ("kube-proxy", proxy)] {
+            let log = self.logs.join(format!("{program}.log"));
+            machine.processes.push(Process::start(&format!("{program} of {name}"), command, &log)?);
+        }
+        Ok(())
+    }
+
+    /// Starts kube-router, which enforces NetworkPolicies. Without it, the node allows all connections.
+    pub(super) fn enforce_policies(&mut self, access: &Access) -> Result<(), Error> {
+        let (name, stack, programs) = (self.name(), self.stack, self.folder.join("programs"));
+        let Some(machine) = &mut self.machine else { return Ok(()) };
+        std::fs::create_dir_all(&programs).map_err(Error::io(format!("making {}", programs.display())))?;
+        for (name, text) in [("ip6tables-restore", RESTORE), ("ipset", IPSET)] {
+            let script = programs.join(name);
+            write(&script, text)?;
+            std::fs::set_permissions(&script, Permissions::from_mode(0o755))
+                .map_err(Error::io(format!("making {} executable", script.display())))?;
+        }
+        let mut command = machine.sandbox.command_inside(tool("kube-router")?);
+        command
+            .env("PATH", format!("{}:{}", programs.display(), sandbox::PATH))
+            .arg("--kubeconfig")
+            .arg(access.kubeconfig(&User::Admin))
+            .arg(format!("--hostname-override={name}"))
+            .arg(format!("--service-cluster-ip-range={}", stack.list(Version::services)))
+            .arg(format!("--enable-ipv4={}", stack.versions().contains(&Version::V4)))
+            .arg(format!("--enable-ipv6={}", stack.versions().contains(&Version::V6)))
+            .args(["--run-firewall=true", "--run-router=false", "--run-service-proxy=false", "--health-port=0"]);
+        let log = self.logs.join("kube-router.log");
+        machine.processes.push(Process::start(&format!("kube-router of {name}"), command, &log)?);
+        Ok(())
+    }
+
+    /// Simulates a power failure: all processes end at once, and the disk stays.
+    pub(super) fn lose(&mut self, control_plane: &Sandbox) -> Result<(), Error> {
+        let Some(Machine { mut sandbox, processes }) = self.machine.take() else { return Ok(()) };
+        sandbox.end()?;
+        drop(processes);
+        // The kernel removes the network link together with the machine's network, but possibly only after a while.
+        let name = self.name();
+        run(shell(control_plane, &format!("ip link del {name} 2>/dev/null || ! ip link show {name} 2>/dev/null")))
+            .map(drop)
+    }
+
+    /// Disconnects the node from the network, or connects it again.
+    pub(super) fn set_link(&self, control_plane: &Sandbox, is_up: bool) -> Result<(), Error> {
+        let state = if is_up { "up" } else { "down" };
+        run(shell(control_plane, &format!("ip link set {} {state}", self.name()))).map(drop)
+    }
+
+    /// Returns whether the node's machine is running.
+    pub fn is_running(&self) -> bool {
+        self.machine.is_some()
+    }
+
+    /// Returns a command that runs on the node with all rights, or `None` if the node is switched off.
+    pub fn command(&self, program: &str) -> Option<Command> {
+        self.machine.as_ref().map(|machine| machine.sandbox.command_inside(program))
+    }
+
+    /// Returns an error if a process of the node has ended unexpectedly.
+    pub(super) fn must_run(&mut self) -> Result<(), Error> {
+        self.machine.iter_mut().flat_map(|machine| &mut machine.processes).try_for_each(Process::must_run)
+    }
+}
+
+/// Returns the command for a kube-proxy that makes Services reachable in the sandbox's network. The kube-proxy acts as node `number`.
+pub(super) fn proxy(sandbox: &Sandbox, access: &Access, number: usize) -> Result<Command, Error> {
+    run(shell(sandbox, &untranslated(access.stack)))?;
+    let mut command = sandbox.command_inside(tool("kube-proxy")?);
+    command
+        .arg("--kubeconfig")
+        .arg(access.kubeconfig(&User::Proxy))
+        .arg(format!("--hostname-override={}", name(number)))
+        .arg(format!("--cluster-cidr={}", access.stack.list(Version::pods)))
+        .args(["--proxy-mode=iptables", "--oom-score-adj=0", "--conntrack-max-per-core=0"])
+        .args(["--conntrack-tcp-timeout-established=0s", "--conntrack-tcp-timeout-close-wait=0s"]);
+    Ok(command)
+}
+
+/// Returns a script that drops packets to a Service if kube-proxy's rules haven't translated their address. kube-proxy writes its tables
+/// one after another. A connection that starts in between would otherwise fail, and so would every later connection from the same port. If
+/// the packet is dropped, the client sends it again after a second.
+fn untranslated(stack: Stack) -> String {
+    let mut script = String::new();
+    for (version, chain) in stack.versions().iter().flat_map(|version| [(version, "OUTPUT"), (version, "FORWARD")]) {
+        let (iptables, services) = (version.iptables(), version.services());
+        script += &format!("{iptables} --append {chain} --protocol tcp --destination {services} --jump DROP\n");
+    }
+    script
+}
+
+pub(super) fn name(number: usize) -> String {
+    format!("node-{number}")
+}
+
+fn shell(sandbox: &Sandbox, script: &str) -> Command {
+    let mut command = sandbox.command("sh");
+    command.args(["-ec", script]);
+    command
+}

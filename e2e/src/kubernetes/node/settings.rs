@@ -1,0 +1,89 @@
+//! Configuration files for the programs of a node.
+//!
+//! Many settings are for machines that are themselves containers or small virtual machines. Such machines can't lower
+//! `oom_score_adj`, have no AppArmor, and may use version 1 of control groups.
+
+use std::path::Path;
+
+use super::image::Image;
+use crate::kubernetes::network::{self, Stack};
+
+/// Duration of a kubelet's lease in seconds. The kubelet renews the lease four times in this time.
+pub(crate) const LEASE_S: u32 = 12;
+/// Path of containerd's socket in the mounts of each node.
+pub(crate) const CONTAINERD_SOCKET: &str = "/run/containerd/containerd.sock";
+
+/// Returns containerd's `config.toml`.
+pub(crate) fn containerd(cni: &Path) -> String {
+    let (pause, cni) = (Image::Pause.name(), cni.display());
+    format!(
+        r#"version = 2
+root = "/var/lib/containerd"
+state = "/run/containerd"
+
+[grpc]
+address = "{CONTAINERD_SOCKET}"
+
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "{pause}"
+restrict_oom_score_adj = true
+disable_apparmor = true
+
+[plugins."io.containerd.grpc.v1.cri".containerd]
+snapshotter = "overlayfs"
+
+[plugins."io.containerd.grpc.v1.cri".cni]
+bin_dir = "/usr/lib/cni"
+conf_dir = "{cni}"
+"#
+    )
+}
+
+/// Returns the configuration of the pods' network. Each pod has its own link. All of its packets therefore pass the
+/// node's rules for Services, even packets to a pod on the same node.
+pub(crate) fn cni(node: usize, stack: Stack) -> String {
+    let ranges = stack.list(|version| format!(r#"[{{"subnet": "{}"}}]"#, version.pods_of(node)));
+    let routes = stack.list(|version| format!(r#"{{"dst": "{}"}}"#, version.everything()));
+    format!(
+        r#"{{"cniVersion": "0.4.0", "name": "pods", "plugins": [
+  {{"type": "ptp", "ipMasq": false,
+    "ipam": {{"type": "host-local", "ranges": [{ranges}], "routes": [{routes}]}}}},
+  {{"type": "portmap", "capabilities": {{"portMappings": true}}}}
+]}}
+"#
+    )
+}
+
+/// Returns kubelet's configuration.
+pub(crate) fn kubelet(node: usize, resolver: &Path, stack: Stack) -> String {
+    let (address, dns, domain) = (stack.first().node(node), stack.first().name_service(), network::DOMAIN);
+    let resolver = resolver.display();
+    format!(
+        r#"apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+address: "{address}"
+# Only the nodes and pods of one test reach it.
+authentication: {{anonymous: {{enabled: true}}, webhook: {{enabled: false}}}}
+authorization: {{mode: AlwaysAllow}}
+containerRuntimeEndpoint: unix://{CONTAINERD_SOCKET}
+clusterDNS: ["{dns}"]
+clusterDomain: {domain}
+resolvConf: {resolver}
+nodeLeaseDurationSeconds: {LEASE_S}
+failCgroupV1: false
+failSwapOn: false
+cgroupDriver: cgroupfs
+cgroupsPerQOS: false
+enforceNodeAllocatable: []
+localStorageCapacityIsolation: false
+oomScoreAdj: 0
+# The disk is not the test's own: how full it is, is nothing to act on.
+evictionHard: {{memory.available: 50Mi, nodefs.available: 0%, nodefs.inodesFree: 0%, imagefs.available: 0%}}
+imageGCHighThresholdPercent: 100
+# What tests wait for.
+syncFrequency: 10s
+runtimeRequestTimeout: 2m
+serializeImagePulls: false
+"#
+    )
+}

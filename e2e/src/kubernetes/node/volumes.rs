@@ -1,0 +1,141 @@
+//! A minimal provisioner of local volumes.
+//!
+//! A volume is a folder on the node that the scheduler has chosen for the first pod, and it stays on that node. The folder belongs to root,
+//! like a new disk. The volume is deleted with its claim, unless its policy is to retain it. If the claim grows, only the recorded capacity
+//! changes.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use crate::Error;
+use crate::kubernetes::api::Api;
+
+/// Name of the storage class. It is also the default class for claims that name no class.
+pub(crate) const CLASS: &str = "local";
+const PROVISIONER: &str = "quorate.test/local";
+/// Folder of the volumes in the mounts of a node. [`crate::kubernetes::node`] has the path outside the node.
+pub(crate) const FOLDER: &str = "/var/lib/volumes";
+/// Time between two reads of the claims.
+const STEP: Duration = Duration::from_millis(500);
+
+const CLAIMS: &str = "/api/v1/persistentvolumeclaims?resourceVersion=0";
+const VOLUMES: &str = "/api/v1/persistentvolumes";
+
+/// A provisioner that runs in the background until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Provisioner {
+    task: JoinHandle<()>,
+}
+
+impl Provisioner {
+    /// Starts the provisioner. `nodes` has the name of each node and the folder of its volumes.
+    pub(crate) async fn start(api: Api, nodes: Vec<(String, PathBuf)>, log: PathBuf) -> Result<Provisioner, Error> {
+        let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+            "metadata": {"name": CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+            "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true});
+        api.expect(Method::POST, "/apis/storage.k8s.io/v1/storageclasses", Some(&class)).await?;
+        let task = tokio::spawn(async move {
+            loop {
+                if let Err(error) = round(&api, &nodes).await {
+                    // The next round tries again. If a test waits for a volume in vain, this log shows why.
+                    note(&log, &error);
+                }
+                tokio::time::sleep(STEP).await;
+            }
+        });
+        Ok(Provisioner { task })
+    }
+}
+
+impl Drop for Provisioner {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn note(log: &Path, error: &Error) {
+    if let Ok(mut file) = std::fs::File::options().create(true).append(true).open(log) {
+        let _ = writeln!(file, "{error:?}");
+    }
+}
+
+async fn round(api: &Api, nodes: &[(String, PathBuf)]) -> Result<(), Error> {
+    let claims = api.expect(Method::GET, CLAIMS, None).await?;
+    let volumes = api.expect(Method::GET, &format!("{VOLUMES}?resourceVersion=0"), None).await?;
+    let volumes = items(&volumes);
+    for claim in items(&claims).iter().filter(|claim| claim["spec"]["storageClassName"] == CLASS) {
+        if claim["spec"]["volumeName"].is_null() {
+            provide(api, nodes, claim).await?;
+        } else if claim["status"]["phase"] == "Bound" {
+            grow(api, claim).await?;
+        }
+    }
+    let has_gone = |volume: &&Value| {
+        volume["status"]["phase"] == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete"
+    };
+    for volume in volumes.iter().filter(has_gone) {
+        remove(api, nodes, volume).await?;
+    }
+    Ok(())
+}
+
+/// Creates the volume for a claim if the scheduler has chosen a node.
+async fn provide(api: &Api, nodes: &[(String, PathBuf)], claim: &Value) -> Result<(), Error> {
+    let chosen = &claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"];
+    let Some((node, folder)) = nodes.iter().find(|(name, _)| *chosen == name.as_str()) else { return Ok(()) };
+    let metadata = &claim["metadata"];
+    let name = format!("pvc-{}", metadata["uid"].as_str().unwrap_or_default());
+    let folder = folder.join(&name);
+    std::fs::create_dir_all(&folder).map_err(Error::io(format!("making {}", folder.display())))?;
+    let here = json!([{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}]);
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": PROVISIONER}},
+        "spec": {
+            "capacity": {"storage": claim["spec"]["resources"]["requests"]["storage"]},
+            "accessModes": claim["spec"]["accessModes"],
+            "persistentVolumeReclaimPolicy": "Delete",
+            "storageClassName": CLASS,
+            "claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata["namespace"],
+                "name": metadata["name"], "uid": metadata["uid"]},
+            "local": {"path": format!("{FOLDER}/{name}")},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": here}}}});
+    match api.call(Method::POST, VOLUMES, Some(&volume)).await? {
+        (201 | 409, _) => Ok(()),
+        (code, answer) => Err(Error::Answer { what: format!("making {name}"), answer: format!("{code} {answer}") }),
+    }
+}
+
+/// Increases the capacity of a volume if its claim requests more.
+async fn grow(api: &Api, claim: &Value) -> Result<(), Error> {
+    let wanted = &claim["spec"]["resources"]["requests"]["storage"];
+    if claim["status"]["capacity"]["storage"] == *wanted {
+        return Ok(());
+    }
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let volume = format!("{VOLUMES}/{}", text(&claim["spec"]["volumeName"]));
+    let capacity = json!({"capacity": {"storage": wanted}});
+    api.expect(Method::PATCH, &volume, Some(&json!({"spec": capacity}))).await?;
+    let (namespace, name) = (text(&claim["metadata"]["namespace"]), text(&claim["metadata"]["name"]));
+    let status = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}/status");
+    api.expect(Method::PATCH, &status, Some(&json!({"status": capacity}))).await.map(drop)
+}
+
+async fn remove(api: &Api, nodes: &[(String, PathBuf)], volume: &Value) -> Result<(), Error> {
+    if volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"] != PROVISIONER {
+        return Ok(());
+    }
+    let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+    for folder in nodes.iter().map(|(_, folder)| folder.join(name)).filter(|folder| folder.is_dir()) {
+        std::fs::remove_dir_all(&folder).map_err(Error::io(format!("removing {}", folder.display())))?;
+    }
+    api.call(Method::DELETE, &format!("{VOLUMES}/{name}"), None).await.map(drop)
+}
+
+fn items(list: &Value) -> &[Value] {
+    list["items"].as_array().map_or(&[], Vec::as_slice)
+}

@@ -1,0 +1,108 @@
+//! Quotas and admission policies delay or change the pods that take backups. No backup may be lost or fail because of them.
+
+use hyper::Method;
+use quorate_e2e::kubernetes::{Image, Kubernetes};
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::support::namespace::{Namespace, condition, items, once, text, to_bucket, with};
+
+const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1";
+const SCHEDULE: &str = "etcdbackupschedules/nightly";
+
+/// A backup's id has the time at which its resource was created. So the delayed one is the newest backup, but has the oldest id.
+pub async fn a_delayed_backup_keeps_its_resource(kubernetes: &Kubernetes) {
+    let namespace = Namespace::create(kubernetes, "delayed").await;
+    namespace.cluster("sample", json!({})).await;
+    // The quota refuses pods without a limit.
+    namespace.limit(json!({"limits.cpu": "8"})).await;
+    namespace.add("EtcdBackupSchedule", "nightly", once(json!({}))).await;
+    let is_held_up = |backup: &Value| condition(backup, "Complete")["reason"] == "HeldUp";
+    let list =
+        namespace.until("a backup without a pod", "etcdbackups", |list| items(list).iter().any(is_held_up)).await;
+    let delayed = text(&items(&list)[0]["metadata"]["name"]);
+    // Ids have whole seconds.
+    let created = OffsetDateTime::parse(text(&items(&list)[0]["metadata"]["creationTimestamp"]), &Rfc3339).unwrap();
+    let has_passed = |_: &Value| OffsetDateTime::now_utc().unix_timestamp() > created.unix_timestamp();
+    namespace.until("the next second", SCHEDULE, has_passed).await;
+
+    let limited = json!({"worker": {"resources": {"requests": {"cpu": "10m"}, "limits": {"cpu": "2"}}}});
+    namespace.add("EtcdBackup", "manual", to_bucket(limited)).await;
+    namespace.completed("manual").await;
+    namespace.delete("resourcequotas/quota").await;
+    assert_eq!(namespace.last_success("nightly").await, delayed);
+
+    // When the schedule knows the next backup, it has decided about the delayed one.
+    namespace.back_up_for("nightly", "next").await;
+    namespace.until("the next success", SCHEDULE, |found| found["status"]["lastSuccess"]["name"] == "next").await;
+    assert_eq!(namespace.get(&format!("etcdbackups/{delayed}")).await["status"]["phase"], "Completed");
+}
+
+pub async fn a_backup_waits_for_a_policy_but_not_for_an_injected_sidecar(kubernetes: &Kubernetes) {
+    let namespace = Namespace::create(kubernetes, "policies").await;
+    namespace.cluster("sample", json!({})).await;
+    inject_sidecars(namespace).await;
+    refuse_jobs(namespace).await;
+
+    namespace.add("EtcdBackup", "now", to_bucket(json!({}))).await;
+    let names_the_policy = |backup: &Value| text(&backup["status"]["message"]).contains("no Jobs today");
+    let held = namespace.until("a word about the policy", "etcdbackups/now", names_the_policy).await;
+    assert_eq!(held["status"]["phase"], "Pending", "{held:#}");
+    assert_eq!(condition(&held, "Complete")["reason"], "HeldUp", "{held:#}");
+    let binding = format!("{POLICIES}/validatingadmissionpolicybindings/{}", namespace.name);
+    kubernetes.api().expect(Method::DELETE, &binding, None).await.unwrap();
+
+    namespace.completed("now").await;
+    let has_started = |event: &Value| {
+        event["reason"] == "Started" && event["involvedObject"]["fieldPath"] == "spec.containers{proxy}"
+    };
+    namespace.until("the start of the sidecar", "events", |events| items(events).iter().any(has_started)).await;
+    let workers = "pods?labelSelector=quorate.io%2Fbackup&fieldSelector=status.phase%3DRunning";
+    namespace.until("the end of the sidecar", workers, |pods| items(pods).is_empty()).await;
+}
+
+/// Adds a container that never ends to all new pods, as service meshes do.
+async fn inject_sidecars(namespace: Namespace<'_>) {
+    let image = Image::Pause.name();
+    let sidecar = format!("Object.spec.containers{{name: 'proxy', image: '{image}', imagePullPolicy: 'Never'}}");
+    let expression = format!("[JSONPatch{{op: 'add', path: '/spec/containers/-', value: {sidecar}}}]");
+    let mutation = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}});
+    let policy =
+        json!({"matchConstraints": creations("", "pods"), "mutations": [mutation], "reinvocationPolicy": "Never"});
+    enforce(namespace, "mutating", policy, json!({})).await;
+    let has_sidecar = |_, pod: &Value| pod["spec"]["containers"][1]["name"] == "proxy";
+    namespace.until_dry_run("pods", &trial_pod(), has_sidecar).await;
+}
+
+/// Refuses all new Jobs with the status code of invalid objects, which is the default of a ValidatingAdmissionPolicy.
+async fn refuse_jobs(namespace: Namespace<'_>) {
+    let validation = json!({"expression": "false", "message": "no Jobs today"});
+    let policy = json!({"matchConstraints": creations("batch", "jobs"), "validations": [validation]});
+    enforce(namespace, "validating", policy, json!({"validationActions": ["Deny"]})).await;
+    let job = json!({"metadata": {"name": "trial"}, "spec": {"template": trial_pod()}});
+    let is_refused = |code, answer: &Value| code == 422 && text(&answer["message"]).contains("no Jobs today");
+    namespace.until_dry_run("jobs", &job, is_refused).await;
+}
+
+fn trial_pod() -> Value {
+    let container = json!({"name": "main", "image": Image::Pause.name()});
+    json!({"metadata": {"name": "trial"}, "spec": {"restartPolicy": "Never", "containers": [container]}})
+}
+
+fn creations(group: &str, plural: &str) -> Value {
+    let rule = json!({"apiGroups": [group], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": [plural]});
+    json!({"resourceRules": [rule]})
+}
+
+/// Creates a `mutating` or `validating` policy and binds it to the namespace. Both objects have the namespace's name.
+async fn enforce(namespace: Namespace<'_>, type_: &str, policy: Value, binding: Value) {
+    let selector = json!({"matchLabels": {"kubernetes.io/metadata.name": namespace.name}});
+    let binding =
+        with(binding, json!({"policyName": namespace.name, "matchResources": {"namespaceSelector": selector}}));
+    for (plural, spec) in [("admissionpolicies", policy), ("admissionpolicybindings", binding)] {
+        let object = json!({"metadata": {"name": namespace.name}, "spec": spec});
+        let path = format!("{POLICIES}/{type_}{plural}");
+        namespace.kubernetes.api().expect(Method::POST, &path, Some(&object)).await.unwrap();
+    }
+}

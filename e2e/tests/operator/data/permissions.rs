@@ -1,0 +1,66 @@
+//! A member that may not open its files still has its data. The operator must distinguish it from a member whose files are gone.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+
+use quorate_e2e::kubernetes::Kubernetes;
+use quorate_e2e::kubernetes::api::is_true;
+use serde_json::{Value, json};
+
+use crate::support::namespace::{Namespace, items, text};
+
+const CLUSTER: &str = "etcdclusters/sample";
+
+fn members(cluster: &Value) -> &[Value] {
+    cluster["status"]["members"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Panics if the operator has begun to replace a member. `records` are the EtcdMembers from before.
+async fn assert_same_members(namespace: Namespace<'_>, records: &Value) {
+    let specs = |list: &Value| items(list).iter().map(|member| member["spec"].clone()).collect::<Vec<_>>();
+    assert_eq!(specs(&namespace.get("etcdmembers").await), specs(records));
+}
+
+pub async fn a_member_is_replaced_for_lost_data_but_not_for_wrong_permissions(kubernetes: &Kubernetes) {
+    let namespace = Namespace::create(kubernetes, "permissions").await;
+    // By default, a server that has lost data arranges its replacement itself. With this flag it ends, and the operator decides.
+    let etcd = json!({"extraArgs": ["--on-data-loss=stop"]});
+    let cluster = namespace.cluster("sample", json!({"replicas": 3, "etcd": etcd})).await;
+    namespace.put("sample", "greeting", "hello").await;
+    let records = namespace.get("etcdmembers").await;
+    let name = text(&members(&cluster).iter().find(|member| member["role"] == "Follower").unwrap()["name"]);
+    let (pod, claim) = (format!("pods/{name}"), namespace.get(&format!("persistentvolumeclaims/data-{name}")).await);
+    let log = kubernetes.node(1).volumes().join(text(&claim["spec"]["volumeName"])).join("data/member/wal");
+    let is_listed = |cluster: &Value| members(cluster).iter().any(|member| member["name"] == name);
+    let serves_again = async || {
+        namespace.until("a ready pod", &pod, |pod| is_true(pod, "Ready")).await;
+        namespace.ready(CLUSTER).await;
+        assert_same_members(namespace, &records).await;
+    };
+
+    let usual = std::fs::metadata(&log).unwrap().permissions();
+    std::fs::set_permissions(&log, Permissions::from_mode(0o000)).unwrap();
+    namespace.delete(&pod).await;
+    let names_the_error = |cluster: &Value| {
+        assert!(is_listed(cluster), "{name} was replaced: {cluster:#}");
+        cluster["status"].to_string().contains("Permission denied")
+    };
+    namespace.until("a word about the permissions", CLUSTER, names_the_error).await;
+    assert_same_members(namespace, &records).await;
+    let has_restarted = |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].as_i64() >= Some(1);
+    namespace.until("another attempt", &pod, has_restarted).await;
+    std::fs::set_permissions(&log, usual).unwrap();
+    serves_again().await;
+
+    // The pod's status still has the error as the last state of its container, also while the pod ends.
+    let corrected = namespace.get(&pod).await;
+    let last = &corrected["status"]["containerStatuses"][0]["lastState"];
+    assert!(text(&last["terminated"]["message"]).contains("Permission denied"), "{corrected:#}");
+    namespace.delete(&pod).await;
+    serves_again().await;
+
+    std::fs::rename(&log, log.with_file_name("moved-away")).unwrap();
+    namespace.delete(&pod).await;
+    namespace.until("another member", CLUSTER, |cluster| !is_listed(cluster) && is_true(cluster, "Ready")).await;
+    assert_eq!(namespace.contents("sample").await, "greeting hello");
+}

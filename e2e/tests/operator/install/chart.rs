@@ -1,0 +1,486 @@
+//! Tests the charts with helm: refused values, created objects, and a cluster from its installation to its removal.
+
+use std::path::Path;
+use std::process::Command;
+
+use hyper::Method;
+use quorate_e2e::binaries::{self, Flavour, tool};
+use quorate_e2e::kubernetes::operated::LIMIT;
+use quorate_e2e::kubernetes::{Image, Kubernetes, Stack};
+use serde_json::{Value, json};
+
+use crate::install::quickstart;
+use crate::support::etcdctl::etcdctl;
+
+fn chart(name: &str) -> String {
+    binaries::repository().join("charts").join(name).display().to_string()
+}
+
+/// Runs helm without a Kubernetes. Returns its output, or its error message if it fails.
+fn helm(arguments: &[&str]) -> Result<String, String> {
+    let home = tempfile::tempdir().unwrap();
+    let output = Command::new(tool("helm").unwrap()).args(arguments).env("HOME", home.path()).output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr) + &text(&output.stdout)) }
+}
+
+fn template(name: &str, values: &[&str]) -> Result<String, String> {
+    let chart = chart(name);
+    let mut arguments = vec!["template", "release", &chart, "--kube-version", "1.36", "--namespace", "here"];
+    arguments.extend(values.iter().flat_map(|value| ["--set", value]));
+    helm(&arguments)
+}
+
+#[test]
+fn helm_finds_nothing_to_complain_about() {
+    for name in ["quorate-operator", "etcd-cluster"] {
+        helm(&["lint", "--strict", &chart(name)]).unwrap();
+    }
+}
+
+/// Panics unless a text is in what the chart makes with this value, and only then.
+#[track_caller]
+fn has_effect(chart: &str, value: &str, effect: &str) {
+    let made = template(chart, &[value]).unwrap();
+    assert!(made.contains(effect), "{value}: no {effect:?} in {made}");
+    assert!(!template(chart, &[]).unwrap().contains(effect), "{effect:?} is there without {value}");
+}
+
+#[test]
+fn every_value_of_the_operator_has_an_effect() {
+    for (value, effect) in [
+        ("replicas=3", "replicas: 3"),
+        ("registry.mirror=r.example/copies", "image: r.example/copies/quorate/quorate-operator:v"),
+        ("registry.mirror=r.example/copies", "--worker-image=r.example/copies/quorate/quorate-operator:v"),
+        ("registry.mirror=r.example/copies", "--registry=r.example/copies"),
+        ("registry.pullSecrets={a,b}", "- name: a\n        - name: b"),
+        ("registry.pullSecrets={a,b}", "--pull-secrets=a,b"),
+        ("proxy.https=http://p.test:3128", "- --https-proxy=http://p.test:3128"),
+        ("proxy.http=http://p.test:3128", "- --http-proxy=http://p.test:3128"),
+        ("proxy.exceptions=.s3.test", "- \"--no-proxy=.s3.test\""),
+        ("image.repository=r.example/op", "image: r.example/op:v"),
+        ("image.tag=x", "image: ghcr.io/quorate/quorate-operator:x"),
+        ("image.pullPolicy=Always", "imagePullPolicy: Always"),
+        ("imagePullSecrets={pull}", "- name: pull"),
+        ("memberImage=r.example/etcd:v3.7.3", "--image=r.example/etcd:v3.7.3"),
+        ("updates.atOnce=0", "--updates-at-once=0"),
+        ("log.level=debug", "--log-level=debug"),
+        ("log.format=text", "--log-format=text"),
+        ("watchNamespace=team", "--namespace=team"),
+        ("serviceAccount.name=robot", "serviceAccountName: robot"),
+        ("serviceAccount.annotations.a=b", "a: b"),
+        ("resources.limits.cpu=2", "cpu: 2"),
+        ("nodeSelector.disk=fast", "disk: fast"),
+        ("tolerations[0].key=k", "- key: k"),
+        ("affinity.nodeAffinity.x=y", "x: \"y\""),
+        ("priorityClassName=high", "priorityClassName: high"),
+        ("podLabels.team=x", "team: x"),
+        ("podAnnotations.note=x", "note: x"),
+        ("metrics.port=9090", "--listen-address=0.0.0.0:9090"),
+        ("metrics.podMonitor.enabled=true", "kind: PodMonitor"),
+        ("metrics.podMonitor.enabled=true", "honorLabels: true"),
+        ("metrics.podMonitor.enabled=true", "targetLabel: exported_namespace"),
+        ("platformAssignsIds=true", "--platform-assigns-ids=true"),
+        ("platformAssignsIds=false", "--platform-assigns-ids=false"),
+        ("metrics.rules.enabled=true", "kind: PrometheusRule"),
+        ("metrics.rules.enabled=true", "runbook_url: https://github.com/"),
+        (
+            "metrics.rules.enabled=true,metrics.rules.runbooks=https://d.test",
+            "runbook_url: https://d.test/docs/operator/",
+        ),
+        ("metrics.rules.enabled=true,metrics.rules.labels.team=x", "team: x"),
+        ("metrics.rules.enabled=true,metrics.rules.backupAgeSeconds=3600", "> 3600"),
+        ("metrics.dashboards.enabled=true", "grafana_dashboard: \"1\""),
+        ("metrics.dashboards.enabled=true", "quorate-members.json: |\n    {"),
+        ("metrics.dashboards.enabled=true,metrics.dashboards.annotations.grafana_folder=x", "grafana_folder: x"),
+        ("networkPolicy.enabled=true", "kind: NetworkPolicy"),
+    ] {
+        has_effect("quorate-operator", value, effect);
+    }
+}
+
+#[test]
+fn parts_of_the_operator_can_be_left_out() {
+    for (value, gone) in [
+        ("crds.install=false", "kind: CustomResourceDefinition"),
+        ("crds.keep=false", "helm.sh/resource-policy: keep"),
+        ("rbac.create=false", "kind: ClusterRole"),
+        ("serviceAccount.create=false", "kind: ServiceAccount\nmetadata"),
+        ("podDisruptionBudget.enabled=false", "kind: PodDisruptionBudget"),
+        ("platformAssignsIds=true", "runAsUser: 65532"),
+        ("watchNamespace=team", "kind: ClusterRole"),
+    ] {
+        assert!(template("quorate-operator", &[]).unwrap().contains(gone), "{gone:?} is never there");
+        assert!(!template("quorate-operator", &[value]).unwrap().contains(gone), "{value}: {gone:?} is still there");
+    }
+    // OpenShift is recognised by its API.
+    let chart = chart("quorate-operator");
+    let known = ["--kube-version", "1.36", "--api-versions", "security.openshift.io/v1"];
+    let openshift = helm(&[&["template", "release", &chart][..], &known].concat()).unwrap();
+    assert!(!openshift.contains("runAsUser: 65532"), "{openshift}");
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let pinned = template("quorate-operator", &[&format!("image.digest={digest}")]).unwrap();
+    assert!(pinned.contains(&format!("image: ghcr.io/quorate/quorate-operator@{digest}")), "{pinned}");
+}
+
+#[test]
+fn every_value_of_a_cluster_has_an_effect() {
+    for (value, effect) in [
+        ("name=other", "name: other"),
+        ("spec.replicas=5", "replicas: 5"),
+        ("spec.etcd.snapshotCount=7", "snapshotCount: 7"),
+        ("networkPolicy.enabled=true", "quorate.io/client: \"true\""),
+        ("spec.resources.requests.cpu=2", "cpu: 2"),
+        ("spec.podTemplate.nodeSelector=null", "nodeSelector: null"),
+        ("spec=null", "spec:\n  {}"),
+    ] {
+        has_effect("etcd-cluster", value, effect);
+    }
+    // A selector without labels would allow every pod.
+    let closed = template("etcd-cluster", &["networkPolicy.enabled=true", "networkPolicy.clientLabels=null"]).unwrap();
+    assert!(closed.contains("quorate-backup") && !closed.contains("quorate.io/client"), "{closed}");
+    assert!(!closed.contains("null") && !closed.contains("matchLabels: {}"), "{closed}");
+}
+
+#[test]
+fn errors_about_bad_values_name_the_values() {
+    for (name, value, place) in [
+        ("quorate-operator", "replicas=0", "/replicas"),
+        ("quorate-operator", "replicaCount=2", "replicaCount"),
+        ("quorate-operator", "image.digest=latest", "/image/digest"),
+        ("quorate-operator", "registry.mirror=https://r.example/", "/registry/mirror"),
+        ("quorate-operator", "memberImage=etcd", "/memberImage"),
+        ("quorate-operator", "proxy.https=p.test:3128", "/proxy/https"),
+        ("quorate-operator", "log.level=verbose", "/log/level"),
+        ("quorate-operator", "watchNamespace=Team", "/watchNamespace"),
+        ("quorate-operator", "metrics.port=80", "/metrics/port"),
+        ("quorate-operator", "metrics.rules.backupAgeSeconds=0", "/metrics/rules/backupAgeSeconds"),
+        ("etcd-cluster", "spec.replicas=10", "/spec/replicas"),
+        ("etcd-cluster", "name=Big", "/name"),
+        ("etcd-cluster", "spec.nonsense=5", "nonsense"),
+        ("etcd-cluster", "spec.storage.sise=1Gi", "sise"),
+        ("etcd-cluster", "spec.storage.size=1Gb", "/spec/storage/size"),
+        ("etcd-cluster", "spec.resources.limits.memory=1Gb", "/spec/resources/limits/memory"),
+        ("etcd-cluster", "spec.podTemplate.tolerations[0].kye=disk", "kye"),
+        ("etcd-cluster", "networkPolicy.clients[0].podSelector.matchLabel.app=a", "matchLabel"),
+        ("etcd-cluster", "networkPolicy.clients[0].ipBlock.cird=10.0.0.0/8", "cird"),
+        ("etcd-cluster", "replicas=3", "replicas"),
+    ] {
+        let refusal = template(name, &[value]).expect_err(value);
+        assert!(refusal.contains(place), "{value}: {refusal}");
+    }
+}
+
+/// Two namespaces have a cluster of the same name, and one of them lacks a member.
+#[test]
+fn alerts_distinguish_clusters_of_the_same_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let made = template("quorate-operator", &["metrics.rules.enabled=true"]).unwrap();
+    let rule = made.split("---\n").find(|object| object.contains("kind: PrometheusRule")).unwrap();
+    // Prometheus reads what the Prometheus operator takes from `spec`.
+    let groups = rule.split_once("\nspec:\n").unwrap().1.lines().map(|line| line.get(2..).unwrap_or_default());
+    std::fs::write(folder.path().join("rules.yaml"), groups.collect::<Vec<_>>().join("\n")).unwrap();
+    let series = |metric: &str, namespace: &str, value: u8| {
+        let series =
+            format!(r#"quorate_operator_cluster_{metric}_members{{namespace="{namespace}",cluster="sample"}}"#);
+        json!({"series": series, "values": format!("{value}+0x30")})
+    };
+    let alert = r#"ALERTS{alertname="QuorateMembersMissing",alertstate="firing",cluster="sample",namespace="a",severity="warning"}"#;
+    let check = json!({
+        "rule_files": ["rules.yaml"],
+        "tests": [{
+            "interval": "1m",
+            "input_series": [series("ready", "a", 2), series("wanted", "a", 3), series("ready", "b", 3), series("wanted", "b", 3)],
+            "promql_expr_test": [{"expr": r#"ALERTS{alertname="QuorateMembersMissing",alertstate="firing"}"#, "eval_time": "20m",
+                "exp_samples": [{"labels": alert, "value": 1}]}],
+        }],
+    });
+    let file = folder.path().join("test.json");
+    std::fs::write(&file, check.to_string()).unwrap();
+    let output = Command::new(tool("promtool").unwrap()).args(["test", "rules"]).arg(&file).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+pub struct Site {
+    pub kubernetes: Kubernetes,
+}
+
+impl Site {
+    pub async fn start() -> Site {
+        Site::on(Stack::V4).await
+    }
+
+    pub async fn on(stack: Stack) -> Site {
+        let kubernetes = Kubernetes::builder()
+            .stack(stack)
+            .image(Image::server(Flavour::under_test()))
+            .image(Image::Operator)
+            .start()
+            .await
+            .unwrap();
+        Site { kubernetes }
+    }
+
+    pub async fn kubectl(&self, arguments: &[&str]) -> String {
+        self.kubernetes.kubectl(arguments).await.unwrap().success().unwrap()
+    }
+
+    pub async fn helm(&self, arguments: &[&str]) -> String {
+        self.kubernetes.helm(arguments).await.unwrap().success().unwrap()
+    }
+
+    /// Creates a namespace that enforces the strictest level of Pod Security.
+    pub async fn namespace(&self, name: &str) {
+        self.kubectl(&["create", "namespace", name]).await;
+        self.kubectl(&["label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted"]).await;
+    }
+
+    pub async fn install_operator(&self, command: &str, release: &str, namespace: &str, values: &[&str]) {
+        let images = [Image::Operator, Image::server(Flavour::under_test())];
+        self.install_operator_of(&chart("quorate-operator"), images, &[command, release], namespace, values).await;
+    }
+
+    /// Does the same as [`Site::install_operator`], with another chart, and other images of the operator and the members. `what`
+    /// is the command and the name of the release.
+    pub async fn install_operator_of(
+        &self,
+        chart: &str,
+        [operator, member]: [Image; 2],
+        what: &[&str; 2],
+        namespace: &str,
+        values: &[&str],
+    ) {
+        let (operator, member) = (operator.name(), member.name());
+        let (repository, tag) = operator.rsplit_once(':').unwrap();
+        let image =
+            format!("image.repository={repository},image.tag={tag},image.pullPolicy=Never,memberImage={member}");
+        let mut arguments = what.to_vec();
+        arguments.extend([chart, "--namespace", namespace, "--set", &image, "--wait", "--timeout=3m"]);
+        arguments.extend(values.iter().flat_map(|value| ["--set", value]));
+        self.helm(&arguments).await;
+    }
+
+    pub async fn install_cluster(&self, command: &str, release: &str, namespace: &str, replicas: u8, more: &[&str]) {
+        self.install_cluster_of(&chart("etcd-cluster"), &[command, release], namespace, replicas, more).await;
+    }
+
+    /// Does the same as [`Site::install_cluster`], with another chart. `what` is the command and the name of the release.
+    pub async fn install_cluster_of(
+        &self,
+        chart: &str,
+        what: &[&str; 2],
+        namespace: &str,
+        replicas: u8,
+        more: &[&str],
+    ) {
+        let values = format!("spec.replicas={replicas},spec.image.pullPolicy=Never,spec.storage.size=1Gi");
+        let mut arguments = what.to_vec();
+        arguments.extend([chart, "--namespace", namespace, "--set", &values]);
+        arguments.extend(more.iter().flat_map(|value| ["--set", value]));
+        self.helm(&arguments).await;
+        let ec = format!("ec/{}", what[1]);
+        let ready = format!("--for=jsonpath={{.status.ready}}={replicas}/{replicas}");
+        self.kubectl(&["wait", "--namespace", namespace, &ready, &ec, "--timeout=150s"]).await;
+        self.kubectl(&["wait", "--namespace", namespace, "--for=condition=Available", &ec, "--timeout=150s"]).await;
+    }
+
+    async fn etcdctl(&self, cluster: &str, namespace: &str, arguments: &[&str]) -> String {
+        etcdctl(&self.kubernetes, cluster, namespace, arguments).await
+    }
+
+    /// Returns whether a service account has a right.
+    async fn may(&self, account: &str, arguments: &[&str]) -> bool {
+        let account = format!("--as=system:serviceaccount:{account}");
+        let arguments = [&["auth", "can-i"], arguments, &[account.as_str()]].concat();
+        self.kubernetes.kubectl(&arguments).await.unwrap().stdout.trim() == "yes"
+    }
+
+    /// Returns the log of the operator's pods. Fails if Kubernetes has refused any of their requests.
+    async fn nothing_was_forbidden(&self) -> String {
+        let selector = "--selector=app.kubernetes.io/name=quorate-operator";
+        let log = self.kubectl(&["logs", "--namespace=quorate-system", selector, "--prefix", "--tail=-1"]).await;
+        assert!(!log.contains("forbidden"), "{log}");
+        log
+    }
+
+    /// Returns the names of the remaining objects of these kinds.
+    async fn left(&self, namespace: &str, kinds: &str) -> String {
+        self.kubectl(&["get", kinds, "--namespace", namespace, "--output=name"]).await
+    }
+
+    async fn until_none(&self, namespace: &str, plural: &str, group: &str) {
+        let path = format!("{group}/namespaces/{namespace}/{plural}");
+        let none = |list: &Value| list["items"].as_array().is_some_and(Vec::is_empty);
+        self.kubernetes.api().until(&format!("no {plural} any more"), LIMIT, &path, none).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn helm_installs_and_removes_a_cluster_and_the_operator() {
+    let site = Site::start().await;
+    site.namespace("quorate-system").await;
+    site.namespace("prod").await;
+    site.install_operator("install", "quorate-operator", "quorate-system", &[]).await;
+    site.install_cluster("install", "sample", "prod", 3, &[]).await;
+    assert_eq!(site.etcdctl("sample", "prod", &["put", "greeting", "hello"]).await.trim(), "OK");
+    assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
+
+    site.kubectl(&["scale", "ec/sample", "--namespace=prod", "--replicas=1"]).await;
+    let one = "--for=jsonpath={.status.ready}=1/1";
+    site.kubectl(&["wait", "--namespace=prod", one, "ec/sample", "--timeout=150s"]).await;
+    let settled = "--for=jsonpath={.status.phase}=Running";
+    site.kubectl(&["wait", "--namespace=prod", settled, "ec/sample", "--timeout=150s"]).await;
+    assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
+
+    assert!(site.nothing_was_forbidden().await.contains("Promote"));
+    let notes = site.helm(&["get", "notes", "quorate-operator", "--namespace=quorate-system"]).await;
+    let example = notes.split_once("<<EOF\n").and_then(|(_, rest)| rest.split_once("  EOF")).unwrap().0;
+    let checks = ["create", "--dry-run=server", "--filename=-"];
+    site.kubernetes.kubectl_with_input(&checks, example).await.unwrap().success().unwrap();
+
+    an_upgrade_replaces_an_older_definition(&site).await;
+    assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
+    the_operator_has_no_rights_that_it_does_not_need(&site).await;
+    site.nothing_was_forbidden().await;
+    only_data_and_definitions_outlive_the_releases(&site).await;
+
+    // The definitions are still installed. Two operators that watch one namespace each must both be active.
+    for team in ["red", "blue"] {
+        site.namespace(team).await;
+        let release = format!("{team}-operator");
+        let values = [&format!("watchNamespace={team}"), "crds.install=false", "replicas=1"];
+        site.install_operator("install", &release, "quorate-system", &values).await;
+        site.install_cluster("install", "small", team, 1, &[]).await;
+        let account = format!("quorate-system:{release}-quorate-operator");
+        assert!(site.may(&account, &["list", "pods", &format!("--namespace={team}")]).await);
+        assert!(!site.may(&account, &["list", "pods", "--namespace=prod"]).await);
+    }
+    a_disk_kept_by_another_operator_is_no_trouble(&site, "blue").await;
+    a_claim_that_goes_while_no_pod_holds_it_can_be_saved(&site, "blue").await;
+    let cluster = chart("etcd-cluster");
+    let renamed = ["upgrade", "small", &cluster, "--namespace=red", "--set", "name=other"];
+    let refusal = site.kubernetes.helm(&renamed).await.unwrap();
+    assert!(refusal.code != 0 && refusal.stderr.contains("can't be renamed"), "{refusal:?}");
+    // A namespace can be deleted with everything in it.
+    site.kubectl(&["delete", "namespace", "red", "--timeout=120s"]).await;
+}
+
+async fn an_upgrade_replaces_an_older_definition(site: &Site) {
+    let definition = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/etcdclusters.quorate.io";
+    let api = site.kubernetes.api();
+    let columns = |object: &Value| object["spec"]["versions"][0]["additionalPrinterColumns"].clone();
+    let before = api.expect(Method::GET, definition, None).await.unwrap();
+    let mut older = before.clone();
+    older["spec"]["versions"][0]["additionalPrinterColumns"].as_array_mut().unwrap().truncate(1);
+    api.expect(Method::PUT, definition, Some(&older)).await.unwrap();
+    site.install_operator("upgrade", "quorate-operator", "quorate-system", &["replicas=1"]).await;
+    let after = api.expect(Method::GET, definition, None).await.unwrap();
+    assert_eq!(columns(&after), columns(&before));
+    // Helm doesn't wait for the end of the second replica, whose log could vanish while it is read.
+    let one = |list: &Value| list["items"].as_array().is_some_and(|pods| pods.len() == 1);
+    api.until("one pod of the operator", LIMIT, "/api/v1/namespaces/quorate-system/pods", one).await.unwrap();
+}
+
+async fn the_operator_has_no_rights_that_it_does_not_need(site: &Site) {
+    let account = "quorate-system:quorate-operator";
+    for (may, arguments) in [
+        (true, ["get", "secrets", "--all-namespaces"]),
+        (false, ["list", "secrets", "--all-namespaces"]),
+        (false, ["watch", "secrets", "--all-namespaces"]),
+        (false, ["delete", "secrets", "--all-namespaces"]),
+        (false, ["get", "configmaps", "--all-namespaces"]),
+        (false, ["create", "pods", "--subresource=exec"]),
+        (false, ["update", "etcdclusters.quorate.io", "--all-namespaces"]),
+        (false, ["create", "clusterroles", "--all-namespaces"]),
+        (false, ["get", "leases", "--namespace=prod"]),
+    ] {
+        assert_eq!(site.may(account, &arguments).await, may, "{arguments:?}");
+    }
+}
+
+async fn only_data_and_definitions_outlive_the_releases(site: &Site) {
+    site.helm(&["uninstall", "sample", "--namespace=prod", "--wait"]).await;
+    site.until_none("prod", "pods", "/api/v1").await;
+    site.until_none("prod", "etcdmembers", "/apis/quorate.io/v1alpha1").await;
+    site.until_none("prod", "services", "/api/v1").await;
+    site.until_none("prod", "secrets", "/api/v1").await;
+    assert_eq!(site.left("prod", "poddisruptionbudgets").await, "");
+    // Volumes are kept, because they contain data, unless `storage.reclaim.onDelete` says otherwise.
+    assert_eq!(site.left("prod", "persistentvolumeclaims").await.lines().count(), 1);
+    site.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
+    site.until_none("quorate-system", "pods", "/api/v1").await;
+    assert_eq!(
+        site.left("quorate-system", "deployments,pods,services,serviceaccounts").await.trim(),
+        "serviceaccount/default"
+    );
+    let left = site.kubectl(&["get", "clusterroles,clusterrolebindings", "--output=name"]).await;
+    assert!(!left.contains("quorate"), "{left}");
+    let kept = site.kubectl(&["get", "crds", "--output=name"]).await;
+    assert!(kept.contains("etcdclusters.quorate.io") && kept.contains("etcdmembers.quorate.io"), "{kept}");
+}
+
+/// An operator for all namespaces has kept the member's disk. The operator that replaces it watches one namespace and
+/// has no rights for disks, but must work anyway.
+async fn a_disk_kept_by_another_operator_is_no_trouble(site: &Site, team: &str) {
+    let namespace = format!("--namespace={team}");
+    let member = site.kubectl(&["get", "etcdmembers", "--output=name", &namespace]).await;
+    site.kubectl(&["annotate", member.trim(), "quorate.io/kept-volume=disk", &namespace]).await;
+    let patch = r#"--patch={"spec": {"storage": {"reclaim": {"onReplace": "Delete"}}}}"#;
+    site.kubectl(&["patch", "etcdcluster/small", "--type=merge", patch, &namespace]).await;
+    let of_cluster = async |path: &str| {
+        site.kubectl(&["get", "etcdcluster/small", &format!("--output=jsonpath={path}"), &namespace]).await
+    };
+    let seen = format!("--for=jsonpath={{.status.observedGeneration}}={}", of_cluster("{.metadata.generation}").await);
+    site.kubectl(&["wait", &seen, "etcdcluster/small", "--timeout=60s", &namespace]).await;
+    assert_eq!(of_cluster("{.status.phase}").await, "Running");
+}
+
+/// The operator may not change disks, and the cluster has no other member.
+async fn a_claim_that_goes_while_no_pod_holds_it_can_be_saved(site: &Site, team: &str) {
+    assert_eq!(site.etcdctl("small", team, &["put", "greeting", "hello"]).await, "OK\n");
+    let namespace = format!("--namespace={team}");
+    let member = site.kubectl(&["get", "etcdmembers", "--output=jsonpath={.items[0].metadata.name}", &namespace]).await;
+    let nodes = |selector: &str| format!(r#"--patch={{"spec": {{"podTemplate": {{"nodeSelector": {selector}}}}}}}"#);
+    let patch = async |patch: &str| {
+        site.kubectl(&["patch", "etcdcluster/small", "--type=merge", patch, &namespace]).await;
+    };
+    patch(&nodes(r#"{"kubernetes.io/hostname": "nowhere"}"#)).await;
+    let path = format!("/api/v1/namespaces/{team}/pods/{member}");
+    let waits = |pod: &Value| pod["status"]["phase"] == "Pending" && pod["spec"]["nodeName"].is_null();
+    site.kubernetes.api().until("a pod without a node", LIMIT, &path, waits).await.unwrap();
+
+    site.kubectl(&["delete", "persistentvolumeclaim", &format!("data-{member}"), "--wait=false", &namespace]).await;
+    patch(&nodes("null")).await;
+    let told = |cluster: &Value| {
+        cluster["status"]["message"]
+            .as_str()
+            .is_some_and(|message| message.contains("failure-modes.md#a-claim-was-deleted"))
+    };
+    let cluster = format!("/apis/quorate.io/v1alpha1/namespaces/{team}/etcdclusters/small");
+    site.kubernetes.api().until("a word about the claim", LIMIT, &cluster, told).await.unwrap();
+
+    let page = std::fs::read_to_string(binaries::repository().join("docs/operator/failure-modes.md")).unwrap();
+    let (_, section) = page.split_once("### A claim was deleted").unwrap();
+    let script = quickstart::blocks(section)[0]
+        .replace("cluster=sample member=sample-x2k9f", &format!("cluster=small member={member}"));
+    let script = format!("kubectl() {{ command kubectl {namespace} \"$@\"; }}\n{script}");
+    let mut shell = quickstart::shell(&site.kubernetes);
+    shell.args(["-euc", &script]);
+    let output = tokio::task::spawn_blocking(move || shell.output().unwrap()).await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let runs = |cluster: &Value| cluster["status"]["phase"] == "Running";
+    site.kubernetes.api().until("the member again", LIMIT, &cluster, runs).await.unwrap();
+    assert_eq!(site.etcdctl("small", team, &["get", "greeting"]).await, "greeting\nhello\n");
+}
+
+#[test]
+fn the_charts_definitions_are_those_of_the_operator() {
+    let folder = binaries::repository();
+    for file in
+        ["etcdclusters.yaml", "etcdmembers.yaml", "etcdbackups.yaml", "etcdbackupschedules.yaml", "etcdrestores.yaml"]
+    {
+        let read = |folder: &Path| std::fs::read_to_string(folder.join(file)).unwrap();
+        let same = read(&folder.join("crds")) == read(&folder.join("charts/quorate-operator/files/crds"));
+        assert!(same, "{file} in the chart is not the one in crds/; `make fix` writes both");
+    }
+}

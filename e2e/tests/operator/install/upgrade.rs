@@ -1,0 +1,104 @@
+//! Upgrades the charts and the operators of earlier releases, as users do.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::kubernetes::Image;
+use quorate_e2e::kubernetes::api::is_true;
+use serde_json::{Value, json};
+
+use crate::install::chart::Site;
+use crate::install::platforms::{NAMESPACE, back_up};
+use crate::isolation;
+use crate::support::namespace::{Namespace, is_current, items, text};
+
+const SYSTEM: &str = "quorate-system";
+const CLUSTER: &str = "etcdclusters/sample";
+const SCHEDULE: &str = "etcdbackupschedules/nightly";
+
+/// Returns the uids of the members' pods.
+async fn pods(namespace: Namespace<'_>) -> BTreeSet<String> {
+    let pods = namespace.get("pods?labelSelector=quorate.io%2Fcluster%3Dsample").await;
+    items(&pods).iter().map(|pod| text(&pod["metadata"]["uid"]).to_owned()).collect()
+}
+
+/// Installs a release's operator, and a cluster with one key, a schedule and a recorder. Returns the name of the schedule's backup.
+async fn install(site: &Site, charts: &Path, images: [Image; 2]) -> String {
+    let chart = |name: &str| charts.join(name).display().to_string();
+    site.kubernetes.load(images[0]).await.unwrap();
+    site.namespace(SYSTEM).await;
+    site.namespace(NAMESPACE).await;
+    let what = ["install", "quorate-operator"];
+    site.install_operator_of(&chart("quorate-operator"), images, &what, SYSTEM, &["replicas=1"]).await;
+    site.install_cluster_of(&chart("etcd-cluster"), &["install", "sample"], NAMESPACE, 3, &[]).await;
+    Namespace { kubernetes: &site.kubernetes, name: NAMESPACE }.put("sample", "greeting", "hello").await;
+    back_up(site).await
+}
+
+/// Checks that the schedule takes another backup and records changes, and that a backup from before the upgrade can be restored.
+async fn backups_work(namespace: Namespace<'_>, old: &str) {
+    namespace.put("sample", "later", "too").await;
+    // The schedule makes up for the backup of the last full minute at once.
+    namespace.change(SCHEDULE, json!({"schedule": "* * * * *"})).await;
+    let has_another = |schedule: &Value| {
+        let has_later_key = schedule["status"]["lastSuccess"]["revision"] == 3;
+        has_later_key && is_true(schedule, "Ready") && is_true(schedule, "Recording")
+    };
+    let restore = json!({"bootstrap": {"restore": {"backupName": old}}});
+    tokio::join!(namespace.until("another backup", SCHEDULE, has_another), namespace.cluster("copy", restore));
+    assert_eq!(namespace.contents("copy").await, "greeting hello");
+}
+
+#[tokio::test]
+async fn an_upgrade_from_the_first_release_restarts_no_member_and_keeps_backups() {
+    let Some(charts) = binaries::earlier_charts() else {
+        println!("this checkout has no earlier release, so nothing was upgraded");
+        return;
+    };
+    let site = Site::start().await;
+    let backup = install(&site, &charts, [Image::EarlierOperator, Image::server(Flavour::under_test())]).await;
+    let namespace = Namespace { kubernetes: &site.kubernetes, name: NAMESPACE };
+    let before = pods(namespace).await;
+
+    site.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
+    site.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
+    // The first release has neither the condition `Ready` nor the field `update`.
+    let cluster = namespace.ready(CLUSTER).await;
+    let update = &cluster["status"]["update"];
+    assert!(update.is_object() && (update["phase"].is_null() || update["phase"] == "Done"), "{update:#}");
+    assert_eq!(pods(namespace).await, before);
+    backups_work(namespace, &backup).await;
+}
+
+#[tokio::test]
+async fn an_upgrade_from_the_previous_release_updates_members_keeps_backups_and_reports_unreadable_resources() {
+    let Some(charts) = binaries::previous_charts() else {
+        println!("this checkout has no previous release, so nothing was upgraded");
+        return;
+    };
+    let site = Site::start().await;
+    site.kubernetes.load(Image::PreviousServer).await.unwrap();
+    let backup = install(&site, &charts, [Image::PreviousOperator, Image::PreviousServer]).await;
+    let namespace = Namespace { kubernetes: &site.kubernetes, name: NAMESPACE };
+    let before = namespace.ready(CLUSTER).await;
+    let unreadable = Namespace::empty(&site.kubernetes, "unreadable").await;
+    isolation::store_unreadable_resources(unreadable).await;
+
+    site.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
+    site.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
+    let image = Image::server(Flavour::under_test()).name();
+    let is_updated = |cluster: &Value| {
+        let update = &cluster["status"]["update"];
+        is_current(cluster) && is_true(cluster, "Ready") && update["defaultImage"] == image && update["phase"] == "Done"
+    };
+    let updated = async {
+        let after = namespace.until("updated members", CLUSTER, is_updated).await;
+        assert_eq!(after["status"]["clusterId"], before["status"]["clusterId"]);
+        let pods = namespace.get("pods?labelSelector=quorate.io%2Fcluster%3Dsample").await;
+        assert!(items(&pods).iter().all(|pod| pod["spec"]["containers"][0]["image"] == image), "{pods:#}");
+        assert_eq!(namespace.contents("sample").await, "greeting hello");
+        backups_work(namespace, &backup).await;
+    };
+    tokio::join!(updated, isolation::unreadable_resources_name_their_fields(unreadable));
+}

@@ -1,0 +1,54 @@
+//! Finds the objects that Argo CD would delete. It takes an object for a part of its application if the object has the label
+//! `app.kubernetes.io/instance` with the application's name, and no owner. What the application's chart doesn't contain, it prunes. Argo CD
+//! installs a chart as a release with the name of the application.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::install::chart::Site;
+
+/// Returns the objects of a list, or the object itself.
+fn objects(text: &str) -> Vec<Value> {
+    let mut found: Value = serde_json::from_str(text).unwrap();
+    match found["items"].take() {
+        Value::Array(items) => items,
+        _ => vec![found],
+    }
+}
+
+fn uid(object: &Value) -> String {
+    object["metadata"]["uid"].as_str().unwrap().to_owned()
+}
+
+/// Returns whether Argo CD may delete the object. It takes a Service for the owner of its Endpoints.
+fn may_go(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    let says = |annotation: &str, word: &str| {
+        metadata["annotations"][annotation].as_str().is_some_and(|value| value.split(',').any(|one| one.trim() == word))
+    };
+    metadata["ownerReferences"].is_null()
+        && object["kind"] != "Endpoints"
+        && !says("argocd.argoproj.io/sync-options", "Prune=false")
+        && !says("helm.sh/resource-policy", "keep")
+}
+
+/// Panics if Argo CD would delete an object of this Helm release.
+pub async fn leaves_all(site: &Site, release: &str, namespace: &str) {
+    let kinds = site.kubectl(&["api-resources", "--verbs=list", "--output=name"]).await;
+    let kinds = kinds.split_whitespace().collect::<Vec<_>>().join(",");
+    let selector = format!("--selector=app.kubernetes.io/instance={release}");
+    let labelled = site.kubectl(&["get", &kinds, "--all-namespaces", &selector, "--output=json"]).await;
+
+    let manifest = site.helm(&["get", "manifest", release, "--namespace", namespace]).await;
+    let get = ["get", "--filename=-", "--namespace", namespace, "--output=json"];
+    let wanted = site.kubernetes.kubectl_with_input(&get, &manifest).await.unwrap().success().unwrap();
+    let wanted: BTreeSet<String> = objects(&wanted).iter().map(uid).collect();
+
+    let labelled = objects(&labelled);
+    assert!(labelled.iter().any(|object| wanted.contains(&uid(object))), "no object of {release} has the label");
+    let pruned = labelled.iter().filter(|object| may_go(object) && !wanted.contains(&uid(object)));
+    let pruned: Vec<String> =
+        pruned.map(|object| format!("{} {}", object["kind"], object["metadata"]["name"])).collect();
+    assert_eq!(pruned, [""; 0]);
+}

@@ -1,0 +1,248 @@
+//! A namespace with the objects of one scenario. Scenarios share a Kubernetes, because its start takes much processor time.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Instant;
+
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, join_all};
+use hyper::Method;
+use quorate_e2e::kubernetes::api::is_true;
+use quorate_e2e::kubernetes::operated::LIMIT;
+use quorate_e2e::kubernetes::{Kubernetes, bucket};
+use quorate_e2e::wait::{self, Look};
+use serde_json::{Value, json};
+
+use crate::support::etcdctl::etcdctl;
+
+/// Runs scenarios at the same time. Each of them runs to its end, so that one failure hides no other.
+macro_rules! side_by_side {
+    ($kubernetes:expr, $($scenario:path),+ $(,)?) => {
+        crate::support::namespace::run(vec![$((stringify!($scenario), Box::pin($scenario($kubernetes)))),+])
+    };
+}
+pub(crate) use side_by_side;
+
+/// Runs the scenarios of `side_by_side`, and panics with the names of those that failed.
+pub async fn run(scenarios: Vec<(&str, LocalBoxFuture<'_, ()>)>) {
+    let start = Instant::now();
+    let ends = scenarios.into_iter().map(async |(name, scenario)| {
+        let has_passed = AssertUnwindSafe(scenario).catch_unwind().await.is_ok();
+        println!("{name} {} after {} s", if has_passed { "passed" } else { "failed" }, start.elapsed().as_secs());
+        (!has_passed).then_some(name)
+    });
+    let failed: Vec<&str> = join_all(ends).await.into_iter().flatten().collect();
+    assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
+}
+
+/// Returns the items of a list.
+pub fn items(list: &Value) -> &[Value] {
+    list["items"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the condition of this type, or null.
+pub fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
+    let mut all = object["status"]["conditions"].as_array().into_iter().flatten();
+    all.find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
+}
+
+/// Returns a string, or an empty one for a value of another type.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Returns `object` with the fields of `more` in place of its own.
+pub fn with(mut object: Value, more: Value) -> Value {
+    object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    object
+}
+
+/// Returns the spec of a cluster with one member, and with the fields of `more`.
+pub fn single(more: Value) -> Value {
+    with(json!({"replicas": 1, "image": {"pullPolicy": "Never"}, "storage": {"size": "1Gi"}}), more)
+}
+
+/// Returns a spec for backups of the cluster `sample` to the bucket, with the fields of `more`.
+pub fn to_bucket(more: Value) -> Value {
+    with(json!({"clusterName": "sample", "store": bucket::store()}), more)
+}
+
+/// Returns the spec of a schedule for `sample` that takes a backup at once, and then one in four years.
+pub fn once(more: Value) -> Value {
+    with(to_bucket(json!({"schedule": "0 0 29 2 *", "immediate": true})), more)
+}
+
+/// A namespace. Its methods name objects by the plural of their kind and their name, such as `etcdclusters/sample`.
+#[derive(Clone, Copy)]
+pub struct Namespace<'a> {
+    pub kubernetes: &'a Kubernetes,
+    pub name: &'a str,
+}
+
+impl<'a> Namespace<'a> {
+    /// Creates a namespace with the credentials of the bucket.
+    pub async fn create(kubernetes: &'a Kubernetes, name: &'a str) -> Namespace<'a> {
+        let namespace = Namespace::empty(kubernetes, name).await;
+        let keys = json!({"accessKeyId": bucket::KEY_ID, "secretAccessKey": bucket::KEY});
+        namespace.post("secrets", json!({"metadata": {"name": "store"}, "stringData": keys})).await;
+        namespace
+    }
+
+    /// Creates a namespace, and waits until it admits pods.
+    pub async fn empty(kubernetes: &'a Kubernetes, name: &'a str) -> Namespace<'a> {
+        let object = json!({"metadata": {"name": name}});
+        kubernetes.api().expect(Method::POST, "/api/v1/namespaces", Some(&object)).await.unwrap();
+        let namespace = Namespace { kubernetes, name };
+        namespace.until("a service account", "serviceaccounts/default", |_| true).await;
+        namespace
+    }
+
+    pub fn path(&self, object: &str) -> String {
+        let group = match object.split(['/', '?']).next().unwrap_or_default() {
+            plural if plural.starts_with("etcd") => "apis/quorate.io/v1alpha1",
+            "deployments" => "apis/apps/v1",
+            "endpointslices" => "apis/discovery.k8s.io/v1",
+            "jobs" => "apis/batch/v1",
+            "poddisruptionbudgets" => "apis/policy/v1",
+            _ => "api/v1",
+        };
+        format!("/{group}/namespaces/{}/{object}", self.name)
+    }
+
+    pub async fn get(&self, object: &str) -> Value {
+        self.kubernetes.api().expect(Method::GET, &self.path(object), None).await.unwrap()
+    }
+
+    pub async fn post(&self, plural: &str, object: Value) -> Value {
+        self.kubernetes.api().expect(Method::POST, &self.path(plural), Some(&object)).await.unwrap()
+    }
+
+    /// Creates one of the operator's resources.
+    pub async fn add(&self, kind: &str, name: &str, spec: Value) -> Value {
+        self.post(&plural(kind), resource(kind, name, spec)).await
+    }
+
+    /// Changes an object's spec with a merge patch.
+    pub async fn change(&self, object: &str, spec: Value) {
+        self.kubernetes.api().expect(Method::PATCH, &self.path(object), Some(&json!({"spec": spec}))).await.unwrap();
+    }
+
+    /// Deletes an object, and waits until it is gone or another one has its name.
+    pub async fn delete(&self, object: &str) {
+        let uid = self.get(object).await["metadata"]["uid"].take();
+        self.kubernetes.api().expect(Method::DELETE, &self.path(object), None).await.unwrap();
+        let (plural, _) = object.split_once('/').unwrap();
+        let is_gone = |list: &Value| items(list).iter().all(|item| item["metadata"]["uid"] != uid);
+        self.until(&format!("the end of {object}"), plural, is_gone).await;
+    }
+
+    /// Deletes the namespace, and waits until it is gone.
+    pub async fn remove(self) {
+        let (api, all) = (self.kubernetes.api(), "/api/v1/namespaces");
+        api.expect(Method::DELETE, &format!("{all}/{}", self.name), None).await.unwrap();
+        let is_gone = |list: &Value| items(list).iter().all(|item| item["metadata"]["name"] != self.name);
+        api.until(&format!("the end of the namespace {}", self.name), LIMIT, all, is_gone).await.unwrap();
+    }
+
+    /// Waits until `is_wanted` accepts an object or a list.
+    pub async fn until(&self, what: &str, object: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        let what = format!("{what} in {}", self.name);
+        self.kubernetes.api().until(&what, LIMIT, &self.path(object), is_wanted).await.unwrap()
+    }
+
+    /// Waits until one of the operator's resources is ready with its current spec.
+    pub async fn ready(&self, object: &str) -> Value {
+        let is_ready = |found: &Value| is_current(found) && is_true(found, "Ready");
+        self.until(&format!("readiness of {object}"), object, is_ready).await
+    }
+
+    /// Creates a cluster with one member unless `more` says otherwise, and waits until it is ready.
+    pub async fn cluster(&self, name: &str, more: Value) -> Value {
+        self.add("EtcdCluster", name, single(more)).await;
+        self.ready(&format!("etcdclusters/{name}")).await
+    }
+
+    /// Waits until a backup has ended, which must have succeeded.
+    pub async fn completed(&self, name: &str) -> Value {
+        let has_ended = |backup: &Value| matches!(text(&backup["status"]["phase"]), "Completed" | "Failed");
+        let backup = self.until(&format!("the end of {name}"), &format!("etcdbackups/{name}"), has_ended).await;
+        assert_eq!(backup["status"]["phase"], "Completed", "{backup:#}");
+        backup
+    }
+
+    /// Takes a backup of the cluster `sample`.
+    pub async fn back_up(&self, name: &str) -> Value {
+        self.add("EtcdBackup", name, to_bucket(json!({}))).await;
+        self.completed(name).await
+    }
+
+    /// Takes a backup that counts as one of a schedule's. A schedule itself takes only one a minute.
+    pub async fn back_up_for(&self, schedule: &str, name: &str) -> Value {
+        let mut backup = resource("EtcdBackup", name, to_bucket(json!({})));
+        backup["metadata"]["labels"] =
+            json!({"quorate.io/schedule": schedule, "app.kubernetes.io/managed-by": "quorate-operator"});
+        self.post("etcdbackups", backup).await;
+        self.completed(name).await
+    }
+
+    /// Waits for a schedule's successful backup, and returns its name.
+    pub async fn last_success(&self, schedule: &str) -> String {
+        let has_one = |schedule: &Value| schedule["status"]["lastSuccess"].is_object();
+        let schedule = self.until("a scheduled backup", &format!("etcdbackupschedules/{schedule}"), has_one).await;
+        text(&schedule["status"]["lastSuccess"]["name"]).to_owned()
+    }
+
+    /// Waits for a warning about the object of this name that `is_wanted` accepts.
+    pub async fn warning(&self, name: &str, is_wanted: impl Fn(&Value) -> bool) {
+        let events = format!("events?fieldSelector=type%3DWarning,involvedObject.name%3D{name}");
+        self.until(&format!("a warning about {name}"), &events, |list| items(list).iter().any(&is_wanted)).await;
+    }
+
+    /// Creates a ResourceQuota named `quota`, and waits until it is enforced.
+    pub async fn limit(&self, hard: Value) {
+        self.post("resourcequotas", json!({"metadata": {"name": "quota"}, "spec": {"hard": hard}})).await;
+        self.until("the quota", "resourcequotas/quota", |quota| quota["status"]["used"].is_object()).await;
+    }
+
+    /// Repeats a dry run of the creation of an object until `is_wanted` accepts the status code and the answer.
+    pub async fn until_dry_run(&self, plural: &str, object: &Value, is_wanted: impl Fn(u16, &Value) -> bool) {
+        let path = self.path(&format!("{plural}?dryRun=All"));
+        wait::until(&format!("an effect on new {plural}"), LIMIT, async || {
+            let (code, answer) = self.kubernetes.api().call(Method::POST, &path, Some(object)).await?;
+            Ok(if is_wanted(code, &answer) { Look::Yes(()) } else { Look::NotYet(format!("{code} {answer}")) })
+        })
+        .await
+        .unwrap();
+    }
+
+    pub async fn put(&self, cluster: &str, key: &str, value: &str) {
+        assert_eq!(etcdctl(self.kubernetes, cluster, self.name, &["put", key, value]).await, "OK\n");
+    }
+
+    /// Returns all keys and values of a cluster, separated by spaces.
+    pub async fn contents(&self, cluster: &str) -> String {
+        let lines = etcdctl(self.kubernetes, cluster, self.name, &["get", "", "--prefix"]).await;
+        lines.lines().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns all that `kubectl quorate status` prints about a cluster.
+    pub async fn status(&self, cluster: &str) -> String {
+        let plugin = self.kubernetes.plugin(&self.kubernetes.kubeconfig()).unwrap();
+        let output = plugin.run(&["status", cluster, "--namespace", self.name]).await.unwrap();
+        output.stdout + &output.stderr
+    }
+}
+
+/// Returns whether the status of one of the operator's resources describes its current spec.
+pub fn is_current(resource: &Value) -> bool {
+    resource["status"]["observedGeneration"] == resource["metadata"]["generation"]
+}
+
+/// Returns one of the operator's resources.
+pub fn resource(kind: &str, name: &str, spec: Value) -> Value {
+    json!({"apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec})
+}
+
+/// Returns the plural of one of the operator's kinds.
+pub fn plural(kind: &str) -> String {
+    format!("{}s", kind.to_lowercase())
+}

@@ -1,0 +1,9 @@
+//! Tests the API and its listeners.
+
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub(crate) mod lock;
+pub(crate) mod passwords;
+pub(crate) mod sockets;
+pub(crate) mod tls;
+pub(crate) mod v2_members;

@@ -1,0 +1,84 @@
+//! Listeners: Unix sockets, plain text and TLS on the same port, and more connections than file descriptors.
+
+use std::net::TcpStream;
+
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::cluster::Cluster;
+
+#[tokio::test]
+async fn clients_come_by_a_socket_of_the_file_system_which_goes_with_the_member() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    let socket = cluster.folder().join("client.sock");
+    // The member must replace a file that an earlier process has left.
+    std::fs::write(&socket, "").unwrap();
+    let member = cluster.members()[0].client_url();
+    cluster.member(0).flag(format!("--listen-client-urls={member},unix://{}", socket.display()));
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    for flavour in [Flavour::Quorate, Flavour::Upstream] {
+        let ctl = Ctl::etcdctl(flavour, &[format!("unix://{}", socket.display())]).unwrap();
+        ctl.run(&["put", "key", "value"]).await.unwrap().success().unwrap();
+        assert_eq!(ctl.run(&["get", "key"]).await.unwrap().success().unwrap(), "key\nvalue\n");
+    }
+    cluster.member(0).terminate().await.unwrap();
+    assert!(!socket.exists());
+}
+
+#[tokio::test]
+async fn one_port_serves_plain_text_and_tls_if_it_is_listed_with_both() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--auto-tls").prepare().unwrap();
+    let address = cluster.endpoints()[0].clone();
+    cluster.member(0).flag(format!("--listen-client-urls=http://{address},https://{address}"));
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    for flavour in [Flavour::Quorate, Flavour::Upstream] {
+        let plain = Ctl::etcdctl(flavour, &[format!("http://{address}")]).unwrap();
+        plain.run(&["put", "key", "value"]).await.unwrap().success().unwrap();
+        let secured = Ctl::etcdctl(flavour, &[format!("https://{address}")]).unwrap();
+        let secured = secured.argument("--insecure-skip-tls-verify").argument("--insecure-transport=false");
+        assert_eq!(secured.run(&["get", "key"]).await.unwrap().success().unwrap(), "key\nvalue\n");
+    }
+}
+
+#[tokio::test]
+async fn members_connect_by_sockets_and_replace_a_dead_leader() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    let urls = [0, 1, 2].map(|at| format!("unix://{}/peer-{at}.sock", cluster.folder().display()));
+    let list = format!("m0={}, m1={}, m2={}", urls[0], urls[1], urls[2]);
+    for (at, url) in urls.iter().enumerate() {
+        let member = cluster.member(at);
+        member.flag(format!("--listen-peer-urls={url}"));
+        member.flag(format!("--initial-advertise-peer-urls={url}"));
+        member.start(&list).unwrap();
+    }
+    for at in 0..urls.len() {
+        cluster.member(at).ready().await.unwrap();
+    }
+    let leader = cluster.leader().await.unwrap();
+    cluster.member(leader).kill().unwrap();
+    cluster.leader().await.unwrap();
+    let other = cluster.members()[(leader + 1) % urls.len()].endpoint();
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &[other]).unwrap();
+    ctl.run(&["put", "key", "value"]).await.unwrap().success().unwrap();
+}
+
+#[tokio::test]
+async fn clients_cannot_take_the_file_descriptors_that_the_store_needs() {
+    const FILES_MAX: usize = 256;
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    cluster.member(0).wrap(&["prlimit", &format!("--nofile={FILES_MAX}")]);
+    cluster.launch_all().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    client.put("before", "1", None).await.unwrap();
+    // The kernel completes connections that the member doesn't accept.
+    let address = &cluster.endpoints()[0];
+    let idle: Vec<TcpStream> = (0..FILES_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
+    for round in 0..3 {
+        client.put("beside", round.to_string(), None).await.unwrap();
+        // Each of these makes RocksDB open new files.
+        client.defragment().await.unwrap();
+    }
+    drop(idle);
+    assert_eq!(cluster.client().await.unwrap().get("beside", None).await.unwrap().kvs()[0].value(), b"2");
+}

@@ -1,0 +1,329 @@
+//! Runs `quorate-backup` as people and the operator do, with a folder as its store.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use etcd_client::PutOptions;
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::{Ctl, Output};
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::port::Port;
+use quorate_e2e::process::Process;
+use quorate_e2e::wait::{self, Look};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+/// An empty store in a temporary folder, and the tool.
+struct Site {
+    folder: TempDir,
+    program: Ctl,
+}
+
+impl Site {
+    fn new() -> Site {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("store")).unwrap();
+        let program = Ctl::of(binaries::backup().unwrap()).variable("TMPDIR", folder.path().to_str().unwrap());
+        Site { folder, program }
+    }
+
+    /// Runs the tool below another program from now on.
+    fn wrap(&mut self, wrapper: &str, arguments: &[&str]) {
+        let program = arguments.iter().fold(Ctl::of(wrapper.into()), |program, argument| program.argument(*argument));
+        self.program = program.argument(binaries::backup().unwrap().to_str().unwrap());
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Splits a command line, and adds the store. `@` stands for the temporary folder.
+    fn words(&self, line: &str) -> Vec<String> {
+        let store = if line.starts_with("copy") { "" } else { "--store=file://@/store" };
+        let line = format!("{line} {store}").replace('@', self.folder.path().to_str().unwrap());
+        line.split_whitespace().map(str::to_owned).collect()
+    }
+
+    async fn run(&self, line: &str, code: i32) -> Value {
+        let output = self.program.run(&self.words(line)).await.unwrap();
+        let Output { stdout, stderr, .. } = &output;
+        assert_eq!(output.code, code, "{line}: {stdout}{stderr}");
+        assert!(!stdout.contains("hush") && !stderr.contains("hush"), "{stdout}{stderr}");
+        serde_json::from_str(stdout.lines().last().unwrap()).unwrap()
+    }
+
+    async fn succeeds(&self, line: &str) -> Value {
+        self.run(line, 0).await
+    }
+
+    /// Returns the message of the failure.
+    async fn fails(&self, line: &str, reason: &str) -> String {
+        let report = self.run(line, 1).await;
+        assert_eq!(report["error"], reason, "{line}: {report}");
+        report["message"].as_str().unwrap().to_owned()
+    }
+
+    /// Starts a recorder, and waits until it watches. Its log ends with its result.
+    async fn record(&self, flags: &str) -> Process {
+        let mut command = Command::new(binaries::backup().unwrap());
+        command.env_clear().args(self.words(&format!("record {flags}")));
+        let mut recorder = Process::start("recorder", command, &self.path("recorder.log")).unwrap();
+        recorder.logs("watching").await.unwrap();
+        recorder
+    }
+
+    /// Waits until `verify` succeeds with these flags.
+    async fn reaches(&self, flags: &str) {
+        let line = self.words(&format!("verify {flags}"));
+        let verify = async || {
+            let Output { stdout, code, .. } = self.program.run(&line).await?;
+            Ok(if code == 0 { Look::Yes(()) } else { Look::NotYet(stdout) })
+        };
+        wait::until("the recorded changes", LIMIT, verify).await.unwrap();
+    }
+}
+
+/// Returns the flags that name a cluster, in the form that every release accepts.
+async fn of(cluster: &Cluster) -> String {
+    let id = cluster.members()[0].status().await.unwrap().header().unwrap().cluster_id();
+    let urls: Vec<String> = cluster.members().iter().map(|member| member.client_url()).collect();
+    format!("--cluster-id={id:x} --endpoints={}", urls.join(","))
+}
+
+/// Returns the flags for the data folder of a cluster's only member.
+fn into(cluster: &Cluster) -> String {
+    let member = &cluster.members()[0];
+    let (folder, name, url, all) = (member.data_dir(), member.name(), member.peer_url(), cluster.initial_cluster());
+    format!(
+        "--data-dir={} --name={name} --initial-advertise-peer-urls={url} --initial-cluster={all} \
+         --initial-cluster-token=restored",
+        folder.display()
+    )
+}
+
+async fn single() -> Cluster {
+    let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
+    put(&cluster).await;
+    cluster
+}
+
+fn unstarted() -> Cluster {
+    Cluster::builder(Flavour::under_test(), 1).prepare().unwrap()
+}
+
+async fn put(cluster: &Cluster) -> i64 {
+    cluster.client().await.unwrap().put("key", "value", None).await.unwrap().header().unwrap().revision()
+}
+
+/// Returns a site with the backup `first` of the cluster.
+async fn backed_up(cluster: &Cluster) -> Site {
+    let site = Site::new();
+    site.succeeds(&format!("take --id=first --spool=@ {}", of(cluster).await)).await;
+    site
+}
+
+#[tokio::test]
+async fn a_used_id_and_the_deletion_of_a_missing_backup_are_refused() {
+    let cluster = single().await;
+    let site = backed_up(&cluster).await;
+    let again = format!("take --id=first --spool=@ {}", of(&cluster).await);
+    site.fails(&again, "BackupExists").await;
+    assert_eq!(site.succeeds(&format!("{again} --idempotent")).await["existed"], true);
+    site.succeeds("delete --id=first").await;
+    site.fails("delete --id=first", "BackupMissing").await;
+    site.succeeds("delete --id=first --idempotent").await;
+}
+
+#[tokio::test]
+async fn a_missing_store_is_created_only_on_request() {
+    let (cluster, site) = (single().await, Site::new());
+    std::fs::remove_dir(site.path("store")).unwrap();
+    let take = format!("take --id=first --spool=@ {}", of(&cluster).await);
+    for line in [&take, "list", "prune", &format!("record {}", of(&cluster).await)] {
+        site.fails(line, "StoreMissing").await;
+    }
+    site.succeeds(&format!("{take} --create-store")).await;
+}
+
+#[tokio::test]
+async fn a_folder_that_has_a_member_is_refused() {
+    let cluster = single().await;
+    let (site, target) = (backed_up(&cluster).await, into(&cluster));
+    for command in ["restore".to_owned(), format!("copy --endpoints={}", cluster.members()[0].client_url())] {
+        site.fails(&format!("{command} {target}"), "MemberExists").await;
+        assert!(site.succeeds(&format!("{command} {target} --idempotent")).await["untouched"].is_string());
+    }
+}
+
+#[tokio::test]
+async fn the_calls_of_the_released_operator_can_be_repeated() {
+    let (cluster, mut site) = (single().await, Site::new());
+    // The report's file is in a /dev of its own.
+    site.wrap("unshare", &["--map-root-user", "--mount", "sh", "-c", r#"mount -t tmpfs none /dev && exec "$0" "$@""#]);
+    let report = "--report=/dev/termination-log";
+    let delete = format!("delete --id=20261128T050000Z-4f3a9c1e {report}");
+    let flags = format!("--series=nightly {} --spool=@ --compression=zstd --keep-last=1", of(&cluster).await);
+    let take = format!("take --id=20261128T050000Z-4f3a9c1e {flags} --keep-for=30d {report}");
+    for first in [&delete, &take] {
+        std::fs::remove_dir(site.path("store")).unwrap();
+        site.succeeds(first).await;
+    }
+    put(&cluster).await;
+    let repeated = site.succeeds(&take).await;
+    assert_eq!((&repeated["backup"]["revision"], &repeated["catalogue"]["count"]), (&json!(2), &json!(1)));
+
+    let copy = format!("copy --endpoints={}", cluster.members()[0].client_url());
+    for command in ["restore --bump-revision=1000 --mark-compacted --refuse-authentication", &copy] {
+        let target = unstarted();
+        let line = format!("{command} {} {report}", into(&target));
+        // The Job that fetches the data, its repetition, and the member's init container before and after it has served.
+        for (state, result) in [("", "restored"), ("", "untouched"), ("new", "untouched"), ("existing", "untouched")] {
+            site.program = site.program.variable("QUORATE_MEMBER_STATE", state);
+            assert!(site.succeeds(&line).await.get(result).is_some(), "{line} in the state {state:?}");
+        }
+    }
+    for _ in 0..2 {
+        site.succeeds(&delete).await;
+    }
+}
+
+#[tokio::test]
+async fn the_store_and_the_variables_of_etcdctl_are_enough_for_a_cluster_with_passwords() {
+    let (cluster, mut site) = (single().await, Site::new());
+    site.program = site.program.variable("ETCDCTL_ENDPOINTS", &cluster.endpoints()[0]);
+    let anonymous = site.program.clone();
+    site.program = site.program.variable("ETCDCTL_USER", "root").variable("ETCDCTL_PASSWORD", "hush\n");
+    std::fs::write(site.path("snapshot.db"), "not the tool's").unwrap();
+    let first = site.succeeds("take").await;
+
+    let mut admin = cluster.client().await.unwrap();
+    admin.user_add("root", "hush", None).await.unwrap();
+    admin.user_grant_role("root", "root").await.unwrap();
+    admin.auth_enable().await.unwrap();
+    assert_eq!(site.succeeds("take --keep-last=1").await["prunedIds"], json!([first["backup"]["id"]]));
+    assert!(site.path("snapshot.db").exists());
+    site.fails("take --password=hush-not", "ClusterDenied").await;
+    site.program = anonymous;
+    assert!(site.fails("take", "ClusterDenied").await.contains("--user"));
+
+    let endpoints = cluster.endpoints();
+    let recorder = site.record(&format!("--endpoints={} --user=root:hush --interval-ms=100", endpoints[0])).await;
+    let root = Ctl::etcdctl(Flavour::under_test(), &endpoints).unwrap().argument("--user=root:hush");
+    // Setting the password ends the recorder's token, which it needs to ask for the lease's TTL.
+    root.run_with_input(&["user", "passwd", "root", "--interactive=false"], "hush\n").await.unwrap().success().unwrap();
+    let granted = root.run(&["lease", "grant", "1000"]).await.unwrap().success().unwrap();
+    let lease = granted.split(' ').nth(1).unwrap();
+    root.run(&["put", "leased", "value", "--lease", lease]).await.unwrap().success().unwrap();
+    site.reaches("--at-revision=3").await;
+    assert!(!recorder.log().contains("interrupted") && !recorder.log().contains("hush"), "{}", recorder.log());
+    assert!(recorder.terminate().await.unwrap().success());
+}
+
+#[tokio::test]
+async fn the_last_survivor_is_named_and_can_be_backed_up() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let (site, take) = (Site::new(), format!("take --id=last --spool=@ {}", of(&cluster).await));
+    let revision = put(&cluster).await;
+    cluster.must_agree().await.unwrap();
+    for at in [0, 1] {
+        cluster.member(at).kill().unwrap();
+    }
+    let survivor = &cluster.members()[2];
+    let has_no_leader = async || {
+        Ok(if survivor.status().await?.leader() == 0 { Look::Yes(()) } else { Look::NotYet("a leader".into()) })
+    };
+    wait::until("the loss of the leader", LIMIT, has_no_leader).await.unwrap();
+    let message = site.fails(&take, "ClusterUnavailable").await;
+    assert!(message.contains(&format!("--allow-no-quorum to back up {}", survivor.client_url())), "{message}");
+    let taken = site.succeeds(&format!("{take} --allow-no-quorum")).await;
+    assert!(taken["backup"]["revision"] == revision && taken["warning"].is_string(), "{taken}");
+}
+
+#[tokio::test]
+async fn the_recorder_stores_its_changes_when_the_cluster_is_lost() {
+    let mut cluster = single().await;
+    let (site, port) = (backed_up(&cluster).await, Port::reserve().unwrap());
+    let flags = format!("{} --interval-ms=3600000 --listen={}", of(&cluster).await, port.address());
+    let _recorder = site.record(&flags).await;
+    let mut client = cluster.client().await.unwrap();
+    let lease = client.lease_grant(1000, None).await.unwrap().id();
+    client.put("leased", "value", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+    let revision = put(&cluster).await;
+    let has_received = async || {
+        let status = Ctl::of("curl".into()).run(&["--silent", &format!("{}/status", port.url())]).await?.stdout;
+        Ok(if status.starts_with(&format!("{{\"revision\":{revision},")) {
+            Look::Yes(())
+        } else {
+            Look::NotYet(status)
+        })
+    };
+    wait::until("the recorder's revision", LIMIT, has_received).await.unwrap();
+    cluster.kill_all().unwrap();
+    site.reaches(&format!("--at-revision={revision}")).await;
+}
+
+#[tokio::test]
+async fn the_present_of_an_idle_cluster_is_restored_with_a_warning_about_users() {
+    let cluster = single().await;
+    let (site, port) = (backed_up(&cluster).await, Port::reserve().unwrap());
+    let _recorder = site.record(&format!("{} --interval-ms=100 --listen={}", of(&cluster).await, port.address())).await;
+    let revision = put(&cluster).await;
+    site.reaches(&format!("--at-revision={revision}")).await;
+    let now = Ctl::of("date".into()).run(&["-u", "+%FT%T.%NZ"]).await.unwrap().stdout;
+    assert_eq!(site.succeeds(&format!("verify --at={now}")).await["reached"], revision);
+
+    let mut target = unstarted();
+    let restored = &site.succeeds(&format!("restore --at=now {}", into(&target))).await["restored"];
+    assert!(restored["revision"] == revision && restored["reachedTime"].is_string(), "{restored}");
+    assert!(restored["warning"].as_str().unwrap().contains("users, roles and passwords"), "{restored}");
+    target.launch_all().await.unwrap();
+    let flags = of(&target).await;
+    assert!(flags.contains(&format!("={} ", restored["newClusterId"].as_str().unwrap())), "{flags}: {restored}");
+}
+
+#[tokio::test]
+async fn a_store_with_several_clusters_or_branches_needs_a_choice() {
+    let (cluster, empty) = (single().await, Cluster::single(Flavour::under_test()).await.unwrap());
+    let (site, target) = (backed_up(&cluster).await, unstarted());
+    site.succeeds(&format!("take --id=empty --spool=@ {}", of(&empty).await)).await;
+    for line in [&format!("restore {}", into(&target)), "verify", "export --output=@/exported.db"] {
+        let message = site.fails(line, "BackupAmbiguous").await;
+        assert!(["--id", "first (", "revision 2", "empty ("].iter().all(|part| message.contains(part)), "{message}");
+    }
+    let flags = of(&cluster).await;
+    let verify = format!("verify {}", flags.split(' ').next().unwrap());
+    assert_eq!(site.succeeds(&verify).await["verified"]["id"], "first");
+
+    assert_eq!(site.succeeds(&format!("take --id=copy --branch=drill --keep-last=1 {flags}")).await["pruned"], 0);
+    assert!(site.fails(&verify, "BackupAmbiguous").await.contains("branch drill"));
+    let _recorder = site.record(&format!("{flags} --branch=drill --interval-ms=100")).await;
+    site.reaches(&format!("--id=copy --at-revision={}", put(&cluster).await)).await;
+    site.fails("verify --id=first --at-revision=3", "ChangesMissing").await;
+}
+
+#[tokio::test]
+async fn changes_are_not_verified_without_their_key() {
+    let (cluster, site) = (single().await, Site::new());
+    let recipient = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
+    site.succeeds(&format!("take --id=first --spool=@ {recipient} {}", of(&cluster).await)).await;
+    site.fails("verify --at-revision=99", "KeyMissing").await;
+    assert_eq!(site.succeeds("verify").await["checked"], "checksums");
+}
+
+#[tokio::test]
+async fn a_folder_without_hard_links_gets_backups() {
+    let (cluster, mut site) = (single().await, Site::new());
+    site.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=?link,linkat:error=EOPNOTSUPP"]);
+    site.succeeds(&format!("take --id=first --spool=@ {}", of(&cluster).await)).await;
+}
+
+#[tokio::test]
+async fn a_backup_is_exported_to_a_file_system_without_flags_for_renaming() {
+    let mut site = backed_up(&single().await).await;
+    site.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=renameat2:error=EINVAL:when=1"]);
+    site.succeeds("export --output=@/exported.db").await;
+    assert!(site.path("exported.db").exists());
+}

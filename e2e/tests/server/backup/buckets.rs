@@ -1,0 +1,242 @@
+//! Takes backups into stores with rules of their own: buckets that lock their objects, with and without versions, and a container of Azure.
+
+use std::process::Command;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full};
+use hyper::{Method, Request};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
+use object_store::client::{HttpRequest, HttpRequestBody};
+use quorate_e2e::binaries::{self, Flavour, tool};
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::port::Port;
+use quorate_e2e::process::Process;
+use quorate_e2e::wait::{self, Look};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const LIMIT: Duration = Duration::from_secs(60);
+const USER: &str = "quorate";
+const SECRET: &str = "not-a-secret";
+/// Rule by which each new object stays for a day, even if its owner deletes it.
+const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+    <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+/// The SHA-256 of [`LOCK`] in base64.
+const LOCK_SUM: &str = "b156tXDDyAwzmV+oC2aoDSpBkIjF+Y/NsfMEiz6jz4Q=";
+/// Name and key of the only account of Azurite, which are public.
+const ACCOUNT: &str = "devstoreaccount1";
+const ACCOUNT_KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
+
+/// Sends a signed request, which must succeed, and returns the body of the answer.
+async fn send(request: HttpRequest) -> String {
+    let (parts, body) = request.into_parts();
+    let body = Full::new(body.as_bytes().cloned().unwrap_or_default());
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let answer = client.request(Request::from_parts(parts, body)).await.unwrap();
+    let status = answer.status();
+    let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+    let text = String::from_utf8_lossy(&bytes).into_owned();
+    assert!(status.is_success(), "{status}: {text}");
+    text
+}
+
+fn request(method: Method, url: String, headers: &[(&str, &str)], body: &str) -> HttpRequest {
+    let request = Request::builder().method(method).uri(url);
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    request.body(HttpRequestBody::from(body.to_owned())).unwrap()
+}
+
+/// A running server that emulates the storage of a cloud.
+struct Server {
+    // Declared first, so that the process ends before its folder is removed.
+    process: Process,
+    port: Port,
+    folder: TempDir,
+}
+
+impl Server {
+    /// Starts a command that `make` creates for this port and folder, and waits until the server takes connections.
+    async fn start(name: &str, make: impl FnOnce(&Port, &TempDir) -> Command) -> Server {
+        let (port, folder) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
+        let log = folder.path().join("server.log");
+        let mut process = Process::start(name, make(&port, &folder), &log).unwrap();
+        wait::until(name, LIMIT, async || {
+            process.must_run()?;
+            Ok(match tokio::net::TcpStream::connect(port.address()).await {
+                Ok(_) => Look::Yes(()),
+                Err(error) => Look::NotYet(error.to_string()),
+            })
+        })
+        .await
+        .unwrap();
+        Server { process, port, folder }
+    }
+
+    async fn s3(keeps_versions: bool) -> Server {
+        Server::start("versitygw", |port, folder| {
+            let (buckets, versions) = (folder.path().join("buckets"), folder.path().join("versions"));
+            std::fs::create_dir(&buckets).unwrap();
+            std::fs::create_dir(&versions).unwrap();
+            let mut command = Command::new(tool("versitygw").unwrap());
+            command.args(["--access", USER, "--secret", SECRET, "--port", &port.address().to_string(), "posix"]);
+            if keeps_versions {
+                command.arg("--versioning-dir").arg(versions);
+            }
+            command.arg(buckets);
+            command
+        })
+        .await
+    }
+
+    /// Sends a request to the S3 store.
+    async fn ask_s3(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> String {
+        let mut request = request(method, format!("{}{path}", self.port.url()), headers, body);
+        let owner = AwsCredential { key_id: USER.to_owned(), secret_key: SECRET.to_owned(), token: None };
+        AwsAuthorizer::new(&owner, "s3", "us-east-1").try_authorize(&mut request, None).unwrap();
+        send(request).await
+    }
+}
+
+/// `quorate-backup` with the options for a store.
+struct Backups {
+    program: Ctl,
+    store: Vec<String>,
+}
+
+impl Backups {
+    fn new(url: &str, options: &[String], variables: &[(&str, &str)]) -> Backups {
+        let program = Ctl::of(binaries::backup().unwrap());
+        let program = variables.iter().fold(program, |program, (name, value)| program.variable(*name, *value));
+        let options = options.iter().map(|option| format!("--store-option={option}"));
+        Backups { program, store: std::iter::once(format!("--store={url}")).chain(options).collect() }
+    }
+
+    /// Runs a command, and returns the lines of its output.
+    async fn run(&self, command: &str, arguments: Vec<String>) -> Vec<Value> {
+        let all = [vec![command.to_owned()], self.store.clone(), arguments].concat();
+        let output = self.program.run(&all).await.unwrap().success().unwrap();
+        output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// Takes a backup, deletes the others, and returns the report.
+    async fn take(&self, cluster: &Cluster, id: &str) -> Value {
+        let status = cluster.client().await.unwrap().status().await.unwrap();
+        let arguments = vec![
+            format!("--id={id}"),
+            format!("--cluster-id={:x}", status.header().unwrap().cluster_id()),
+            format!("--endpoints={}", cluster.members()[0].client_url()),
+            format!("--spool={}", cluster.folder().display()),
+            "--keep-last=1".to_owned(),
+        ];
+        self.run("take", arguments).await.pop().unwrap()
+    }
+
+    /// Reads each backup completely, and returns the ids.
+    async fn ids(&self) -> Vec<String> {
+        let listed = self.run("list", Vec::new()).await;
+        let ids: Vec<String> = listed.iter().filter_map(|line| line["id"].as_str()).map(str::to_owned).collect();
+        for id in &ids {
+            self.run("verify", vec![format!("--id={id}")]).await;
+        }
+        ids
+    }
+}
+
+async fn cluster() -> Cluster {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    cluster.client().await.unwrap().put("greeting", "hello", None).await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
+    let cluster = cluster().await;
+    for keeps_versions in [true, false] {
+        let server = Server::s3(keeps_versions).await;
+        server.ask_s3(Method::PUT, "/backups", &[("x-amz-bucket-object-lock-enabled", "true")], "").await;
+        server.ask_s3(Method::PUT, "/backups?object-lock=", &[("x-amz-checksum-sha256", LOCK_SUM)], LOCK).await;
+        let options = [format!("aws_endpoint={}", server.port.url()), "aws_allow_http=true".to_owned()];
+        let owner = [("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+        let variables = [&owner[..], &[("AWS_CHECKSUM_ALGORITHM", "sha256")]].concat();
+        let backups = Backups::new("s3://backups/x", &options, &variables);
+
+        backups.take(&cluster, "first").await;
+        let second = backups.take(&cluster, "second").await;
+        let trouble = second["pruneTrouble"].as_str().unwrap_or_default();
+        if keeps_versions {
+            // The first backup is only hidden. A lifecycle rule of the bucket has to delete it.
+            assert_eq!((&second["pruned"], trouble), (&json!(1), ""), "{second:#}");
+            assert_eq!(backups.ids().await, ["second"]);
+            let versions = server.ask_s3(Method::GET, "/backups?versions=", &[], "").await;
+            assert!(versions.contains("x/backups/first/"), "{versions}");
+        } else {
+            assert!(trouble.contains("an object lock or a retention rule of the store protects it"), "{second:#}");
+            assert_eq!(backups.ids().await, ["second", "first"]);
+            let prune = [vec!["prune".to_owned(), "--keep-last=1".to_owned()], backups.store.clone()].concat();
+            let refused = backups.program.run(&prune).await.unwrap();
+            assert!(refused.code == 1 && refused.stdout.contains("StoreDenied"), "{refused:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_file_is_downloaded_in_ranges() {
+    let (cluster, server) = (cluster().await, Server::s3(false).await);
+    let mut client = cluster.client().await.unwrap();
+    for number in 0..9 {
+        client.put(format!("large/{number}"), vec![7; 1 << 20], None).await.unwrap();
+    }
+    server.ask_s3(Method::PUT, "/backups", &[], "").await;
+    let file = server.folder.path().join("buckets/backups/saved.db");
+    let etcdctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
+
+    let options = [format!("aws_endpoint={}", server.port.url()), "aws_allow_http=true".to_owned()];
+    let owner = [("AWS_ACCESS_KEY_ID", USER), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+    let flags = "--snapshot=saved.db --name=a --initial-cluster=a=http://127.0.0.1:1 --initial-cluster-token=t \
+        --initial-advertise-peer-urls=http://127.0.0.1:1";
+    let folder = format!("--data-dir={}", cluster.folder().join("restored").display());
+    let flags = flags.split(' ').map(str::to_owned).chain([folder]).collect();
+    let report = Backups::new("s3://backups", &options, &owner).run("restore", flags).await;
+    assert_eq!(report[0]["restored"]["keys"], 10);
+    // Each range has its own time limit. 206 is the status of a partial answer.
+    wait::until("two ranges in the store's log", LIMIT, async || {
+        let log = server.process.log();
+        Ok(if log.matches("| 206 |").count() == 2 { Look::Yes(()) } else { Look::NotYet(log) })
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn a_container_of_azure_gets_backups() {
+    let Ok(azurite) = tool("azurite-blob") else {
+        println!("Azure's emulator isn't installed, so nothing was tested");
+        return;
+    };
+    let server = Server::start("azurite", |port, folder| {
+        let mut command = Command::new(azurite);
+        command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.number().to_string()]);
+        command.args(["--skipApiVersionCheck", "--silent", "--location"]).arg(folder.path());
+        command
+    })
+    .await;
+    let container = format!("{}/{ACCOUNT}/backups?restype=container", server.port.url());
+    let mut create = request(Method::PUT, container, &[], "");
+    let owner = AzureCredential::AccessKey(AzureAccessKey::try_new(ACCOUNT_KEY).unwrap());
+    AzureAuthorizer::new(&owner, ACCOUNT).try_authorize(&mut create).unwrap();
+    send(create).await;
+
+    let url = server.port.url();
+    let emulator = [("AZURITE_BLOB_STORAGE_URL", url.as_str())];
+    let backups = Backups::new("az://backups/x", &["azure_storage_use_emulator=true".to_owned()], &emulator);
+    let cluster = cluster().await;
+    backups.take(&cluster, "first").await;
+    let second = backups.take(&cluster, "second").await;
+    assert_eq!((&second["pruned"], &second["pruneTrouble"]), (&json!(1), &Value::Null), "{second:#}");
+    assert_eq!(backups.ids().await, ["second"]);
+}

@@ -1,0 +1,236 @@
+//! Checks what `quorate-backup` sends if its pod has an identity of its cloud: first it asks for credentials, then it uses them at the store.
+//! A server on this machine takes the place of both services. The variables are those that the clouds add to such a pod, with other addresses.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use quorate_e2e::binaries;
+use quorate_e2e::certs::{Authority, Wanted};
+use quorate_e2e::client::ctl::{Ctl, Output};
+use quorate_e2e::port::Port;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
+
+/// First byte of a TLS handshake. No HTTP request begins with it.
+const HANDSHAKE: u8 = 0x16;
+const TOKEN: &str = "token-of-the-pod";
+
+/// Answers of the identity services to a request whose path contains the first text. All other paths are those of empty stores.
+const ANSWERS: [(&str, &str); 6] = [
+    (
+        "/sts",
+        "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>temporary</AccessKeyId>\
+         <SecretAccessKey>s</SecretAccessKey><SessionToken>session</SessionToken><Expiration>2099-01-01T00:00:00Z</Expiration>\
+         </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>",
+    ),
+    (
+        "/v1/credentials",
+        r#"{"AccessKeyId": "temporary", "SecretAccessKey": "s", "Token": "session", "Expiration": "2099-01-01T00:00:00Z"}"#,
+    ),
+    ("/computeMetadata/", r#"{"access_token": "temporary", "expires_in": 3600, "token_type": "Bearer"}"#),
+    ("/oauth2/", r#"{"access_token": "temporary", "expires_in": 3600, "token_type": "Bearer"}"#),
+    ("restype=container", "<EnumerationResults><Blobs></Blobs></EnumerationResults>"),
+    ("", "<ListBucketResult></ListBucketResult>"),
+];
+
+/// A server that answers by TLS and in plain text, and notes each request as text.
+struct Cloud {
+    port: Port,
+    requests: Arc<Mutex<Vec<String>>>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Cloud {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn answer(request: Request<Incoming>, requests: Arc<Mutex<Vec<String>>>) -> hyper::Result<Response<Full<Bytes>>> {
+    let (head, body) = request.into_parts();
+    let mut text = format!("{} {}\n", head.method, head.uri);
+    for (name, value) in &head.headers {
+        text += &format!("{name}: {}\n", value.to_str().unwrap_or_default());
+    }
+    text += &String::from_utf8_lossy(&body.collect().await?.to_bytes());
+    requests.lock().push(text);
+    let uri = head.uri.to_string();
+    let (_, said) = ANSWERS.into_iter().find(|(part, _)| uri.contains(part)).unwrap();
+    Ok(Response::new(Full::new(Bytes::from_static(said.as_bytes()))))
+}
+
+async fn accept(listener: TcpListener, tls: TlsAcceptor, requests: Arc<Mutex<Vec<String>>>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let (tls, requests) = (tls.clone(), requests.clone());
+        tokio::spawn(async move {
+            let service = service_fn(|request| answer(request, requests.clone()));
+            let mut first = [0];
+            let is_secured = stream.peek(&mut first).await.is_ok() && first[0] == HANDSHAKE;
+            // Clients close their connections in different ways, and the tests look at the requests alone.
+            if !is_secured {
+                let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+            } else if let Ok(stream) = tls.accept(stream).await {
+                let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+            }
+        });
+    }
+}
+
+impl Cloud {
+    /// Starts the server. Its certificate authority is `ca.crt` in the folder.
+    async fn start(folder: &Path) -> Cloud {
+        let signed = Authority::new(folder, "ca").unwrap().sign("cloud", &Wanted::local("cloud")).unwrap();
+        let chain = vec![CertificateDer::from_pem_file(&signed.cert).unwrap()];
+        let key = PrivateKeyDer::from_pem_file(&signed.key).unwrap();
+        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let config = config.with_safe_default_protocol_versions().unwrap();
+        let config = config.with_no_client_auth().with_single_cert(chain, key).unwrap();
+        let port = Port::reserve().unwrap();
+        let listener = TcpListener::bind(port.address()).await.unwrap();
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let task = tokio::spawn(accept(listener, TlsAcceptor::from(Arc::new(config)), requests.clone()));
+        Cloud { port, requests, task }
+    }
+
+    /// Lists the backups of a store, and returns the requests that this needed. The server is the proxy for all other addresses, so that no
+    /// request can leave this machine.
+    async fn list(&self, folder: &Path, store: &[String], variables: &[(&str, String)]) -> Vec<String> {
+        let mut program = Ctl::of(binaries::backup().unwrap()).variable("NO_PROXY", "127.0.0.1");
+        for name in ["HTTP_PROXY", "HTTPS_PROXY"] {
+            program = program.variable(name, self.port.url());
+        }
+        for (name, value) in variables {
+            program = program.variable(*name, value);
+        }
+        let authority = format!("--store-ca-file={}", folder.join("ca.crt").display());
+        let arguments = [&["list".to_owned(), authority][..], store].concat();
+        let Output { stdout, stderr, code } = program.run(&arguments).await.unwrap();
+        let requests = std::mem::take(&mut *self.requests.lock());
+        assert_eq!(code, 0, "{stdout}{stderr}{requests:#?}");
+        requests
+    }
+}
+
+/// Panics unless a request has all of these parts.
+#[track_caller]
+fn has(request: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(request.contains(part), "no {part:?} in {request}");
+    }
+}
+
+#[tokio::test]
+async fn amazon_gets_the_pods_token_from_either_of_its_identity_services() {
+    let folder = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(folder.path()).await;
+    let (secured, plain) = (format!("https://{}", cloud.port.address()), cloud.port.url());
+    let token = folder.path().join("token");
+    std::fs::write(&token, TOKEN).unwrap();
+    let token = token.display().to_string();
+    let store = ["--store=s3://backups/ns/sample".to_owned(), format!("--store-option=aws_endpoint={secured}")];
+    let region = ("AWS_REGION", "eu-central-1".to_owned());
+
+    let roles_for_service_accounts = [
+        region.clone(),
+        ("AWS_ROLE_ARN", "arn:aws:iam::111122223333:role/backups".to_owned()),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", token.clone()),
+        ("AWS_STS_REGIONAL_ENDPOINTS", "regional".to_owned()),
+        ("AWS_ENDPOINT_URL_STS", format!("{secured}/sts")),
+    ];
+    let asked = cloud.list(folder.path(), &store, &roles_for_service_accounts).await;
+    has(&asked[0], &["POST /sts?", "Action=AssumeRoleWithWebIdentity", "role%2Fbackups", TOKEN]);
+    let used = ["GET /backups?", "Credential=temporary/", "/eu-central-1/s3/", "x-amz-security-token: session"];
+    has(&asked[1], &used);
+
+    let pod_identity = [
+        region,
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", format!("{plain}/v1/credentials")),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token),
+    ];
+    let asked = cloud.list(folder.path(), &store, &pod_identity).await;
+    has(&asked[0], &["GET /v1/credentials", &format!("authorization: {TOKEN}")]);
+    has(&asked[1], &used);
+}
+
+#[tokio::test]
+async fn google_is_asked_for_the_identity_of_the_pods_service_account() {
+    let folder = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(folder.path()).await;
+    let base = format!("--store-option=google_base_url=https://{}", cloud.port.address());
+    let store = ["--store=gs://backups/ns/sample".to_owned(), base];
+    let server = ["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, cloud.port.address().to_string()));
+    let asked = cloud.list(folder.path(), &store, &server).await;
+    has(&asked[0], &["GET /computeMetadata/v1/instance/service-accounts/default/token", "metadata-flavor: Google"]);
+    has(&asked[1], &["GET /backups?", "authorization: Bearer temporary"]);
+}
+
+/// The authority's address ends with a slash, as in the variable that Azure adds.
+#[tokio::test]
+async fn azure_exchanges_the_pods_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(folder.path()).await;
+    let secured = format!("https://{}", cloud.port.address());
+    let token = folder.path().join("azure-identity-token");
+    std::fs::write(&token, TOKEN).unwrap();
+    let store = [
+        "--store=az://backups/ns/sample".to_owned(),
+        "--store-option=azure_storage_account_name=account".to_owned(),
+        format!("--store-option=azure_storage_endpoint={secured}"),
+    ];
+    let variables = [
+        ("AZURE_CLIENT_ID", "client".to_owned()),
+        ("AZURE_TENANT_ID", "tenant".to_owned()),
+        ("AZURE_FEDERATED_TOKEN_FILE", token.display().to_string()),
+        ("AZURE_AUTHORITY_HOST", format!("{secured}/")),
+    ];
+    let asked = cloud.list(folder.path(), &store, &variables).await;
+    has(&asked[0], &["POST /tenant/oauth2/v2.0/token", "client_id=client", &format!("client_assertion={TOKEN}")]);
+    has(&asked[1], &["GET /backups?", "restype=container", "authorization: Bearer temporary"]);
+}
+
+/// Nothing listens at the store's own address.
+#[tokio::test]
+async fn a_store_is_reached_through_a_proxy() {
+    let folder = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(folder.path()).await;
+    let elsewhere = Port::reserve().unwrap();
+    let store = [
+        "--store=s3://backups/ns/sample".to_owned(),
+        format!("--store-option=aws_endpoint={}", elsewhere.url()),
+        "--store-option=aws_allow_http=true".to_owned(),
+    ];
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "user".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "not-a-secret".to_owned()),
+        ("NO_PROXY", String::new()),
+    ];
+    let asked = cloud.list(folder.path(), &store, &variables).await;
+    has(&asked[0], &[&format!("GET {}/backups?", elsewhere.url())]);
+}
+
+#[tokio::test]
+async fn variables_set_the_options_of_the_http_client() {
+    let folder = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(folder.path()).await;
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "user".to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", "not-a-secret".to_owned()),
+        ("AWS_ENDPOINT", cloud.port.url()),
+        ("AWS_ALLOW_HTTP", "true".to_owned()),
+    ];
+    for store in ["s3://backups/ns/sample", "s3://backups//ns//sample/"] {
+        let asked = cloud.list(folder.path(), &[format!("--store={store}")], &variables).await;
+        has(&asked[0], &["GET /backups?", "prefix=ns%2Fsample%2Fbackups%2F"]);
+    }
+}

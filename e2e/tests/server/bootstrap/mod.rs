@@ -1,0 +1,5 @@
+//! Tests how the members of a new cluster find each other.
+
+pub(crate) mod discovery;
+pub(crate) mod discovery_url;
+pub(crate) mod dns;

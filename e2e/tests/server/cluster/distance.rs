@@ -1,0 +1,149 @@
+//! Members that are far apart. They must keep their leader, answer every call, and give new members their vote.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_client::{EventType, PutOptions, WatchOptions};
+use futures::future::join_all;
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::link::Link;
+use quorate_e2e::member::Member;
+use quorate_e2e::wait::{self, Look};
+
+use crate::recovery::damage::{put_many, until_vote};
+
+const LIMIT: Duration = Duration::from_secs(30);
+/// Bandwidth to a member that catches up slowly. It needs 40 s for the values that [`with_a_slow_newcomer`] writes.
+pub const SLOW_BYTES_PER_SECOND: u64 = 200_000;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_130_ms_apart_work_with_default_flags() {
+    work_without_elections(130, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_300_ms_apart_work_with_default_flags() {
+    work_without_elections(300, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_300_ms_apart_work_with_tuned_flags() {
+    work_without_elections(300, &["--heartbeat-interval=300", "--election-timeout=3000"]).await;
+}
+
+async fn work_without_elections(round_trip_ms: u64, flags: &[&str]) {
+    let builder = flags.iter().fold(Cluster::builder(Flavour::under_test(), 3), |builder, flag| builder.flag(*flag));
+    let mut cluster = builder.prepare().unwrap();
+    let links = cluster.link_all().await.unwrap();
+    links.iter().for_each(|link| link.delay(Duration::from_millis(round_trip_ms / 2)));
+    cluster.launch_all().await.unwrap();
+    let leader = &cluster.members()[cluster.leader().await.unwrap()];
+    let term = leader.status().await.unwrap().raft_term();
+
+    join_all(cluster.members().iter().map(answers_every_kind_of_call)).await;
+    rest_until_a_lease_expires(leader).await;
+    join_all(cluster.members().iter().map(answers_every_kind_of_call)).await;
+    for member in cluster.members() {
+        assert_eq!(member.status().await.unwrap().raft_term(), term, "{} has seen an election", member.name());
+    }
+}
+
+async fn answers_every_kind_of_call(member: &Member) {
+    const TTL_SECONDS: i64 = 60;
+    let mut client = member.client().await.unwrap();
+    let lease = client.lease_grant(TTL_SECONDS, None).await.unwrap().id();
+    client.put(member.name(), lease.to_string(), None).await.unwrap();
+    let found = client.get(member.name(), None).await.unwrap();
+    assert_eq!(found.kvs()[0].value_str().unwrap(), lease.to_string());
+    let (mut keeper, mut renewals) = client.lease_keep_alive(lease).await.unwrap();
+    keeper.keep_alive().await.unwrap();
+    let renewed = tokio::time::timeout(LIMIT, renewals.message()).await.unwrap().unwrap().unwrap();
+    assert_eq!(renewed.ttl(), TTL_SECONDS);
+}
+
+/// Leaves the cluster with nothing but heartbeats for longer than an election timeout. Answers to writes would hide lost heartbeats.
+async fn rest_until_a_lease_expires(member: &Member) {
+    let mut client = member.client().await.unwrap();
+    let lease = client.lease_grant(4, None).await.unwrap().id();
+    let put = client.put("leased", "", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+    let later = WatchOptions::new().with_start_revision(put.header().unwrap().revision() + 1);
+    let mut watch = client.watch("leased", Some(later)).await.unwrap();
+    let expiry = async {
+        loop {
+            if let Some(event) = watch.message().await.unwrap().unwrap().events().first() {
+                return event.event_type();
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(LIMIT, expiry).await.unwrap(), EventType::Delete);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_added_130_ms_away_gets_its_vote() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    let link = cluster.link(2).await.unwrap();
+    link.delay(Duration::from_millis(65));
+    cluster.launch_first(2).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    cluster.add(2).await.unwrap();
+    cluster.launch(2).unwrap();
+    cluster.member(2).ready().await.unwrap();
+    until_vote(&mut cluster, 2, &BTreeSet::new()).await;
+
+    cluster.member(1 - leader).kill().unwrap();
+    put_many(&cluster, leader, 0, 3).await;
+    put_many(&cluster, 2, 3, 3).await;
+}
+
+/// Returns a cluster of three with a fourth member that has started and still receives its data, the index of the leader, and the
+/// throttled link to the new member.
+pub async fn with_a_slow_newcomer() -> (Cluster, usize, Link) {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 4).prepare().unwrap();
+    let link = cluster.link(3).await.unwrap();
+    link.throttle(Some(SLOW_BYTES_PER_SECOND));
+    cluster.launch_first(3).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let mut client = cluster.members()[leader].client().await.unwrap();
+    // Random values can't be compressed.
+    let value: Vec<u8> = rand::random_iter().take(100_000).collect();
+    for key in 0..80 {
+        client.put(format!("large {key}"), value.clone(), None).await.unwrap();
+    }
+    cluster.add(3).await.unwrap();
+    cluster.launch(3).unwrap();
+    (cluster, leader, link)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_waits_for_its_vote_shows_in_metrics_log_and_status() {
+    const WAITS: &str = "waits for its vote";
+    let (mut cluster, leader, link) = with_a_slow_newcomer().await;
+    for member in cluster.members() {
+        until_waiting_voters(member, 1).await;
+    }
+    cluster.member(leader).running().unwrap().logs("a member waits for its vote").await.unwrap();
+    let newcomer = &cluster.members()[3];
+    let status = newcomer.status().await.unwrap();
+    assert!(status.errors().iter().any(|error| error.contains(WAITS)), "{status:?}");
+
+    link.throttle(None);
+    for member in cluster.members() {
+        until_waiting_voters(member, 0).await;
+    }
+    let status = newcomer.status().await.unwrap();
+    assert!(status.errors().is_empty(), "{status:?}");
+}
+
+async fn until_waiting_voters(member: &Member, count: usize) {
+    wait::until(&format!("{count} waiting voters in the metrics of {}", member.name()), LIMIT, async || {
+        let metrics = match member.get("/metrics").await {
+            Ok((_, metrics)) => metrics,
+            Err(error) => return Ok(Look::NotYet(error.to_string())),
+        };
+        let gauge = metrics.lines().find_map(|line| line.strip_prefix("quorate_server_waiting_voters "));
+        Ok(if gauge == Some(&count.to_string()) { Look::Yes(()) } else { Look::NotYet(format!("{gauge:?}")) })
+    })
+    .await
+    .unwrap();
+}

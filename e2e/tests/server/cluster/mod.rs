@@ -1,0 +1,220 @@
+//! Kills, pauses and restarts members of a cluster of three while clients use it continuously.
+
+pub(crate) mod crashes;
+pub(crate) mod distance;
+pub(crate) mod hardship;
+pub(crate) mod members;
+pub(crate) mod removal;
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::health;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::history::{Committed, Progress, Traffic, Verdict, check};
+use quorate_e2e::wait::{self, Look};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rustix::process::{Signal, kill_process};
+
+pub const PREFIX: &str = "h/";
+const CLIENTS: usize = 8;
+const KEYS: u32 = 12;
+/// Duration of the fault injection.
+const FAULTS: Duration = Duration::from_secs(25);
+/// Time limit for two of three members to acknowledge calls again.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
+/// Number of calls that must succeed between two faults, so that each fault happens under load.
+const CALLS_BETWEEN_FAULTS: u64 = 200;
+
+pub async fn more_calls(progress: &Progress, after: &str) {
+    let goal = progress.acknowledged() + CALLS_BETWEEN_FAULTS;
+    wait::until(&format!("{CALLS_BETWEEN_FAULTS} calls after {after}"), RECOVERY_LIMIT, async || {
+        let now = progress.acknowledged();
+        Ok(if now >= goal { Look::Yes(()) } else { Look::NotYet(format!("{} to go", goal - now)) })
+    })
+    .await
+    .unwrap();
+}
+
+/// Stops the clients, reads the committed events from every member, and checks the history.
+pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
+    let operations = traffic.stop().await.unwrap();
+    let hashes = cluster.hashes().await.unwrap();
+    let mut histories = Vec::new();
+    for member in cluster.members() {
+        let mut client = member.client().await.unwrap();
+        histories.push(Committed::read(&mut client, PREFIX).await.unwrap());
+    }
+    let verdict = check(&operations, &histories[0]).unwrap_or_else(|violation| panic!("{violation}"));
+    for (member, history) in cluster.members().iter().zip(&histories) {
+        assert!(history.events == histories[0].events, "{} tells another history by watch", member.name());
+    }
+    assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "HashKV differs: {hashes:?}");
+    println!("{verdict:?}");
+    verdict
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killing_members_loses_nothing_and_reads_stay_linearizable() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let seed = rand::random();
+    println!("seed {seed}");
+    let mut random = StdRng::seed_from_u64(seed);
+    let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, seed);
+    let progress = traffic.progress();
+    more_calls(&progress, "the start").await;
+    let start = Instant::now();
+    let mut kills = 0;
+    while start.elapsed() < FAULTS {
+        // Every second time, the leader is killed.
+        let victim = if kills % 2 == 0 { cluster.leader().await.unwrap() } else { random.random_range(0..3) };
+        cluster.member(victim).kill().unwrap();
+        more_calls(&progress, "kill -9 of one member").await;
+        cluster.launch(victim).unwrap();
+        cluster.member(victim).ready().await.unwrap();
+        more_calls(&progress, "its return").await;
+        kills += 1;
+    }
+    let verdict = judge(&cluster, traffic).await;
+    println!("{kills} kills");
+    assert!(verdict.writes > 1000 && verdict.reads > 500, "too little traffic to mean anything: {verdict:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paused_leader_answers_nothing_stale_when_it_wakes() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, rand::random());
+    let progress = traffic.progress();
+    more_calls(&progress, "the start").await;
+    for _ in 0..3 {
+        let leader = cluster.leader().await.unwrap();
+        cluster.member(leader).running().unwrap().pause().unwrap();
+        more_calls(&progress, "SIGSTOP of the leader").await;
+        cluster.member(leader).running().unwrap().resume().unwrap();
+        cluster.member(leader).ready().await.unwrap();
+        more_calls(&progress, "SIGCONT").await;
+    }
+    judge(&cluster, traffic).await;
+}
+
+/// A leader takes no requests while it hands over. etcd's continues after an election timeout; here, the third member takes over.
+#[tokio::test]
+async fn a_cluster_serves_soon_after_a_paused_member_was_chosen_as_its_leader() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let status = cluster.members()[chosen].client().await.unwrap().status().await.unwrap();
+    let (mut client, mut writer) =
+        (cluster.members()[leader].client().await.unwrap(), cluster.members()[third].client().await.unwrap());
+    cluster.member(chosen).running().unwrap().pause().unwrap();
+    client.move_leader(status.header().unwrap().member_id()).await.unwrap_err();
+    writer.put("key", "value", None).await.unwrap();
+    cluster.member(chosen).kill().unwrap();
+}
+
+/// The chosen member has missed a write, so it can't win. The third one is gone, so it needs the vote of the former leader.
+#[tokio::test]
+async fn a_leader_continues_if_no_other_member_can_take_over() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let status = cluster.members()[chosen].client().await.unwrap().status().await.unwrap();
+    let mut client = cluster.members()[leader].client().await.unwrap();
+    cluster.member(chosen).kill().unwrap();
+    client.put("missed", "value", None).await.unwrap();
+    cluster.member(third).kill().unwrap();
+    client.move_leader(status.header().unwrap().member_id()).await.unwrap_err();
+    cluster.launch(chosen).unwrap();
+    cluster.member(chosen).ready().await.unwrap();
+    client.put("after", "value", None).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_member_that_lost_its_quorum_says_that_it_has_no_leader() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    // First the remaining member was the leader, then it was a follower.
+    for leads in [true, false] {
+        let leader = cluster.leader().await.unwrap();
+        let left = if leads { leader } else { (leader + 1) % 3 };
+        for at in (0..3).filter(|at| *at != left) {
+            cluster.member(at).kill().unwrap();
+        }
+        let mut client = cluster.members()[left].client().await.unwrap();
+        wait::until("a member that knows no leader", RECOVERY_LIMIT, async || {
+            let status = client.status().await.unwrap();
+            Ok(match status.leader() {
+                0 => Look::Yes(()),
+                leader => Look::NotYet(format!("leader {leader:x}")),
+            })
+        })
+        .await
+        .unwrap();
+        for at in (0..3).filter(|at| *at != left) {
+            cluster.launch(at).unwrap();
+            cluster.member(at).ready().await.unwrap();
+        }
+        client.put("after", "value", None).await.unwrap();
+    }
+}
+
+/// etcd returns the same error, but only after the full time limit of a request.
+#[tokio::test]
+async fn a_write_that_a_killed_leader_left_undecided_is_answered_by_its_successor() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let follower = &cluster.members()[(leader + 1) % 3];
+    let address: SocketAddr = follower.endpoint().parse().unwrap();
+    let mut client = follower.client().await.unwrap();
+    cluster.member(leader).running().unwrap().pause().unwrap();
+    let write = tokio::spawn(async move { client.put("a", "1", None).await });
+    wait::until("a write on its way", RECOVERY_LIMIT, async || {
+        let (_, metrics) = health::get(address, "/metrics").await?;
+        let is_pending = metrics.lines().any(|line| line == "etcd_server_proposals_pending 1");
+        Ok(if is_pending || write.is_finished() { Look::Yes(()) } else { Look::NotYet("none".into()) })
+    })
+    .await
+    .unwrap();
+    cluster.member(leader).kill().unwrap();
+    // On a slow machine, the follower may have noticed earlier that the leader is silent. Then it has waited for the
+    // new leader, and the write succeeds.
+    if let Err(error) = write.await.unwrap() {
+        assert!(error.to_string().contains("possibly due to previous leader failure"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killing_all_members_at_once_loses_nothing() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
+    let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, rand::random());
+    let progress = traffic.progress();
+    for _ in 0..3 {
+        more_calls(&progress, "the start of all members").await;
+        cluster.kill_all().unwrap();
+        cluster.launch_all().await.unwrap();
+    }
+    more_calls(&progress, "the last start").await;
+    judge(&cluster, traffic).await;
+}
+
+#[tokio::test]
+async fn signals_that_a_program_in_go_ignores_end_no_member() {
+    let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
+    let pid = cluster.member(0).running().unwrap().pid();
+    for signal in [Signal::USR1, Signal::USR2, Signal::ALARM, Signal::VTALARM, Signal::PROF, Signal::IO, Signal::POWER]
+    {
+        kill_process(pid, signal).unwrap();
+    }
+    cluster.client().await.unwrap().put("key", "value", None).await.unwrap();
+    cluster.member(0).running().unwrap().must_run().unwrap();
+}
+
+#[tokio::test]
+async fn a_member_serves_with_as_many_threads_as_gomaxprocs_says() {
+    let mut cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
+    cluster.member(0).environment("GOMAXPROCS", "3");
+    cluster.launch_all().await.unwrap();
+    let log = cluster.member(0).running().unwrap().log();
+    assert!(log.contains(r#""max-cpu-set":3,"#), "{log}");
+}

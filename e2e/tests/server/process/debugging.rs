@@ -1,0 +1,108 @@
+//! Profiles of a running member that Go's tool can read, and changes of its log level.
+
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::time::Duration;
+
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::gateway::Gateway;
+use quorate_e2e::client::health;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::wait::{self, Look};
+use tokio::process::Command;
+
+const LIMIT: Duration = Duration::from_secs(20);
+
+async fn member(flag: &str) -> (Cluster, SocketAddr) {
+    let cluster = Cluster::builder(Flavour::under_test(), 1).flag(flag).start().await.unwrap();
+    let address = cluster.members()[0].endpoint().parse().unwrap();
+    (cluster, address)
+}
+
+/// Sends a request and returns the status code and body.
+async fn ask(address: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+    let answer = Gateway::new(&address.to_string()).ask(method, path, body.to_owned()).await.unwrap();
+    (answer.code, answer.body)
+}
+
+/// Writes until the task is aborted, so that there is something to profile.
+fn writer(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
+    let endpoint = cluster.endpoints();
+    tokio::spawn(async move {
+        let mut client = quorate_e2e::member::connect(&endpoint).await.unwrap();
+        loop {
+            client.put("key", "value", None).await.unwrap();
+        }
+    })
+}
+
+#[tokio::test]
+async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
+    // Go builds the tool when it is first used, which takes longer than any profile.
+    let tool = Command::new("go").args(["tool", "-n", "pprof"]).kill_on_drop(true).output().await.unwrap();
+    let tool = String::from_utf8(tool.stdout).unwrap();
+    let (cluster, address) = member("--enable-pprof").await;
+    // With many writers, the profile has enough samples even on a busy machine.
+    let writers: Vec<_> = (0..16).map(|_| writer(&cluster)).collect();
+    // Every thread of our server has this function on its stack, regardless of inlining. If the tool can't find the
+    // names of functions, it doesn't show this one either.
+    let function =
+        if Flavour::under_test() == Flavour::Upstream { "etcdserver" } else { "__rust_begin_short_backtrace" };
+    for (profile, kind) in [("profile?seconds=5", "Type: cpu"), ("heap?seconds=5", "Type: inuse_space")] {
+        let url = format!("http://{address}/debug/pprof/{profile}");
+        let read = Command::new(tool.trim())
+            .args(["-top", "-cum", "-nodecount=500", "-timeout=60", &url])
+            .env("PPROF_TMPDIR", cluster.folder())
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .output();
+        let output = tokio::time::timeout(Duration::from_secs(120), read).await.unwrap().unwrap();
+        let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{text}{errors}");
+        assert!(text.contains(function) && text.contains(kind) && text.contains("Duration: 5"), "{text}{errors}");
+        assert!(!text.contains("perf_signal_handler"), "{text}");
+    }
+    writers.iter().for_each(tokio::task::JoinHandle::abort);
+}
+
+#[tokio::test]
+async fn one_profile_is_taken_at_a_time_and_ends_when_its_client_disconnects() {
+    let (_cluster, address) = member("--enable-pprof").await;
+    // Either request may arrive first. The answer to the other one comes long before the end of the profile, and ends both connections.
+    let long = || ask(address, "GET", "/debug/pprof/profile?seconds=60", "");
+    let (code, body) = tokio::select! {
+        answer = long() => answer,
+        answer = long() => answer,
+    };
+    assert!(code == 500 && body.contains("cpu profiling already in use"), "{code} {body}");
+    wait::until("a profile", LIMIT, async || {
+        let (code, body) = ask(address, "GET", "/debug/pprof/profile?seconds=1", "").await;
+        Ok(if code == 200 { Look::Yes(()) } else { Look::NotYet(body) })
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn profiles_are_served_with_their_flag_or_with_log_level_debug() {
+    for (flag, code) in [("--log-level=info", 404), ("--enable-pprof", 200), ("--log-level=debug", 200)] {
+        let (_cluster, address) = member(flag).await;
+        assert_eq!(health::get(address, "/debug/pprof/").await.unwrap().0, code, "{flag}");
+        assert_eq!(health::get(address, "/debug/pprof/cmdline").await.unwrap().0, code, "{flag}");
+    }
+}
+
+#[tokio::test]
+async fn the_level_of_the_log_is_changed_while_the_member_runs() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--enable-pprof").start().await.unwrap();
+    let address = cluster.members()[0].endpoint().parse().unwrap();
+    let path = "/config/local/log";
+    assert_eq!(ask(address, "GET", path, "").await, (200, r#"{"Level":"INFO"}"#.to_owned()));
+    assert_eq!(ask(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await, (204, String::new()));
+    assert_eq!(ask(address, "GET", path, "").await, (200, r#"{"Level":"DEBUG"}"#.to_owned()));
+    cluster.member(0).running().unwrap().logs("the level of the log changes").await.unwrap();
+    assert_eq!(ask(address, "PUT", path, r#"{"Level":"LOUD"}"#).await.0, 400);
+
+    let (_other, address) = member("--log-level=info").await;
+    assert_eq!(ask(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await.0, 404);
+}

@@ -1,0 +1,312 @@
+//! Members whose data differs although they have applied the same entries. The difference must be found before a member serves, by periodic
+//! checks, and by the hashes of compactions.
+
+use std::path::Path;
+use std::time::Duration;
+
+use etcd_client::{AlarmAction, AlarmType, Client, Compare, CompareOp, Error as ClientError, Txn, TxnOp};
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::client::health;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::history::Traffic;
+use quorate_e2e::wait::{self, Look};
+
+use crate::recovery::damage;
+
+const KEYS: usize = 20;
+/// Time limit of several intervals of the tested checks.
+const LIMIT: Duration = Duration::from_secs(30);
+const INITIAL: &str = "--feature-gates=InitialCorruptCheck=true";
+const PERIODIC: &str = "--corrupt-check-time=1s";
+const COMPACTIONS: [&str; 2] = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
+
+/// Saves a snapshot of a cluster in which one key has this value. All other keys are always the same.
+async fn snapshot(value: &str, file: &Path) {
+    let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for n in 0..KEYS {
+        client.put(format!("key {n}"), "the same", None).await.unwrap();
+    }
+    client.put("key", value, None).await.unwrap();
+    let ctl = Ctl::etcdctl(Flavour::under_test(), &cluster.endpoints()).unwrap();
+    ctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
+}
+
+/// Returns a cluster that isn't started yet. The data folders of its members differ in the value of one key, which the log can't repair.
+async fn differing(values: [&str; 3], flags: &[&str]) -> Cluster {
+    let builder = flags.iter().fold(Cluster::builder(Flavour::under_test(), 3), |builder, flag| builder.flag(*flag));
+    let cluster = builder.prepare().unwrap();
+    for (member, value) in cluster.members().iter().zip(values) {
+        let file = cluster.folder().join(format!("{value}.db"));
+        if !file.is_file() {
+            snapshot(value, &file).await;
+        }
+        let (data_dir, peer_url) = (member.data_dir(), member.peer_url());
+        let arguments = [
+            "snapshot",
+            "restore",
+            file.to_str().unwrap(),
+            "--name",
+            member.name(),
+            "--data-dir",
+            data_dir.to_str().unwrap(),
+            "--initial-cluster",
+            cluster.initial_cluster(),
+            "--initial-advertise-peer-urls",
+            &peer_url,
+        ];
+        let utl = Ctl::etcdutl(Flavour::under_test()).unwrap();
+        utl.run(&arguments).await.unwrap().success().unwrap();
+    }
+    cluster
+}
+
+/// Starts all members. Doesn't wait until they are healthy, because an alarm may be raised before that.
+async fn launch_differing(cluster: &mut Cluster) {
+    for at in 0..cluster.members().len() {
+        cluster.launch(at).unwrap();
+    }
+    for at in 0..cluster.members().len() {
+        until_logged(cluster, at, "ready to serve client requests", 1).await;
+    }
+}
+
+async fn corrupted(client: &mut Client) -> Vec<u64> {
+    let alarms = client.alarm(AlarmAction::Get, AlarmType::Corrupt, None).await.unwrap();
+    alarms.alarms().iter().map(|alarm| alarm.member_id()).collect()
+}
+
+async fn member_id(cluster: &Cluster, at: usize) -> u64 {
+    let status = cluster.members()[at].client().await.unwrap().status().await.unwrap();
+    status.header().unwrap().member_id()
+}
+
+async fn until_alarmed(cluster: &Cluster, at: usize) -> Vec<u64> {
+    let mut client = cluster.members()[at].client().await.unwrap();
+    wait::until("a CORRUPT alarm", LIMIT, async || {
+        let found = corrupted(&mut client).await;
+        Ok(if found.is_empty() { Look::NotYet("none".to_owned()) } else { Look::Yes(found) })
+    })
+    .await
+    .unwrap()
+}
+
+async fn until_logged(cluster: &mut Cluster, at: usize, text: &str, times: usize) {
+    wait::until(&format!("{times} times {text:?}"), LIMIT, async || {
+        let count = cluster.member(at).running()?.log().matches(text).count();
+        Ok(if count >= times { Look::Yes(()) } else { Look::NotYet(format!("{count} times")) })
+    })
+    .await
+    .unwrap();
+}
+
+fn is_refused(outcome: Result<impl Sized, ClientError>) -> bool {
+    match outcome {
+        Err(ClientError::GRpcStatus(status)) => status.message() == "etcdserver: corrupt cluster",
+        _ => false,
+    }
+}
+
+#[tokio::test]
+async fn a_member_with_different_data_serves_only_after_the_others_have_replaced_it() {
+    let mut cluster = differing(["a", "a", "b"], &[INITIAL]).await;
+    for at in [0, 1] {
+        cluster.launch(at).unwrap();
+    }
+    for at in [0, 1] {
+        cluster.member(at).ready().await.unwrap();
+    }
+    cluster.launch(2).unwrap();
+    cluster.member(2).ready().await.unwrap();
+    let log = cluster.member(2).running().unwrap().log();
+    let (before, after) = log.split_once("found data inconsistency with peers").unwrap();
+    assert!(!before.contains("ready to serve client requests") && after.contains("it takes no part until"), "{log}");
+    cluster.must_agree().await.unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    client.put("after", "", None).await.unwrap();
+    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+}
+
+/// In upstream's cluster, every member that finds a difference ends.
+#[tokio::test]
+async fn a_member_that_agrees_with_the_majority_serves_beside_one_that_differs() {
+    let mut cluster = differing(["a", "a", "b"], &[]).await;
+    for at in [0, 1] {
+        cluster.member(at).flag(INITIAL);
+    }
+    cluster.launch_all().await.unwrap();
+    for at in [0, 1] {
+        until_logged(&mut cluster, at, "found hash mismatch", 1).await;
+        cluster.member(at).running().unwrap().must_run().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_starts_first_compares_with_the_others_when_they_come() {
+    let mut cluster = differing(["b", "a", "a"], &[INITIAL]).await;
+    // Two members have different data, and there is no third one to decide which is right.
+    cluster.member(0).flag("--feature-gates=InitialCorruptCheck=false");
+    for at in [0, 1] {
+        cluster.launch(at).unwrap();
+    }
+    let status = cluster.member(1).running().unwrap().end().await.unwrap();
+    assert_eq!(status.code(), Some(1));
+    let log = cluster.member(1).running().unwrap().log();
+    assert!(log.contains("no more than half of the members agree"), "{log}");
+
+    // Two members with the same data serve. They compare their data with the third member when it starts.
+    let mut cluster = differing(["a", "a", "b"], &[INITIAL]).await;
+    for at in [0, 1] {
+        cluster.launch(at).unwrap();
+    }
+    for at in [0, 1] {
+        cluster.member(at).ready().await.unwrap();
+        until_logged(&mut cluster, at, "it could not compare with every member", 1).await;
+    }
+    cluster.member(2).flag("--feature-gates=InitialCorruptCheck=false");
+    cluster.launch(2).unwrap();
+    for at in [0, 1] {
+        until_logged(&mut cluster, at, "found hash mismatch", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn the_alarm_names_the_member_that_differs_and_all_members_refuse_calls_about_keys() {
+    let mut cluster = differing(["a", "b", "a"], &[PERIODIC]).await;
+    launch_differing(&mut cluster).await;
+    let differing = member_id(&cluster, 1).await;
+    assert_eq!(until_alarmed(&cluster, 0).await, [differing]);
+    for member in cluster.members() {
+        let mut client = member.client().await.unwrap();
+        assert!(is_refused(client.put("key", "value", None).await));
+        assert!(is_refused(client.lease_grant(60, None).await));
+        let (code, body) = health::get(member.endpoint().parse().unwrap(), "/readyz").await.unwrap();
+        assert_eq!(code, 503);
+        assert!(body.contains("[-]data_corruption failed: alarm activated: CORRUPT"), "{body}");
+    }
+    // The remaining members have the same data.
+    cluster.member(1).kill().unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let mut client = cluster.members()[leader].client().await.unwrap();
+    let ctl = Ctl::etcdctl(Flavour::under_test(), &[cluster.members()[leader].endpoint()]).unwrap();
+    wait::until("keys that are served again", LIMIT, async || {
+        // The alarm is disarmed repeatedly, because a comparison that is already running may raise it again.
+        ctl.run(&["alarm", "disarm"]).await?.success()?;
+        let outcome = client.put("key", "value", None).await;
+        Ok(outcome.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
+    })
+    .await
+    .unwrap();
+    let log = cluster.member(leader).running().unwrap().log();
+    let before = log.matches("finished peer corruption check").count();
+    until_logged(&mut cluster, leader, "finished peer corruption check", before + 2).await;
+    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+}
+
+#[tokio::test]
+async fn without_a_majority_the_alarm_names_no_member() {
+    let mut cluster = differing(["a", "b", "c"], &[PERIODIC]).await;
+    launch_differing(&mut cluster).await;
+    assert_eq!(until_alarmed(&cluster, 0).await, [0]);
+}
+
+#[tokio::test]
+async fn a_member_that_writes_different_rows_for_an_entry_is_found_at_once() {
+    let mut cluster = differing(["a", "a", "b"], &[]).await;
+    cluster.launch_all().await.unwrap();
+    let before = damage::ids(&cluster).await;
+    let mut client = cluster.members()[0].client().await.unwrap();
+    let written = |value: &str| vec![TxnOp::put("written", value, None)];
+    let depends = Txn::new().when([Compare::value("key", CompareOp::Equal, "a")]);
+    // The members have been restored from snapshots, so they take over the leader's sum with its first heartbeat. Only differences after
+    // that are found, so the transaction is repeated.
+    wait::until("different sums", LIMIT, async || {
+        // The member with different data may be the leader. When it ends, the transaction gets no answer.
+        let _ = client.txn(depends.clone().and_then(written("a")).or_else(written("b"))).await;
+        let log = cluster.member(2).running()?.log();
+        let is_found = log.contains("found data inconsistency with peers");
+        Ok(if is_found { Look::Yes(()) } else { Look::NotYet("the same sums".to_owned()) })
+    })
+    .await
+    .unwrap();
+    damage::comes_back_as_new(&mut cluster, 2, &before).await;
+}
+
+#[tokio::test]
+async fn the_stored_hashes_of_a_compaction_show_which_member_differs() {
+    let mut cluster = differing(["a", "a", "b"], &COMPACTIONS).await;
+    cluster.launch_all().await.unwrap();
+    let differing = member_id(&cluster, 2).await;
+    let mut client = cluster.client().await.unwrap();
+    let revision = client.put("key", "the same", None).await.unwrap().header().unwrap().revision();
+    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+    // The compaction removes the rows that differ. Only the hashes that the members have stored for the compaction still show the
+    // difference.
+    client.compact(revision, None).await.unwrap();
+    assert_eq!(until_alarmed(&cluster, 0).await, [differing]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn equal_members_raise_no_alarm_during_kills_and_compactions() {
+    let mut builder = Cluster::builder(Flavour::under_test(), 3).flag(PERIODIC).flag(COMPACTIONS[1]);
+    builder = builder.flag("--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true");
+    let mut cluster = builder.start().await.unwrap();
+    let traffic = Traffic::start(&cluster.endpoints(), "load/", 4, 12, rand::random());
+    let progress = traffic.progress();
+    for round in 0..6 {
+        let goal = progress.acknowledged() + 100;
+        wait::until("calls between two kills", LIMIT, async || {
+            let now = progress.acknowledged();
+            Ok(if now >= goal { Look::Yes(()) } else { Look::NotYet(format!("{} to go", goal - now)) })
+        })
+        .await
+        .unwrap();
+        let leader = cluster.leader().await.unwrap();
+        let mut client = cluster.members()[leader].client().await.unwrap();
+        let revision = client.status().await.unwrap().header().unwrap().revision();
+        client.compact(revision - 10, None).await.unwrap();
+        // The check runs while all members are up, and again while one is down.
+        until_logged(&mut cluster, leader, "finished peer corruption check", 1).await;
+        let victim = if round % 2 == 0 { leader } else { (leader + 1) % 3 };
+        cluster.member(victim).kill().unwrap();
+        let leader = cluster.leader().await.unwrap();
+        until_logged(&mut cluster, leader, "finished peer corruption check", 1).await;
+        cluster.launch(victim).unwrap();
+        cluster.member(victim).ready().await.unwrap();
+        assert_eq!(corrupted(&mut cluster.client().await.unwrap()).await, Vec::<u64>::new());
+    }
+    drop(traffic.stop().await.unwrap());
+    let mut client = cluster.client().await.unwrap();
+    let revision = client.status().await.unwrap().header().unwrap().revision();
+    client.compact(revision, None).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    until_logged(&mut cluster, leader, "finished compaction hash check", 1).await;
+    assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
+    cluster.must_agree().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_members_port_hashes_for_tools() {
+    let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for n in 0..KEYS {
+        client.put(format!("key {n}"), "value", None).await.unwrap();
+    }
+    let expected = client.hash_kv(10).await.unwrap().hash();
+    let address = cluster.members()[0].peer_url().trim_start_matches("http://").parse().unwrap();
+    let ask = async |body: &str| health::get_with(address, "/members/hashkv", body).await.unwrap();
+    let (code, body) = ask(r#"{"revision":10}"#).await;
+    let expected =
+        format!(r#"{{"header":{{"revision":21}},"hash":{expected},"compact_revision":-1,"hash_revision":10}}"#);
+    assert_eq!((code, body.trim_end()), (200, expected.as_str()));
+    client.compact(15, None).await.unwrap();
+    for (asked, expected) in [
+        (r#"{"revision":10}"#, "mvcc: required revision has been compacted\n"),
+        (r#"{"revision":22}"#, "mvcc: required revision is a future revision\n"),
+        (r#"{"revision":"10"}"#, "error unmarshalling request\n"),
+        ("", "error unmarshalling request\n"),
+    ] {
+        assert_eq!(ask(asked).await, (400, expected.to_owned()), "{asked}");
+    }
+}

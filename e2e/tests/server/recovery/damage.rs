@@ -1,0 +1,369 @@
+//! Data folders that have lost a part, or that belong to another cluster. A member must never continue with less data than it has
+//! acknowledged. If the others have the missing data, it returns as a new member. If it is alone, it refuses to start.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use etcd_client::{Client, GetOptions};
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::health;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::member::Member;
+use quorate_e2e::wait::{self, Look};
+
+use crate::recovery::refusals;
+
+pub const END_LIMIT: Duration = Duration::from_secs(20);
+
+pub async fn put_many(cluster: &Cluster, at: usize, from: u32, count: u32) {
+    let mut client = cluster.members()[at].client().await.unwrap();
+    for key in from..from + count {
+        client.put(format!("key {key}"), "value", None).await.unwrap();
+    }
+}
+
+/// Waits until a member that must refuse to start has ended, and returns its log.
+pub async fn refusal(cluster: &mut Cluster, at: usize) -> String {
+    refusal_of(cluster.member(at)).await
+}
+
+pub async fn refusal_of(member: &mut Member) -> String {
+    let status = wait::until("the end of a member that refuses", END_LIMIT, async || {
+        Ok(member.running()?.ended()?.map_or_else(|| Look::NotYet("it runs".to_owned()), Look::Yes))
+    })
+    .await
+    .unwrap();
+    assert_eq!(status.code(), Some(1));
+    member.running().unwrap().log()
+}
+
+/// Replaces the folder `to` with a copy of `from`.
+pub fn copy(from: &Path, to: &Path) {
+    let _ = std::fs::remove_dir_all(to);
+    let status = std::process::Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
+    assert!(status.success());
+}
+
+/// Copies a member's data folder between two of its runs, as backups do.
+pub async fn copy_between_runs(cluster: &mut Cluster, at: usize) -> PathBuf {
+    cluster.member(at).terminate().await.unwrap();
+    let older = cluster.folder().join("older");
+    copy(&cluster.members()[at].data_dir(), &older);
+    cluster.launch(at).unwrap();
+    cluster.member(at).ready().await.unwrap();
+    older
+}
+
+/// Replaces a member's data folder with the older copy.
+pub fn put_back(older: &Path, folder: &Path) {
+    let _ = std::fs::remove_dir_all(folder);
+    std::fs::rename(older, folder).unwrap();
+}
+
+/// Returns the number of keys that [`put_many`] has written.
+pub async fn count(client: &mut Client) -> i64 {
+    let all = GetOptions::new().with_prefix().with_count_only();
+    client.get("key ", Some(all)).await.unwrap().count()
+}
+
+#[tokio::test]
+async fn a_store_without_its_log_is_refused() {
+    // A store that was flushed, and one that is still empty.
+    for was_stopped in [true, false] {
+        let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+        put_many(&cluster, 0, 0, 10).await;
+        match was_stopped {
+            true => drop(cluster.member(0).terminate().await.unwrap()),
+            false => cluster.member(0).kill().unwrap(),
+        }
+        std::fs::remove_dir_all(cluster.members()[0].data_dir().join("member/wal")).unwrap();
+        cluster.launch(0).unwrap();
+        let said = refusal(&mut cluster, 0).await;
+        refusals::check(&said, "a part of the data folder is gone");
+        assert!(said.contains("member/wal"), "{said}");
+        if was_stopped {
+            assert_eq!(forced(&mut cluster).await, 10);
+        } else {
+            // There is nothing to continue with.
+            cluster.member(0).flag("--force-new-cluster");
+            cluster.launch(0).unwrap();
+            refusals::check(&refusal(&mut cluster, 0).await, "--force-new-cluster is refused");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_began_with_another_token_waits_and_says_why() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
+    cluster.member(2).flag("--initial-cluster-token=another");
+    for at in 0..3 {
+        cluster.launch(at).unwrap();
+    }
+    for at in 0..2 {
+        cluster.member(at).ready().await.unwrap();
+    }
+    let stranger = cluster.member(2).running().unwrap();
+    stranger.logs("waiting for the other members").await.unwrap();
+    assert!(stranger.log().contains("first started with another --initial-cluster or"));
+    put_many(&cluster, 0, 0, 10).await;
+    cluster.member(2).running().unwrap().must_run().unwrap();
+}
+
+#[tokio::test]
+async fn a_copy_of_a_running_members_folder_is_refused() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let copied = copy_between_runs(&mut cluster, 2).await;
+    let mut copy = Member::prepare(Flavour::Quorate, "copy", cluster.folder()).unwrap();
+    put_back(&copied, &copy.data_dir());
+    copy.start("").unwrap();
+    let said = refusal_of(&mut copy).await;
+    refusals::check(&said, "is running already, and");
+    assert!(said.contains("copy.etcd is a copy"), "{said}");
+    put_many(&cluster, 2, 0, 10).await;
+}
+
+#[tokio::test]
+async fn a_truncated_log_is_refused() {
+    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    put_many(&cluster, 0, 0, 50).await;
+    cluster.member(0).kill().unwrap();
+    let segment = newest_segment(&cluster, 0);
+    std::fs::OpenOptions::new().write(true).open(&segment).unwrap().set_len(4096).unwrap();
+    cluster.launch(0).unwrap();
+    let said = refusal(&mut cluster, 0).await;
+    assert!(said.contains("it has 4096 bytes, but was created with") && said.contains(".wal"), "{said}");
+}
+
+#[tokio::test]
+async fn after_an_orderly_stop_a_truncated_log_costs_no_data_if_the_member_may_continue() {
+    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    put_many(&cluster, 0, 0, 50).await;
+    cluster.member(0).terminate().await.unwrap();
+    let segment = newest_segment(&cluster, 0);
+    std::fs::OpenOptions::new().write(true).open(&segment).unwrap().set_len(4096).unwrap();
+    cluster.launch(0).unwrap();
+    refusals::check(&refusal(&mut cluster, 0).await, "can't be used, because it is damaged or incomplete");
+    assert_eq!(forced(&mut cluster).await, 50);
+    let kept = segment.parent().unwrap().join("damaged").join(segment.file_name().unwrap());
+    assert_eq!(kept.metadata().unwrap().len(), 4096);
+}
+
+/// Such a member has forgotten its votes, and the others would still count them.
+#[tokio::test]
+async fn a_member_without_its_log_does_not_continue_alone_while_the_others_run() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let before = ids(&cluster).await;
+    put_many(&cluster, 0, 0, 50).await;
+    cluster.member(2).terminate().await.unwrap();
+    std::fs::remove_dir_all(cluster.members()[2].data_dir().join("member/wal")).unwrap();
+    cluster.member(2).flag("--force-new-cluster");
+    cluster.launch(2).unwrap();
+    refusals::check(&refusal(&mut cluster, 2).await, "--force-new-cluster is refused");
+    cluster.member(2).flag("--force-new-cluster=false");
+    cluster.launch(2).unwrap();
+    comes_back_as_new(&mut cluster, 2, &before).await;
+}
+
+/// The store may be empty too, because it was never flushed. Most people leave out `--initial-cluster` after the first start.
+#[tokio::test]
+async fn a_member_without_its_log_finds_the_others_without_a_list() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let before = ids(&cluster).await;
+    put_many(&cluster, 0, 0, 50).await;
+    cluster.member(2).kill().unwrap();
+    std::fs::remove_dir_all(cluster.members()[2].data_dir().join("member/wal")).unwrap();
+    cluster.member(2).start("").unwrap();
+    comes_back_as_new(&mut cluster, 2, &before).await;
+}
+
+/// Starts a single member with `--force-new-cluster`, and then again without it, as docs/recovery.md says. Returns the number of keys that
+/// are left.
+async fn forced(cluster: &mut Cluster) -> i64 {
+    let mut found = Vec::new();
+    for flag in ["--force-new-cluster", "--force-new-cluster=false"] {
+        cluster.member(0).flag(flag);
+        cluster.launch(0).unwrap();
+        cluster.member(0).ready().await.unwrap();
+        found.push(count(&mut cluster.client().await.unwrap()).await);
+        cluster.member(0).terminate().await.unwrap();
+    }
+    assert_eq!(found[0], found[1]);
+    found[0]
+}
+
+/// Returns the newest segment of a member's log.
+pub fn newest_segment(cluster: &Cluster, at: usize) -> PathBuf {
+    let files = std::fs::read_dir(cluster.members()[at].data_dir().join("member/wal")).unwrap();
+    let files = files.map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "wal")).max().unwrap()
+}
+
+/// Overwrites the last bytes of a file with zeros. A disk that has lost its last writes leaves the file in this state.
+pub fn lose_end(path: &Path, bytes: usize) {
+    let content = std::fs::read(path).unwrap();
+    let used = content.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+    let start = used.saturating_sub(bytes).next_multiple_of(512);
+    let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(&vec![0; used - start], start as u64).unwrap();
+}
+
+pub async fn ids(cluster: &Cluster) -> BTreeSet<u64> {
+    let listed = cluster.client().await.unwrap().member_list().await.unwrap();
+    listed.members().iter().map(etcd_client::Member::id).collect()
+}
+
+/// Waits until a member that was started has the same data as the others, a new id, and a vote.
+pub async fn comes_back_as_new(cluster: &mut Cluster, at: usize, before: &BTreeSet<u64>) {
+    cluster.member(at).ready().await.unwrap();
+    cluster.must_agree().await.unwrap();
+    let now = ids(cluster).await;
+    assert_eq!((now.len(), now.difference(before).count()), (before.len(), 1), "{before:x?} {now:x?}");
+    until_vote(cluster, at, before).await;
+}
+
+/// Waits until a member votes, unless its id is one of those `before`. Only the leader's log says so: for clients, it is a voter all along.
+pub async fn until_vote(cluster: &mut Cluster, at: usize, before: &BTreeSet<u64>) {
+    let mut client = cluster.members()[at].client().await.unwrap();
+    let id = client.status().await.unwrap().header().unwrap().member_id();
+    if before.contains(&id) {
+        return;
+    }
+    wait::until("the new member's vote", END_LIMIT, async || {
+        let logs = (0..cluster.members().len()).filter_map(|other| Some(cluster.member(other).running().ok()?.log()));
+        let logs: String = logs.collect();
+        let is_given = logs.lines().any(|line| line.contains("gets its vote") && line.contains(&format!("{id:x}")));
+        Ok(if is_given { Look::Yes(()) } else { Look::NotYet("no vote".to_owned()) })
+    })
+    .await
+    .unwrap();
+    // The leader makes one change at a time, so it refuses this one only after the vote is committed.
+    assert!(client.member_promote(id).await.is_err());
+}
+
+#[tokio::test]
+async fn a_single_member_whose_disk_lost_the_last_writes_says_so() {
+    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    put_many(&cluster, 0, 0, 50).await;
+    cluster.member(0).kill().unwrap();
+    lose_end(&newest_segment(&cluster, 0), 2000);
+    cluster.launch(0).unwrap();
+    let said = refusal(&mut cluster, 0).await;
+    assert!(said.contains("the disk has lost the last writes") && said.contains(".wal"), "{said}");
+    let left = forced(&mut cluster).await;
+    assert!((20..50).contains(&left), "{left} keys");
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_lost_the_last_writes_takes_no_part_until_the_others_have_sent_them() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let before = ids(&cluster).await;
+    cluster.member(2).terminate().await.unwrap();
+    cluster.leader().await.unwrap();
+    put_many(&cluster, 0, 0, 100).await;
+    for at in 0..2 {
+        cluster.member(at).kill().unwrap();
+    }
+    lose_end(&newest_segment(&cluster, 1), 10_000);
+    // The two members that start here would be a quorum without any of the writes.
+    for at in 1..3 {
+        cluster.launch(at).unwrap();
+    }
+    cluster.member(1).running().unwrap().logs("waiting for the other members to elect a leader").await.unwrap();
+    answers_while_it_waits(&cluster.members()[1]).await;
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    comes_back_as_new(&mut cluster, 1, &before).await;
+    assert_eq!(count(&mut cluster.client().await.unwrap()).await, 100);
+}
+
+async fn answers_while_it_waits(member: &Member) {
+    let address = member.endpoint().parse().unwrap();
+    let (status, said) = health::get(address, "/readyz").await.unwrap();
+    assert!(status == 503 && said.contains("the disk has lost the last writes"), "{status} {said}");
+    for (path, expected) in [("/livez", 200), ("/health", 503), ("/metrics", 200)] {
+        assert_eq!(health::get(address, path).await.unwrap().0, expected, "{path}");
+    }
+    let refused = member.client().await.unwrap().get("key 1", None).await.unwrap_err().to_string();
+    assert!(refused.contains("waits until the others have replaced it"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_damaged_store_is_made_anew_from_a_log_that_is_complete() {
+    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    put_many(&cluster, 0, 0, 200).await;
+    cluster.member(0).terminate().await.unwrap();
+    flip_largest_table(&cluster, 0);
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    assert!(cluster.member(0).running().unwrap().log().contains("rebuilding it from the log"));
+    assert_eq!(count(&mut cluster.client().await.unwrap()).await, 200);
+}
+
+/// Flips a bit in the largest table of a store.
+fn flip_largest_table(cluster: &Cluster, at: usize) {
+    let largest = cluster.members()[at].largest_table().unwrap();
+    let mut content = std::fs::read(&largest).unwrap();
+    let middle = content.len() / 3;
+    content[middle] ^= 64;
+    std::fs::write(largest, content).unwrap();
+}
+
+/// The restored folder has a term and a log from before the member was the leader.
+#[tokio::test]
+async fn a_member_that_has_forgotten_that_it_led_does_not_vote() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let before = ids(&cluster).await;
+    let victim = (cluster.leader().await.unwrap() + 1) % 3;
+    let others = [(victim + 1) % 3, (victim + 2) % 3];
+    let older = copy_between_runs(&mut cluster, victim).await;
+    lead(&cluster, victim).await;
+    cluster.member(others[1]).terminate().await.unwrap();
+    put_many(&cluster, victim, 0, 100).await;
+    for at in [victim, others[0]] {
+        cluster.member(at).terminate().await.unwrap();
+    }
+    put_back(&older, &cluster.members()[victim].data_dir());
+    // The two members that start here would be a quorum without any of the writes.
+    for at in [victim, others[1]] {
+        cluster.launch(at).unwrap();
+    }
+    cluster.member(victim).running().unwrap().logs("this member has led term").await.unwrap();
+    cluster.launch(others[0]).unwrap();
+    comes_back_as_new(&mut cluster, victim, &before).await;
+    assert_eq!(count(&mut cluster.client().await.unwrap()).await, 100);
+}
+
+async fn lead(cluster: &Cluster, at: usize) {
+    let id = cluster.members()[at].client().await.unwrap().status().await.unwrap().header().unwrap().member_id();
+    wait::until("the leadership of a member", END_LIMIT, async || {
+        let leader = cluster.leader().await?;
+        if leader == at {
+            return Ok(Look::Yes(()));
+        }
+        // The leader refuses to hand over its leadership while the other member lags.
+        let moved = cluster.members()[leader].client().await?.move_leader(id).await;
+        Ok(Look::NotYet(format!("{moved:?}")))
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn a_member_with_an_older_copy_of_its_folder_comes_back_as_a_new_one() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let before = ids(&cluster).await;
+    let leader = cluster.leader().await.unwrap();
+    let victim = (leader + 1) % 3;
+    put_many(&cluster, leader, 0, 20).await;
+    let older = copy_between_runs(&mut cluster, victim).await;
+    put_many(&cluster, leader, 20, 200).await;
+    cluster.hashes().await.unwrap();
+    cluster.member(victim).kill().unwrap();
+    put_back(&older, &cluster.members()[victim].data_dir());
+    cluster.launch(victim).unwrap();
+    cluster.member(victim).running().unwrap().logs("but it has acknowledged entry").await.unwrap();
+    put_many(&cluster, leader, 300, 5).await;
+    comes_back_as_new(&mut cluster, victim, &before).await;
+}

@@ -1,0 +1,230 @@
+//! Members with a full disk must be able to start, and to read, delete and compact keys. When there is space again, they must continue
+//! without manual steps.
+
+use std::time::Duration;
+
+use etcd_client::{Client, Error as ClientError, Txn, TxnOp};
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::volume::Volume;
+use quorate_e2e::wait::{self, Look};
+
+use crate::recovery::damage::count;
+
+const LIMIT: Duration = Duration::from_secs(60);
+const REFUSAL: &str = "etcdserver: mvcc: database space exceeded";
+
+async fn put(client: &mut Client, key: &str, bytes: usize) -> Result<(), String> {
+    put_value(client, key, vec![b'v'; bytes]).await
+}
+
+async fn put_value(client: &mut Client, key: &str, value: Vec<u8>) -> Result<(), String> {
+    match client.put(key, value, None).await {
+        Ok(_) => Ok(()),
+        Err(ClientError::GRpcStatus(status)) => Err(status.message().to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Puts a value under new keys until the server refuses because the disk is full. `written` keys exist already. Returns the number of
+/// all keys.
+pub async fn put_until_refused(client: &mut Client, mut written: i64, value: &[u8]) -> i64 {
+    let said = loop {
+        match put_value(client, &format!("key {written}"), value.to_vec()).await {
+            Ok(()) => written += 1,
+            Err(said) => break said,
+        }
+    };
+    assert_eq!(said, REFUSAL);
+    written
+}
+
+async fn until_refused(client: &mut Client) {
+    wait::until("the refusal of a put", LIMIT, async || {
+        Ok(match put(client, "one more", 1).await {
+            Err(said) if said == REFUSAL => Look::Yes(()),
+            other => Look::NotYet(format!("{other:?}")),
+        })
+    })
+    .await
+    .unwrap();
+}
+
+pub async fn until_accepted(client: &mut Client) {
+    put_until_accepted(client, "afterwards", b"v").await;
+}
+
+pub async fn put_until_accepted(client: &mut Client, key: &str, value: &[u8]) {
+    let put = async || Ok(put_value(client, key, value.to_vec()).await.map_or_else(Look::NotYet, Look::Yes));
+    wait::until(&format!("a put of {key}"), LIMIT, put).await.unwrap();
+}
+
+/// Starts a cluster whose first member has its own volume of limited size.
+pub async fn on_volume(members: usize, megabytes: u32) -> (Cluster, Volume) {
+    let mut cluster = Cluster::builder(Flavour::Quorate, members).prepare().unwrap();
+    let volume = Volume::make(cluster.folder(), megabytes).await.unwrap();
+    cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
+    cluster.launch_all().await.unwrap();
+    (cluster, volume)
+}
+
+/// Fills the first member's volume, also the space that the member gives back, until the member has found that it can't flush its store.
+async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
+    const NOTICED: &str = "no space to flush the store";
+    let member = cluster.member(0).running().unwrap();
+    let before = member.log().matches(NOTICED).count();
+    wait::until("a member that can't flush", LIMIT, async || {
+        volume.fill()?;
+        let log = member.log();
+        Ok(if log.matches(NOTICED).count() > before { Look::Yes(()) } else { Look::NotYet(log) })
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
+    let (mut cluster, volume) = on_volume(1, 400).await;
+    let mut client = cluster.client().await.unwrap();
+    for key in 0..100 {
+        put(&mut client, &format!("key {key}"), 1000).await.unwrap();
+    }
+    fill_to_the_last_byte(&mut cluster, &volume).await;
+    until_refused(&mut client).await;
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    let health = ctl.run(&["endpoint", "health"]).await.unwrap();
+    assert!(health.code == 1 && health.stderr.contains("no space left on the disk"), "{health:?}");
+    assert_eq!(count(&mut client).await, 100);
+    client.delete("key 0", None).await.unwrap();
+    // kube-apiserver deletes in transactions.
+    client.txn(Txn::new().and_then([TxnOp::delete("key 99", None)])).await.unwrap();
+
+    cluster.member(0).kill().unwrap();
+    volume.fill().unwrap();
+    cluster.launch(0).unwrap();
+    // The member frees the space that it has reserved for its log.
+    wait::until("an answer", LIMIT, async || {
+        let got = cluster.client().await?.get("key 1", None).await;
+        Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
+    })
+    .await
+    .unwrap();
+    // A disk that fills in the middle of this would stop the store.
+    cluster.member(0).running().unwrap().logs("returned compacted space to the disk").await.unwrap();
+    fill_to_the_last_byte(&mut cluster, &volume).await;
+    let mut client = cluster.client().await.unwrap();
+    until_refused(&mut client).await;
+    assert_eq!(count(&mut client).await, 98);
+
+    volume.free().unwrap();
+    until_accepted(&mut client).await;
+}
+
+#[tokio::test]
+async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
+    let (mut cluster, volume) = on_volume(3, 400).await;
+    let leader = cluster.leader().await.unwrap();
+    if leader != 0 {
+        let first = cluster.members()[0].client().await.unwrap().status().await.unwrap();
+        let mut client = cluster.members()[leader].client().await.unwrap();
+        client.move_leader(first.header().unwrap().member_id()).await.unwrap();
+    }
+    fill_to_the_last_byte(&mut cluster, &volume).await;
+    wait::until("another leader", LIMIT, async || {
+        Ok(if cluster.leader().await? == 0 {
+            Look::NotYet("the one with the full disk".to_owned())
+        } else {
+            Look::Yes(())
+        })
+    })
+    .await
+    .unwrap();
+    let mut client = cluster.members()[0].client().await.unwrap();
+    put(&mut client, "small", 100).await.unwrap();
+    // The following values need more space than the full disk has.
+    let mut other = cluster.members()[1].client().await.unwrap();
+    for key in 0..50 {
+        put(&mut other, &format!("key {key}"), 1 << 20).await.unwrap();
+    }
+    let status = client.status().await.unwrap();
+    assert!(status.errors().iter().any(|error| error.contains("no space left on the disk")), "{status:?}");
+
+    volume.free().unwrap();
+    until_accepted(&mut client).await;
+    cluster.must_agree().await.unwrap();
+    cluster.member(0).running().unwrap().must_run().unwrap();
+}
+
+#[tokio::test]
+async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
+    let (mut cluster, volume) = on_volume(1, 400).await;
+    let mut client = cluster.client().await.unwrap();
+    for key in 0..100 {
+        put(&mut client, &format!("key {key}"), 1000).await.unwrap();
+    }
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    fill_to_the_last_byte(&mut cluster, &volume).await;
+    // The store can keep deletes in memory, but a defragmentation makes it write tables.
+    let defragmented = ctl.run(&["defrag", "--command-timeout=1s"]).await.unwrap();
+    assert_ne!(defragmented.code, 0, "{defragmented:?}");
+    wait::until("a refused delete", LIMIT, async || {
+        let deleted = ctl.run(&["del", "key 1"]).await?;
+        let is_refused = deleted.code != 0 && deleted.stderr.contains("no space left on the disk");
+        Ok(if is_refused { Look::Yes(()) } else { Look::NotYet(format!("{deleted:?}")) })
+    })
+    .await
+    .unwrap();
+    // A client that tries again many times would log each attempt.
+    let health = ctl.run(&["endpoint", "health"]).await.unwrap();
+    assert!(health.code == 1 && health.stderr.lines().count() < 10, "{health:?}");
+
+    cluster.member(0).kill().unwrap();
+    volume.fill().unwrap();
+    cluster.launch(0).unwrap();
+    let mut client = wait::until("an answer", LIMIT, async || {
+        let mut client = cluster.client().await?;
+        let got = client.get("key 2", None).await;
+        Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
+    })
+    .await
+    .unwrap();
+    volume.free().unwrap();
+    until_accepted(&mut client).await;
+}
+
+/// Checks that a single member on the volume accepts writes, also after it has flushed its store and restarted.
+async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
+    cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
+    for key in ["key 1", "key 2"] {
+        cluster.launch(0).unwrap();
+        // A member that takes its disk for full never becomes healthy, but answers reads.
+        let mut client = wait::until("an answer", LIMIT, async || {
+            let mut client = cluster.client().await?;
+            let got = client.get(key, None).await;
+            Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
+        })
+        .await
+        .unwrap();
+        put(&mut client, key, 1000).await.unwrap();
+        cluster.member(0).ready().await.unwrap();
+        cluster.member(0).terminate().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_file_system_that_reports_no_size_is_not_full() {
+    let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
+    let volume = Volume::without_size(cluster.folder()).await.unwrap();
+    takes_writes(cluster, &volume).await;
+}
+
+#[tokio::test]
+async fn root_writes_to_the_blocks_that_are_reserved_for_it() {
+    let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
+    let Some(volume) = Volume::reserved_for_root(cluster.folder()).await.unwrap() else {
+        println!("only root can mount an image, and only with loop devices, so nothing was tested");
+        return;
+    };
+    takes_writes(cluster, &volume).await;
+}

@@ -1,0 +1,320 @@
+//! Runs the commands of docs/recovery.md after each kind of disaster. The result must be a healthy cluster.
+
+pub(crate) mod copies;
+pub(crate) mod corruption;
+pub(crate) mod damage;
+pub(crate) mod full_disk;
+pub(crate) mod losses;
+pub(crate) mod refusals;
+pub(crate) mod repairs;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use quorate_e2e::binaries::{Flavour, repository};
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::client::health;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::member::Member;
+use quorate_e2e::process::Process;
+use quorate_e2e::wait::{self, Look};
+use serde_json::Value;
+
+use crate::recovery::damage::{comes_back_as_new, copy, copy_between_runs, count, ids, put_back, put_many};
+use crate::recovery::full_disk;
+
+const LIMIT: Duration = Duration::from_secs(60);
+const KEYS: i64 = 200;
+
+/// Returns the code blocks under a heading in order.
+fn commands(heading: &str) -> Vec<String> {
+    let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
+    let (_, section) = page.split_once(&format!("## {heading}\n")).unwrap_or_else(|| panic!("no heading {heading}"));
+    let section = section.split("\n## ").next().unwrap();
+    section.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap().to_owned()).collect()
+}
+
+/// Values for the variables in the page's commands.
+#[derive(Clone, Default)]
+struct Values(Vec<(&'static str, String)>);
+
+impl Values {
+    fn set(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.0.push((name, value.into()));
+        self
+    }
+
+    fn of_member(member: &Member, folder: &Path) -> Self {
+        Self::default()
+            .set("NAME", member.name())
+            .set("PEER_URL", member.peer_url())
+            .set("CLIENT_URL", member.client_url())
+            .set("FOLDER", folder.display().to_string())
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let bin = Flavour::Quorate.etcd().unwrap();
+        let path = format!("{}:{}", bin.parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let mut command = Command::new("sh");
+        command.args(["-euc", script]).env_clear().env("PATH", path).envs(self.0.iter().cloned());
+        command
+    }
+
+    /// Runs commands and returns their output, or their error message if they fail.
+    fn run(&self, script: &str) -> Result<String, String> {
+        let output = self.shell(script).output().unwrap();
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).unwrap()),
+            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    }
+
+    /// Starts a server, which replaces the shell that runs the command.
+    fn serve(&self, script: &str, log: &Path) -> Process {
+        Process::start("a member of the runbook", self.shell(&format!("exec {script}")), log).unwrap()
+    }
+}
+
+async fn healthy(member: &Member, process: &mut Process) {
+    let address = member.endpoint().parse().unwrap();
+    wait::until("health after the runbook", LIMIT, async || {
+        process.must_run()?;
+        Ok(health::is_healthy(address).await.map_or_else(Look::NotYet, Look::Yes))
+    })
+    .await
+    .unwrap();
+}
+
+/// Checks that a member has all keys and accepts a new one.
+async fn whole(cluster: &Cluster, at: usize) {
+    let mut client = cluster.members()[at].client().await.unwrap();
+    assert_eq!(count(&mut client).await, KEYS);
+    client.put("afterwards", "", None).await.unwrap();
+}
+
+async fn filled() -> Cluster {
+    let cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    for key in 0..KEYS {
+        client.put(format!("key {key}"), "value", None).await.unwrap();
+    }
+    cluster.hashes().await.unwrap();
+    cluster
+}
+
+fn new_folder(cluster: &Cluster, name: &str) -> PathBuf {
+    cluster.folder().join(name)
+}
+
+#[tokio::test]
+async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
+    const FITTING_KEYS: i64 = 20;
+    let (cluster, _volume) = full_disk::on_volume(1, 400).await;
+    let mut client = cluster.client().await.unwrap();
+    let blocks = commands("The disk is full");
+    let [block] = blocks.as_slice() else { panic!("{blocks:?}") };
+    let (delete, compact) = block.split_once('\n').unwrap();
+    let values = Values::default().set("ENDPOINTS", cluster.endpoints().join(",")).set("PREFIX", "key");
+    // Random values can't be compressed.
+    let value: Vec<u8> = rand::random_iter().take(1 << 20).collect();
+    for round in 0..2 {
+        // The space returns bit by bit, so that a put may be refused after another one was accepted.
+        for key in 0..FITTING_KEYS {
+            full_disk::put_until_accepted(&mut client, &format!("key {key}"), &value).await;
+        }
+        let written = full_disk::put_until_refused(&mut client, FITTING_KEYS, &value).await;
+        assert_eq!(count(&mut client).await, written, "round {round}");
+        let printed = values.run(delete).unwrap();
+        let revision = printed.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).unwrap();
+        values.clone().set("REVISION", revision).run(compact).unwrap();
+        full_disk::until_accepted(&mut client).await;
+    }
+}
+
+/// Adds member `at` with an empty folder. First removes the lost member with this id, if there is one.
+async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
+    let blocks = commands("One member is gone, the others have their quorum");
+    let [change, start] = blocks.as_slice() else { panic!("{blocks:?}") };
+    let values = Values::of_member(&cluster.members()[at], &new_folder(cluster, &format!("new{at}")));
+    let change_values = values.clone().set("ENDPOINTS", endpoints).set("ID", lost.clone().unwrap_or_default());
+    let mut printed = String::new();
+    for line in change.lines().filter(|line| lost.is_some() || !line.contains("member remove")) {
+        printed += &wait::until(line, LIMIT, async || {
+            Ok(match change_values.run(line) {
+                Ok(printed) => Look::Yes(printed),
+                // The page says that the change is refused until the other members have been connected for a while.
+                Err(text) => {
+                    assert!(text.contains("unhealthy cluster"), "{text}");
+                    Look::NotYet(text)
+                }
+            })
+        })
+        .await
+        .unwrap();
+    }
+    let list = printed.split("ETCD_INITIAL_CLUSTER=\"").nth(1).unwrap().split('"').next().unwrap();
+    let mut member = values.set("LIST", list).serve(start, &cluster.folder().join(format!("new{at}.log")));
+    healthy(&cluster.members()[at], &mut member).await;
+    whole(cluster, at).await;
+    member
+}
+
+/// Starts the only member of a new cluster on a folder.
+async fn force(cluster: &Cluster, member: &Member, folder: &Path) -> Process {
+    let blocks = commands("The quorum is gone for good, one data folder is left");
+    let [start] = blocks.as_slice() else { panic!("{blocks:?}") };
+    let log = cluster.folder().join(format!("{}-forced.log", member.name()));
+    let mut process = Values::of_member(member, folder).serve(start, &log);
+    healthy(member, &mut process).await;
+    process
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_is_gone_is_replaced() {
+    let mut cluster = filled().await;
+    let endpoints = [0, 1].map(|at| cluster.members()[at].endpoint()).join(",");
+    let lost = cluster.members()[2].name().to_owned();
+    let ctl = Ctl::etcdctl(Flavour::Quorate, std::slice::from_ref(&endpoints)).unwrap();
+    let list = ctl.run(&["member", "list"]).await.unwrap().success().unwrap();
+    let id = list.lines().find(|line| line.contains(&lost)).unwrap().split(", ").next().unwrap().to_owned();
+    cluster.member(2).kill().unwrap();
+    fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
+
+    add(&cluster, 2, endpoints, Some(id)).await;
+}
+
+#[tokio::test]
+async fn the_last_data_folder_becomes_a_cluster_and_gets_new_members() {
+    let mut cluster = filled().await;
+    for at in 0..3 {
+        cluster.member(at).kill().unwrap();
+    }
+    for at in 1..3 {
+        fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
+    }
+    let first = &cluster.members()[0];
+    let _forced = force(&cluster, first, &first.data_dir()).await;
+    whole(&cluster, 0).await;
+    let members = first.client().await.unwrap().member_list().await.unwrap();
+    assert_eq!(members.members().len(), 1);
+    let _second = add(&cluster, 1, first.endpoint(), None).await;
+    let _third = add(&cluster, 2, first.endpoint(), None).await;
+    whole(&cluster, 0).await;
+}
+
+/// Returns the last log entry that a member has, according to its log.
+async fn last_entry(cluster: &mut Cluster, at: usize) -> (u64, u64) {
+    cluster.launch(at).unwrap();
+    let process = cluster.member(at).running().unwrap();
+    process.logs("restarting local member").await.unwrap();
+    let log = process.log();
+    let line = log.lines().rfind(|line| line.contains("restarting local member")).unwrap();
+    let line: Value = serde_json::from_str(line).unwrap();
+    let number = |name: &str| line[name].as_u64().unwrap_or_else(|| panic!("{name} in {line}"));
+    (number("last-log-term"), number("last-log-index"))
+}
+
+#[tokio::test]
+async fn the_folder_with_the_newest_entry_has_all_acknowledged_writes() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 4).start().await.unwrap();
+    put_many(&cluster, 0, 0, 50).await;
+    cluster.member(3).terminate().await.unwrap();
+    cluster.leader().await.unwrap();
+    // The quorum has this write in its logs. The members may not know yet that it is committed.
+    put_many(&cluster, 0, 50, 1).await;
+    for at in 0..3 {
+        cluster.member(at).kill().unwrap();
+    }
+    let left = [(last_entry(&mut cluster, 2).await, 2), (last_entry(&mut cluster, 3).await, 3)];
+    cluster.kill_all().unwrap();
+    let (_, newest) = left.into_iter().max().unwrap();
+    let member = &cluster.members()[newest];
+    let _forced = force(&cluster, member, &member.data_dir()).await;
+    assert_eq!(count(&mut member.client().await.unwrap()).await, 51, "{left:?}");
+}
+
+/// The leader with the copy and the member that lags would be a quorum without the late writes.
+#[tokio::test]
+async fn an_older_copy_of_the_leaders_folder_costs_no_write_if_all_members_restart() {
+    // On a busy machine, the last one may start a second after the first.
+    let builder = Cluster::builder(Flavour::Quorate, 3).flag("--election-timeout=3000");
+    let mut cluster = builder.start().await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let (newest, lagging) = ((leader + 1) % 3, (leader + 2) % 3);
+    put_many(&cluster, leader, 0, 50).await;
+    cluster.hashes().await.unwrap();
+    cluster.kill_all().unwrap();
+    let (folder, older) = (cluster.members()[leader].data_dir(), new_folder(&cluster, "older"));
+    copy(&folder, &older);
+    for at in [leader, newest] {
+        cluster.launch(at).unwrap();
+    }
+    cluster.member(leader).ready().await.unwrap();
+    put_many(&cluster, leader, 50, 100).await;
+    cluster.kill_all().unwrap();
+    put_back(&older, &folder);
+    for at in [lagging, leader, newest] {
+        cluster.launch(at).unwrap();
+    }
+    for at in [lagging, leader, newest] {
+        cluster.member(at).ready().await.unwrap();
+        assert_eq!(count(&mut cluster.members()[at].client().await.unwrap()).await, 150);
+    }
+}
+
+#[tokio::test]
+async fn the_old_data_of_a_replaced_member_can_be_opened() {
+    let mut cluster = filled().await;
+    let before = ids(&cluster).await;
+    let leader = cluster.leader().await.unwrap();
+    let victim = (leader + 1) % 3;
+    let older = copy_between_runs(&mut cluster, victim).await;
+    put_many(&cluster, leader, 1000, 100).await;
+    cluster.hashes().await.unwrap();
+    cluster.member(victim).kill().unwrap();
+    let folder = cluster.members()[victim].data_dir();
+    put_back(&older, &folder);
+    cluster.launch(victim).unwrap();
+    cluster.member(victim).running().unwrap().logs("kept the old data of this member").await.unwrap();
+    comes_back_as_new(&mut cluster, victim, &before).await;
+
+    let mut entries = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let is_former = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("former-");
+    let looked_at = new_folder(&cluster, "looked-at");
+    copy(&entries.find(is_former).unwrap(), &looked_at);
+    let member = Member::prepare(Flavour::Quorate, "looking", cluster.folder()).unwrap();
+    let _forced = force(&cluster, &member, &looked_at).await;
+    let found = count(&mut member.client().await.unwrap()).await;
+    assert!((KEYS..=KEYS + 100).contains(&found), "{found} keys");
+}
+
+#[tokio::test]
+async fn a_snapshot_becomes_a_cluster_of_three() {
+    let mut cluster = filled().await;
+    let snapshot = cluster.folder().join("snapshot.db");
+    let ctl = Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints()[..1]).unwrap();
+    ctl.run(&["snapshot", "save", &snapshot.display().to_string()]).await.unwrap().success().unwrap();
+    for at in 0..3 {
+        cluster.member(at).kill().unwrap();
+        fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
+    }
+    let blocks = commands("Everything is gone, a snapshot is left");
+    let [restore, start] = blocks.as_slice() else { panic!("{blocks:?}") };
+    let mut members = Vec::new();
+    for at in 0..3 {
+        let values = Values::of_member(&cluster.members()[at], &new_folder(&cluster, &format!("restored{at}")))
+            .set("SNAPSHOT", snapshot.display().to_string())
+            .set("LIST", cluster.initial_cluster())
+            .set("TOKEN", "restored");
+        values.run(restore).unwrap();
+        members.push(values.serve(start, &cluster.folder().join(format!("restored{at}.log"))));
+    }
+    for (at, member) in members.iter_mut().enumerate() {
+        healthy(&cluster.members()[at], member).await;
+    }
+    for at in 0..3 {
+        whole(&cluster, at).await;
+    }
+}

@@ -1,0 +1,323 @@
+//! Members that end because of an error must log a reason that docs/recovery.md explains.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_e2e::Error;
+use quorate_e2e::binaries::{Flavour, repository};
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::environment::machines::Machines;
+use quorate_e2e::environment::volume::Volume;
+use quorate_e2e::member::{Member, connect};
+use quorate_e2e::wait::{self, Look};
+
+use crate::recovery::damage::{
+    END_LIMIT, copy, copy_between_runs, count, lose_end, newest_segment, put_back, put_many, refusal, refusal_of,
+};
+use crate::recovery::full_disk;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Checks that the last line of the log contains the reason, and that the page explains it.
+pub fn check(said: &str, reason: &str) {
+    let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
+    assert!(page.contains(reason), "docs/recovery.md doesn't explain {reason:?}");
+    let last = said.lines().last().unwrap_or_default();
+    assert!(last.contains(reason), "{reason:?} is not in {last}");
+}
+
+/// Returns a member that was stopped after some writes.
+async fn stopped() -> Cluster {
+    let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    put_many(&cluster, 0, 0, 200).await;
+    cluster.member(0).terminate().await.unwrap();
+    cluster
+}
+
+async fn check_start(mut cluster: Cluster, reason: &str) {
+    cluster.launch(0).unwrap();
+    check(&refusal(&mut cluster, 0).await, reason);
+}
+
+#[tokio::test]
+async fn a_single_member_names_the_data_that_it_has_lost() {
+    let cluster = stopped().await;
+    fs::remove_file(cluster.members()[0].data_dir().join("member/wal/synced.tmp")).unwrap();
+    lose_end(&newest_segment(&cluster, 0), 3000);
+    check_start(cluster, "the disk has lost the end of the log").await;
+
+    let cluster = stopped().await;
+    let log = fs::File::options().write(true).open(newest_segment(&cluster, 0)).unwrap();
+    log.write_all_at(&[0xff; 8], 3000).unwrap();
+    check_start(cluster, "is damaged at byte").await;
+}
+
+/// Returns a member that was stopped after its log had deleted the first entries.
+async fn purged() -> Cluster {
+    let builder =
+        Cluster::builder(Flavour::Quorate, 1).flag("--snapshot-count=20").flag("--snapshot-catchup-entries=5");
+    let mut cluster = builder.start().await.unwrap();
+    let mut client = cluster.client().await.unwrap();
+    let first = newest_segment(&cluster, 0);
+    let value = vec![7_u8; 128 << 10];
+    wait::until("the removal of the first log segment", LIMIT, async || {
+        for _ in 0..100 {
+            client.put("key", value.clone(), None).await.map_err(Error::client("put"))?;
+        }
+        Ok(if first.exists() { Look::NotYet("it exists".to_owned()) } else { Look::Yes(()) })
+    })
+    .await
+    .unwrap();
+    cluster.member(0).terminate().await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_single_member_reports_that_it_can_not_rebuild_its_store() {
+    let mut cluster = purged().await;
+    let store = cluster.members()[0].data_dir().join("member/store");
+    let whole = cluster.folder().join("whole");
+    copy(&store, &whole);
+    fs::remove_dir_all(&store).unwrap();
+    cluster.launch(0).unwrap();
+    check(&refusal(&mut cluster, 0).await, "the store is missing or too old for this log");
+
+    copy(&whole, &store);
+    let largest = cluster.members()[0].largest_table().unwrap();
+    let middle = largest.metadata().unwrap().len() / 2;
+    fs::File::options().write(true).open(largest).unwrap().write_all_at(&[0; 512], middle).unwrap();
+    check_start(cluster, "the store of this member can't be used").await;
+}
+
+#[tokio::test]
+async fn a_new_member_that_cannot_join_says_why() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let away = Member::prepare(Flavour::Quorate, "away", cluster.folder()).unwrap();
+    for (name, other, reason) in [
+        ("forgotten", &cluster.members()[0], "member count is unequal: the cluster has"),
+        ("alone", &away, "cannot fetch cluster info from peer urls"),
+    ] {
+        let mut member = Member::prepare(Flavour::Quorate, name, cluster.folder()).unwrap();
+        member.flag("--initial-cluster-state=existing");
+        member.start(&format!("{},{}", other.initial_entry(), member.initial_entry())).unwrap();
+        check(&refusal_of(&mut member).await, reason);
+    }
+}
+
+#[tokio::test]
+async fn a_member_with_settings_that_cannot_work_says_which() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let used = format!("--listen-client-urls={}", cluster.members()[0].client_url());
+    for (name, flag, reason) in
+        [("late", used.as_str(), "cannot listen on"), ("hasty", "--election-timeout=1", "failed to verify flags")]
+    {
+        let mut member = Member::prepare(Flavour::Quorate, name, cluster.folder()).unwrap();
+        member.flag(flag);
+        member.start(&member.initial_entry()).unwrap();
+        check(&refusal_of(&mut member).await, reason);
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_cannot_have_its_folder_says_so() {
+    let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
+    let start = async |name: &str, folder: &Path| {
+        let mut member = Member::prepare(Flavour::Quorate, name, cluster.folder()).unwrap();
+        member.flag(format!("--data-dir={}", folder.display()));
+        member.start(&member.initial_entry()).unwrap();
+        refusal_of(&mut member).await
+    };
+    let held = cluster.members()[0].data_dir();
+    check(&start("second", &held).await, "is in use by another process");
+    let file = cluster.folder().join("file");
+    fs::write(&file, "").unwrap();
+    check(&start("third", &file.join("data")).await, "cannot create the data folder");
+
+    let readable = Volume::for_reading(&held, cluster.folder()).await.unwrap();
+    check(&start("fourth", &readable.path()).await, "is not writable by this user");
+}
+
+#[tokio::test]
+async fn a_member_that_has_no_space_to_start_says_so() {
+    let (mut cluster, volume) = full_disk::on_volume(1, 400).await;
+    put_many(&cluster, 0, 0, 20).await;
+    cluster.member(0).kill().unwrap();
+    // Removes the files that reserve space, because a start could free them.
+    for reserved in ["reserve", "wal/0.tmp"] {
+        fs::remove_file(volume.path().join("data/member").join(reserved)).unwrap();
+    }
+    volume.fill().unwrap();
+    check_start(cluster, "no space left on the member's disk to start").await;
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_fails_ends_and_says_so() {
+    let mut machines = Machines::prepare(Flavour::Quorate, 1, &[]).await.unwrap();
+    machines.launch(0).unwrap();
+    machines.leader().await.unwrap().unwrap();
+    let mut client = connect(&machines.endpoints()).await.unwrap();
+    client.put("key", "value", None).await.unwrap();
+    let member = machines.member(0).unwrap();
+    member.disk.fail();
+    client.put("key", "lost", None).await.unwrap_err();
+    let reason = "the member ended because a part of it failed";
+    let log = wait::until("the last line of the log", END_LIMIT, async || {
+        let log = member.process.log();
+        Ok(if log.contains(reason) { Look::Yes(log) } else { Look::NotYet(log) })
+    });
+    let log = log.await.unwrap();
+    check(&log, reason);
+    assert!(log.contains("Input/output error"), "{log}");
+}
+
+#[tokio::test]
+async fn a_member_that_begins_again_on_an_empty_folder_is_refused() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    cluster.member(2).kill().unwrap();
+    fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
+    cluster.launch(2).unwrap();
+    check(&refusal(&mut cluster, 2).await, "has already been bootstrapped");
+}
+
+#[tokio::test]
+async fn the_only_complete_copy_is_kept() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+    put_many(&cluster, 0, 0, 20).await;
+    // Both members stop before either of them is copied. So neither copy knows a later term in which the other one was
+    // the leader.
+    for at in [0, 1] {
+        cluster.member(at).terminate().await.unwrap();
+    }
+    let older = [0, 1].map(|at| cluster.folder().join(format!("older{at}")));
+    for (at, older) in older.iter().enumerate() {
+        copy(&cluster.members()[at].data_dir(), older);
+        cluster.launch(at).unwrap();
+    }
+    for at in [0, 1] {
+        cluster.member(at).ready().await.unwrap();
+    }
+    put_many(&cluster, 0, 20, 200).await;
+    cluster.hashes().await.unwrap();
+    cluster.kill_all().unwrap();
+    for (at, older) in older.iter().enumerate() {
+        put_back(older, &cluster.members()[at].data_dir());
+        cluster.launch(at).unwrap();
+    }
+    for at in [0, 1] {
+        cluster.member(at).ready().await.unwrap();
+    }
+    move_leader_often(&cluster, [0, 1]).await;
+    cluster.launch(2).unwrap();
+    check(&refusal(&mut cluster, 2).await, "the other members have lost entries that this one knows to be committed");
+    assert!(cluster.members()[2].data_dir().join("member/store").is_dir());
+}
+
+#[tokio::test]
+async fn the_only_complete_copy_is_kept_after_the_others_have_continued() {
+    // With these flags, the other members' logs don't go back to the entry at which the histories diverge. They must
+    // send a snapshot.
+    let builder =
+        Cluster::builder(Flavour::Quorate, 3).flag("--snapshot-count=50").flag("--snapshot-catchup-entries=10");
+    let mut cluster = builder.start().await.unwrap();
+    put_many(&cluster, 0, 0, 20).await;
+    cluster.member(2).terminate().await.unwrap();
+    let older = copy_between_runs(&mut cluster, 1).await;
+    put_many(&cluster, 0, 20, 100).await;
+    for at in [0, 1] {
+        cluster.member(at).kill().unwrap();
+    }
+    put_back(&older, &cluster.members()[1].data_dir());
+    for at in [1, 2] {
+        cluster.launch(at).unwrap();
+    }
+    for at in [1, 2] {
+        cluster.member(at).ready().await.unwrap();
+    }
+    move_leader_often(&cluster, [1, 2]).await;
+    put_many(&cluster, 1, 1000, 300).await;
+    cluster.launch(0).unwrap();
+    check(&refusal(&mut cluster, 0).await, "the other members have lost entries that this one knows to be committed");
+    assert!(cluster.members()[0].data_dir().join("member/store").is_dir());
+    for at in [1, 2] {
+        cluster.member(at).running().unwrap().must_run().unwrap();
+    }
+}
+
+/// The older copy has forgotten its vote, so both histories have entries of the same term at the same positions.
+#[tokio::test]
+async fn two_histories_of_the_same_term_are_not_mixed() {
+    for later_writes in [5, 150] {
+        let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
+        put_many(&cluster, 0, 0, 20).await;
+        cluster.hashes().await.unwrap();
+        cluster.kill_all().unwrap();
+        let (folder, older) = (cluster.members()[1].data_dir(), cluster.folder().join("older"));
+        copy(&folder, &older);
+        start_only(&mut cluster, [0, 1]).await;
+        put_many(&cluster, 0, 20, 70).await;
+        let first_term = term(&cluster, 0).await;
+        for at in [0, 1] {
+            cluster.member(at).kill().unwrap();
+        }
+        put_back(&older, &folder);
+        start_only(&mut cluster, [1, 2]).await;
+        // After a split vote, the first history has a later term. It would then win, and the other two members would end.
+        while term(&cluster, 1).await < first_term {
+            move_leader_often(&cluster, [1, 2]).await;
+        }
+        put_many(&cluster, 1, 1000, later_writes).await;
+        cluster.launch(0).unwrap();
+        let log = refusal(&mut cluster, 0).await;
+        check(&log, "the other members have lost entries that this one knows to be committed");
+
+        for at in [1, 2] {
+            cluster.member(at).kill().unwrap();
+        }
+        cluster.member(0).flag("--force-new-cluster");
+        start_only(&mut cluster, [0]).await;
+        assert_eq!(count(&mut cluster.members()[0].client().await.unwrap()).await, 90, "{later_writes}");
+    }
+}
+
+async fn term(cluster: &Cluster, at: usize) -> u64 {
+    cluster.members()[at].client().await.unwrap().status().await.unwrap().raft_term()
+}
+
+async fn start_only<const N: usize>(cluster: &mut Cluster, members: [usize; N]) {
+    for at in members {
+        cluster.launch(at).unwrap();
+    }
+    for at in members {
+        cluster.member(at).ready().await.unwrap();
+    }
+}
+
+/// Moves the leadership between these two members until their term is higher than any that the third member knows.
+async fn move_leader_often(cluster: &Cluster, members: [usize; 2]) {
+    for _ in 0..3 {
+        let leader = cluster.leader().await.unwrap();
+        let other = if leader == members[0] { members[1] } else { members[0] };
+        let other = cluster.members()[other].client().await.unwrap().status().await.unwrap();
+        let mut client = cluster.members()[leader].client().await.unwrap();
+        client.move_leader(other.header().unwrap().member_id()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn only_a_new_member_needs_a_name_that_fits_into_the_initial_cluster() {
+    let mut cluster = stopped().await;
+    let member = cluster.member(0);
+    member.flag("--name=a,b");
+    member.start("").unwrap();
+    member.ready().await.unwrap();
+    member.terminate().await.unwrap();
+    fs::remove_dir_all(member.data_dir()).unwrap();
+    for name in ["a,b", "a=b"] {
+        cluster.member(0).flag(format!("--name={name}"));
+        cluster.member(0).start("").unwrap();
+        let said = refusal(&mut cluster, 0).await;
+        assert!(said.lines().last().unwrap().contains("choose a name without"), "{said}");
+    }
+}

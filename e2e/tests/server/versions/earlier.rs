@@ -1,0 +1,137 @@
+//! Opens data that earlier releases have written. `e2e/samples/make` creates these samples.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::client::ctl::Ctl;
+use quorate_e2e::cluster::Cluster;
+use serde_json::Value;
+
+fn samples() -> Vec<PathBuf> {
+    let folder = binaries::repository().join("e2e/samples");
+    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let samples: Vec<_> = entries.filter(|path| path.is_dir()).collect();
+    assert!(!samples.is_empty());
+    samples
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
+
+fn unpack(archive: &Path, folder: &Path) {
+    run(Command::new("tar").arg("--extract").arg("--file").arg(archive).arg("--directory").arg(folder));
+}
+
+fn read(path: &Path) -> Value {
+    serde_json::from_reader(File::open(path).unwrap()).unwrap()
+}
+
+/// Starts the only member of a cluster and compares its keys with those in a file of the sample.
+async fn must_have_the_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
+    cluster.launch(0).unwrap();
+    cluster.member(0).ready().await.unwrap();
+    let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
+    let found = ctl.run(&["get", "", "--from-key", "-w", "json"]).await.unwrap().success().unwrap();
+    let found: Value = serde_json::from_str(&found).unwrap();
+    let wanted = read(keys);
+    assert_eq!(found["kvs"], wanted["kvs"]);
+    assert_eq!(found["header"]["revision"], wanted["header"]["revision"]);
+    ctl
+}
+
+#[tokio::test]
+async fn data_folders_of_earlier_releases_are_opened_with_all_data() {
+    for sample in samples() {
+        for state in ["killed", "stopped"] {
+            let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+            unpack(&sample.join(format!("{state}.tgz")), cluster.folder());
+            std::fs::rename(cluster.folder().join("sample.etcd"), cluster.members()[0].data_dir()).unwrap();
+            let ctl = must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+            let say = async |arguments: &[&str]| ctl.run(arguments).await.unwrap().success().unwrap();
+            let hash: Value = serde_json::from_str(&say(&["endpoint", "hashkv", "-w", "json"]).await).unwrap();
+            assert_eq!(hash[0]["HashKV"]["hash"], read(&sample.join("hash.json"))[0]["HashKV"]["hash"]);
+            assert!(say(&["role", "get", "reader"]).await.contains("[key/, key0) (prefix key/)"));
+            assert!(say(&["user", "get", "ada"]).await.contains("Roles: reader"));
+            let leases = say(&["lease", "list"]).await;
+            let lease = leases.lines().last().unwrap();
+            assert!(say(&["lease", "timetolive", "--keys", lease]).await.contains("leased"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn data_folders_of_other_forms_are_opened() {
+    for (archive, folder, keys, flag) in [
+        ("purged.tgz", "sample.etcd", "purged.json", ""),
+        ("wal-dir.tgz", "sample.etcd", "keys.json", "--wal-dir"),
+        // The other two members are gone.
+        ("member.tgz", "a.etcd", "member.json", "--force-new-cluster"),
+    ] {
+        for sample in samples() {
+            let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+            unpack(&sample.join(archive), cluster.folder());
+            std::fs::rename(cluster.folder().join(folder), cluster.members()[0].data_dir()).unwrap();
+            let log = cluster.folder().join("sample.wal");
+            match flag {
+                "" => {}
+                "--wal-dir" => cluster.member(0).flag(format!("{flag}={}", log.display())),
+                _ => cluster.member(0).flag(flag),
+            }
+            must_have_the_keys(&mut cluster, &sample.join(keys)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn encrypted_backups_are_restored() {
+    for sample in samples() {
+        let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+        unpack(&sample.join("encrypted.tgz"), cluster.folder());
+        let store = format!("--store=file://{}", cluster.folder().join("encrypted").display());
+        let identity = format!("--identity-file={}", sample.join("identity.txt").display());
+        restore_backup(&cluster, &sample, &[store, identity]);
+        must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+    }
+}
+
+#[tokio::test]
+async fn snapshots_are_restored() {
+    for sample in samples() {
+        let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+        let snapshot = cluster.folder().join("snapshot.db");
+        let unzipped = File::create(&snapshot).unwrap();
+        let mut gzip = Command::new("gzip");
+        run(gzip.args(["--decompress", "--stdout"]).arg(sample.join("snapshot.db.gz")).stdout(unzipped));
+        let member = &cluster.members()[0];
+        let mut restore = Command::new(Flavour::Quorate.etcdutl().unwrap());
+        restore.args(["snapshot", "restore"]).arg(snapshot).arg("--data-dir").arg(member.data_dir());
+        restore.args(["--name", member.name(), "--initial-advertise-peer-urls", &member.peer_url()]);
+        run(restore.args(["--initial-cluster", cluster.initial_cluster()]));
+        must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+    }
+}
+
+#[tokio::test]
+async fn backups_are_restored_with_the_changes_after_them() {
+    for sample in samples() {
+        let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+        unpack(&sample.join("backups.tgz"), cluster.folder());
+        let store = format!("--store=file://{}", cluster.folder().join("backups").display());
+        restore_backup(&cluster, &sample, &[store]);
+        must_have_the_keys(&mut cluster, &sample.join("keys.json")).await;
+    }
+}
+
+/// Restores the data folder of the only member at the revision of the sample's keys.
+fn restore_backup(cluster: &Cluster, sample: &Path, flags: &[String]) {
+    let revision = read(&sample.join("keys.json"))["header"]["revision"].to_string();
+    let member = &cluster.members()[0];
+    let mut restore = Command::new(binaries::backup().unwrap());
+    restore.arg("restore").args(flags).args(["--at-revision", &revision]).arg("--data-dir").arg(member.data_dir());
+    restore.args(["--name", member.name(), "--initial-advertise-peer-urls", &member.peer_url()]);
+    run(restore.args(["--initial-cluster", cluster.initial_cluster(), "--initial-cluster-token", "restored"]));
+}

@@ -1,0 +1,150 @@
+//! Starts our server on the data directories of a real etcd, and the reverse. Either it serves, or etcd can start on the directory again.
+
+use std::time::Duration;
+
+use quorate_e2e::binaries::Flavour;
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::contents::Contents;
+use quorate_e2e::history::Traffic;
+use quorate_e2e::wait::{self, Look};
+
+use crate::cluster::{PREFIX, judge, more_calls};
+use crate::recovery::damage::{put_many, refusal};
+use crate::recovery::repairs::{KEYS, all_are_back, fill, until_unready};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn of_etcd(size: usize) -> Cluster {
+    Cluster::builder(Flavour::Upstream, size).prepare().unwrap()
+}
+
+fn launch_as(cluster: &mut Cluster, at: usize, flavour: Flavour) {
+    cluster.member(at).set_flavour(flavour);
+    cluster.launch(at).unwrap();
+}
+
+async fn is_refused_beside_etcd(cluster: &mut Cluster, at: usize) {
+    let said = refusal(cluster, at).await;
+    assert!(said.lines().last().unwrap().contains("still run etcd"), "{said}");
+}
+
+/// Starts our server and then etcd on the directory of a member that is down.
+async fn swap_and_return(cluster: &mut Cluster, at: usize) {
+    let contents = Contents::of(&cluster.members()[at].data_dir()).unwrap();
+    launch_as(cluster, at, Flavour::Quorate);
+    is_refused_beside_etcd(cluster, at).await;
+    assert_eq!(contents.changes().unwrap(), []);
+    launch_as(cluster, at, Flavour::Upstream);
+    cluster.member(at).ready().await.unwrap();
+}
+
+#[tokio::test]
+async fn one_member_of_an_idle_etcd_is_not_taken_over() {
+    let mut cluster = of_etcd(3);
+    let before = fill(&mut cluster).await;
+    cluster.member(2).terminate().await.unwrap();
+    swap_and_return(&mut cluster, 2).await;
+    all_are_back(&mut cluster, &before).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_member_of_a_busy_etcd_is_not_taken_over_after_a_stop_or_a_kill() {
+    let mut cluster = of_etcd(3);
+    cluster.launch_all().await.unwrap();
+    let traffic = Traffic::start(&cluster.endpoints(), PREFIX, 3, 12, rand::random());
+    let progress = traffic.progress();
+    for is_killed in [false, true] {
+        more_calls(&progress, "the start of etcd").await;
+        match is_killed {
+            true => cluster.member(2).kill().unwrap(),
+            false => drop(cluster.member(2).terminate().await.unwrap()),
+        }
+        swap_and_return(&mut cluster, 2).await;
+    }
+    more_calls(&progress, "the return to etcd").await;
+    judge(&cluster, traffic).await;
+}
+
+/// Stops all members of etcd, and starts our server on the directory of member 0. Returns what the directory had.
+async fn wait_to_import(cluster: &mut Cluster) -> Contents {
+    // The leader is last, so that it doesn't hand over.
+    for at in [2, 1, 0] {
+        cluster.member(at).terminate().await.unwrap();
+    }
+    let contents = Contents::of(&cluster.members()[0].data_dir()).unwrap();
+    launch_as(cluster, 0, Flavour::Quorate);
+    cluster.member(0).running().unwrap().logs("waiting to import").await.unwrap();
+    until_unready(cluster.member(0)).await;
+    contents
+}
+
+#[tokio::test]
+async fn etcd_starts_again_on_a_directory_whose_import_waited_for_the_others() {
+    let mut cluster = of_etcd(3);
+    let before = fill(&mut cluster).await;
+    let contents = wait_to_import(&mut cluster).await;
+    cluster.member(0).terminate().await.unwrap();
+    assert_eq!(contents.losses().unwrap(), []);
+    for at in 0..3 {
+        launch_as(&mut cluster, at, Flavour::Upstream);
+    }
+    all_are_back(&mut cluster, &before).await;
+}
+
+#[tokio::test]
+async fn a_waiting_import_is_given_up_when_the_others_return_as_etcd() {
+    let mut cluster = of_etcd(3);
+    let before = fill(&mut cluster).await;
+    let contents = wait_to_import(&mut cluster).await;
+    for at in [1, 2] {
+        cluster.launch(at).unwrap();
+    }
+    is_refused_beside_etcd(&mut cluster, 0).await;
+    assert_eq!(contents.losses().unwrap(), []);
+    launch_as(&mut cluster, 0, Flavour::Upstream);
+    all_are_back(&mut cluster, &before).await;
+}
+
+#[tokio::test]
+async fn a_waiting_import_is_completed_when_a_quorum_runs_our_server() {
+    let mut cluster = of_etcd(3);
+    let before = fill(&mut cluster).await;
+    wait_to_import(&mut cluster).await;
+    launch_as(&mut cluster, 1, Flavour::Quorate);
+    for at in [0, 1] {
+        cluster.member(at).ready().await.unwrap();
+    }
+    put_many(&cluster, 0, 0, KEYS).await;
+    launch_as(&mut cluster, 2, Flavour::Quorate);
+    all_are_back(&mut cluster, &before).await;
+    cluster.must_agree().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_new_member_does_not_join_a_running_etcd() {
+    let mut cluster = of_etcd(2);
+    cluster.launch_first(1).await.unwrap();
+    cluster.add(1).await.unwrap();
+    launch_as(&mut cluster, 1, Flavour::Quorate);
+    is_refused_beside_etcd(&mut cluster, 1).await;
+    launch_as(&mut cluster, 1, Flavour::Upstream);
+    cluster.member(1).ready().await.unwrap();
+}
+
+/// Installers roll back by starting the former program on the same directory.
+#[tokio::test]
+async fn a_member_serves_its_data_after_etcd_has_failed_on_its_directory() {
+    let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
+    let before = fill(&mut cluster).await;
+    cluster.member(0).terminate().await.unwrap();
+    launch_as(&mut cluster, 0, Flavour::Upstream);
+    let etcd = cluster.member(0).running().unwrap();
+    let status = wait::until("the end of etcd", LIMIT, async || {
+        Ok(etcd.ended()?.map_or_else(|| Look::NotYet(etcd.log()), Look::Yes))
+    });
+    assert!(!status.await.unwrap().success());
+    assert!(cluster.members()[0].data_dir().join("member/snap/db").exists());
+
+    launch_as(&mut cluster, 0, Flavour::Quorate);
+    all_are_back(&mut cluster, &before).await;
+}

@@ -1,0 +1,87 @@
+//! Upgrades a cluster of the previous release one member at a time. Members of both releases must work together meanwhile.
+
+use quorate_e2e::binaries::{self, Flavour};
+use quorate_e2e::cluster::Cluster;
+use quorate_e2e::history::{Dial, Traffic};
+
+use crate::cluster::{PREFIX, judge, more_calls};
+use crate::recovery::damage::{comes_back_as_new, count, ids};
+use crate::recovery::repairs::{KEYS, fill, three};
+
+/// Returns three members of the previous release that haven't started, or `None` if this checkout lacks the release.
+fn of_previous_release() -> Option<Cluster> {
+    let Some(previous) = binaries::previous_etcd() else {
+        println!("this checkout has no previous release, so nothing was upgraded");
+        return None;
+    };
+    let mut cluster = three();
+    (0..3).for_each(|at| cluster.member(at).set_program(&previous));
+    Some(cluster)
+}
+
+async fn upgrade(cluster: &mut Cluster, at: usize) {
+    cluster.member(at).terminate().await.unwrap();
+    cluster.member(at).set_flavour(Flavour::Quorate);
+    cluster.launch(at).unwrap();
+    cluster.member(at).ready().await.unwrap();
+}
+
+/// Writes and renews a lease through each member, and reads each write through all members.
+async fn every_member_serves(cluster: &Cluster) {
+    for writer in cluster.members() {
+        let mut client = writer.client().await.unwrap();
+        let lease = client.lease_grant(60, None).await.unwrap().id();
+        // This call renews the lease once, and fails if the leader doesn't know it.
+        client.lease_keep_alive(lease).await.unwrap();
+        client.put("latest", lease.to_string(), None).await.unwrap();
+        for reader in cluster.members() {
+            let found = reader.client().await.unwrap().get("latest", None).await.unwrap();
+            assert_eq!(found.kvs()[0].value_str().unwrap(), lease.to_string(), "{} reads an old value", reader.name());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_upgraded_one_member_at_a_time_under_load() {
+    let Some(mut cluster) = of_previous_release() else { return };
+    cluster.launch_all().await.unwrap();
+    let before = ids(&cluster).await;
+    let traffic = Traffic::start_light(Dial::from(&cluster.endpoints()), PREFIX, 6, 12, rand::random());
+    let progress = traffic.progress();
+    more_calls(&progress, "the start").await;
+    for at in 0..3 {
+        upgrade(&mut cluster, at).await;
+        // Member 2 is upgraded last, so the leader is first a new member and then an old one.
+        for leader in [at, 2] {
+            cluster.lead(leader).await.unwrap();
+            every_member_serves(&cluster).await;
+            more_calls(&progress, "a change of the leader").await;
+        }
+    }
+    assert_eq!(ids(&cluster).await, before);
+    judge(&cluster, traffic).await;
+}
+
+#[tokio::test]
+async fn an_old_leader_replaces_a_new_member_that_has_lost_its_wal() {
+    replace_in_a_mixed_cluster(2).await;
+}
+
+#[tokio::test]
+async fn a_new_leader_replaces_an_old_member_that_has_lost_its_wal() {
+    replace_in_a_mixed_cluster(0).await;
+}
+
+/// Upgrades one member. Then member 2 loses its WAL while member 0 leads.
+async fn replace_in_a_mixed_cluster(upgraded: usize) {
+    let Some(mut cluster) = of_previous_release() else { return };
+    let before = fill(&mut cluster).await;
+    upgrade(&mut cluster, upgraded).await;
+    cluster.lead(0).await.unwrap();
+    cluster.member(2).terminate().await.unwrap();
+    std::fs::remove_dir_all(cluster.members()[2].data_dir().join("member/wal")).unwrap();
+    cluster.launch(2).unwrap();
+    comes_back_as_new(&mut cluster, 2, &before).await;
+    assert_eq!(count(&mut cluster.members()[2].client().await.unwrap()).await, i64::from(KEYS));
+    every_member_serves(&cluster).await;
+}

@@ -1,0 +1,5 @@
+//! Files that users pass to our binaries or get from them.
+
+pub mod private;
+pub mod snapshot;
+pub mod text;

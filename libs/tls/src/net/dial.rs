@@ -1,0 +1,239 @@
+//! Opens connections to servers, with TLS if the address asks for it.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use http::uri::PathAndQuery;
+use http::{Response, Uri};
+use http_body_util::Empty;
+use hyper::body::{Bytes, Incoming};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::{TcpStream, UnixStream};
+use tower::Service;
+
+use super::address::{Address, Place};
+pub use super::stream::{Io, Stream};
+use super::tcp;
+use crate::client::Connector;
+
+/// Reasons why there is no connection, with the words of gRPC clients.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("dns error")]
+    Lookup(#[source] io::Error),
+    #[error("tcp connect error")]
+    Connect(#[source] io::Error),
+    #[error(transparent)]
+    Socket(io::Error),
+    #[error("transport: authentication handshake failed")]
+    Handshake(#[source] io::Error),
+}
+
+/// Returns the cause alone.
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Lookup(cause) | Error::Connect(cause) | Error::Socket(cause) | Error::Handshake(cause) => cause,
+        }
+    }
+}
+
+/// A network that replaces the system's, for simulations.
+pub trait Network: Send + Sync {
+    /// Connects to a port. The kind of the error is `ConnectionRefused` if no process listens there.
+    fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
+}
+
+/// Settings for outgoing connections. By default, only addresses without TLS can be used. Callers set the time limit, which
+/// includes the TLS handshake.
+#[derive(Clone, Default)]
+pub struct Dial {
+    tls: Option<Arc<Connector>>,
+    /// HTTP proxy for all connections.
+    proxy: Option<Address>,
+    /// Local address of the connections. If `None`, the system chooses it.
+    local: Option<IpAddr>,
+    /// `None` for the system's network.
+    network: Option<Arc<dyn Network>>,
+}
+
+impl Dial {
+    pub fn new(tls: Connector) -> Self {
+        Self { tls: Some(Arc::new(tls)), ..Self::default() }
+    }
+
+    /// Sets the local address of the connections.
+    pub fn from_address(self, local: Option<IpAddr>) -> Self {
+        Self { local, ..self }
+    }
+
+    /// Sets an HTTP proxy for all connections. With TLS, the proxy opens a tunnel. Without TLS, it forwards requests,
+    /// which must have the whole URL.
+    pub fn through(self, proxy: Option<Address>) -> Self {
+        Self { proxy, ..self }
+    }
+
+    /// Replaces the system's network.
+    pub fn over(self, network: Arc<dyn Network>) -> Self {
+        Self { network: Some(network), ..self }
+    }
+
+    /// Finds out whether a process accepts connections at an address. Uses neither TLS nor the proxy.
+    pub async fn knock(&self, address: &Address) -> io::Result<()> {
+        match (&address.place, &self.network) {
+            (Place::Host { host, port }, Some(network)) => network.connect(host, *port).await.map(drop),
+            (Place::Host { host, port }, None) => TcpStream::connect((host.as_str(), *port)).await.map(drop),
+            (Place::Socket(path), _) => UnixStream::connect(path).await.map(drop),
+        }
+    }
+
+    pub async fn connect(&self, address: &Address) -> Result<Stream, Error> {
+        let io = match &self.proxy {
+            Some(proxy) if address.is_secured() => self.tunnel(proxy, address).await?,
+            Some(proxy) => {
+                return Ok(Stream { io: self.reach(proxy).await?, is_proxied: true, has_chosen_http2: false });
+            }
+            None => self.reach(address).await?,
+        };
+        if !address.is_secured() {
+            return Ok(Stream { io, is_proxied: false, has_chosen_http2: false });
+        }
+        let Some(tls) = &self.tls else {
+            let reason = "cannot verify an https address: no certificate authorities are configured";
+            return Err(Error::Handshake(io::Error::other(reason)));
+        };
+        let stream = tls.connect(address.server_name(), io).await.map_err(Error::Handshake)?;
+        let has_chosen_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        Ok(Stream { io: Box::new(stream), is_proxied: false, has_chosen_http2 })
+    }
+
+    /// Connects without TLS.
+    async fn reach(&self, address: &Address) -> Result<Box<dyn Io>, Error> {
+        let io: Box<dyn Io> = match &address.place {
+            Place::Host { host, port } => match &self.network {
+                Some(network) => network.connect(host, *port).await.map_err(Error::Connect)?,
+                None => Box::new(tcp::connect(host, *port, self.local).await?),
+            },
+            Place::Socket(path) => Box::new(UnixStream::connect(path).await.map_err(Error::Socket)?),
+        };
+        Ok(io)
+    }
+
+    async fn tunnel(&self, proxy: &Address, target: &Address) -> Result<Box<dyn Io>, Error> {
+        let (dial, to) = (self.clone(), proxy.clone());
+        let to_proxy = tower::service_fn(move |_: Uri| {
+            let (dial, to) = (dial.clone(), to.clone());
+            async move { dial.reach(&to).await.map(TokioIo::new) }
+        });
+        match Tunnel::new(proxy.uri().clone(), to_proxy).call(target.uri().clone()).await {
+            Ok(stream) => Ok(stream.into_inner()),
+            Err(error) => {
+                let reason = format!("no tunnel through the proxy {proxy}: {error}");
+                Err(Error::Connect(io::Error::other(reason)))
+            }
+        }
+    }
+
+    /// Sends a request without gRPC, in the version of HTTP that the server chooses in the TLS handshake.
+    pub async fn get(&self, address: &Address, path: &'static str) -> io::Result<Response<Incoming>> {
+        let mut uri = address.uri().clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let uri = Uri::from_parts(uri).map_err(io::Error::other)?;
+        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(self.clone().to(address.clone()));
+        client.get(uri).await.map_err(io::Error::other)
+    }
+
+    /// Returns a connector to one address, for hyper's client and for the channels of [`grpc::endpoint`](super::grpc::endpoint). Unlike that
+    /// of a request, the address may be a Unix socket.
+    pub fn to(
+        self,
+        address: Address,
+    ) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send + Unpin> + Clone + Send + Sync + 'static
+    {
+        tower::service_fn(move |_: Uri| {
+            let (dial, address) = (self.clone(), address.clone());
+            Box::pin(async move { Ok::<_, io::Error>(TokioIo::new(dial.connect(&address).await?)) })
+        })
+    }
+}
+
+/// Opens connections for hyper's client, to the addresses of its requests.
+impl Service<Uri> for Dial {
+    type Response = TokioIo<Stream>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<TokioIo<Stream>>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let dial = self.clone();
+        Box::pin(async move {
+            let address = Address::parse(&uri.to_string(), false)?;
+            Ok(TokioIo::new(dial.connect(&address).await?))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, UnixListener};
+
+    use super::*;
+    use crate::protocol::Protocol;
+    use crate::{Allowed, client, self_signed, server};
+
+    #[tokio::test]
+    async fn a_certificate_must_be_valid_for_the_host_or_the_file_of_the_socket() {
+        let folder = tempfile::tempdir().unwrap();
+        let hosts = ["member.test".to_owned(), "member.sock".to_owned()];
+        let (cert, key) = self_signed::pair(folder.path(), &hosts, 1).unwrap();
+        let authorities = Some(cert.clone());
+        let dial = Dial::new(Connector::new(client::Settings { authorities, ..client::Settings::default() }).unwrap());
+        let acceptor = server::Acceptor::new(server::Settings {
+            cert,
+            key,
+            verify_clients: false,
+            authorities: None,
+            revocations: None,
+            allowed: Allowed::default(),
+            protocol: Protocol::default(),
+        })
+        .unwrap();
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = listener.local_addr().unwrap();
+        for (host, is_valid) in [("member.test", true), ("other.test", false)] {
+            let address = Address::parse(&format!("https://{host}:{}", local.port()), false).unwrap().at(local.ip());
+            let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
+            let (opened, _) = tokio::join!(dial.connect(&address), accept);
+            assert_eq!(opened.is_ok(), is_valid, "{host}");
+            assert!(is_valid || matches!(opened, Err(Error::Handshake(_))), "{host}");
+        }
+
+        let socket = folder.path().join("member.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let address = Address::parse(&format!("unixs://{}", socket.display()), false).unwrap();
+        let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
+        let (opened, accepted) = tokio::join!(dial.connect(&address), accept);
+        assert!(opened.unwrap().has_chosen_http2);
+        accepted.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_error_names_the_step_and_as_one_of_the_system_only_the_cause() {
+        let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let address = Address::parse(&refusing.to_string(), false).unwrap();
+        let refused = Dial::default().connect(&address).await.err().unwrap();
+        assert_eq!(refused.to_string(), "tcp connect error");
+        let refused = io::Error::from(refused);
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+        assert!(refused.to_string().starts_with("Connection refused"), "{refused}");
+    }
+}

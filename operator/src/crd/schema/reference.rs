@@ -1,0 +1,333 @@
+//! Generates the reference page of all resources from their schemas, as Markdown.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use serde_json::Value;
+
+use super::named::{self, Named};
+use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore, definitions};
+
+/// Release of Kubernetes to whose reference the page links.
+const KUBERNETES: &str = "v1.33";
+
+const INTRODUCTION: &str = "\
+# Reference of the resources
+
+Every field of `quorate.io/v1alpha1`, printed from the types by `quorate-operator reference`; `make fix` writes this page. `kubectl explain
+etcdcluster.spec` shows the same. Fields without a default may be left out unless they are marked as required. Types of Kubernetes itself are
+links to its own reference.
+";
+
+/// Returns the whole page.
+pub fn markdown() -> String {
+    let named = all_named();
+    let kinds = definitions().into_iter().zip(&named).map(|((_, definition), named)| kind(&definition, named));
+    std::iter::once(INTRODUCTION.to_owned()).chain(kinds).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the details of all fields, in the order of [`definitions`].
+pub(crate) fn all_named() -> [BTreeMap<String, Named>; 5] {
+    [
+        named::of::<EtcdCluster>(),
+        named::of::<EtcdMember>(),
+        named::of::<EtcdBackup>(),
+        named::of::<EtcdBackupSchedule>(),
+        named::of::<EtcdRestore>(),
+    ]
+}
+
+fn kind(definition: &CustomResourceDefinition, named: &BTreeMap<String, Named>) -> String {
+    let page = page(definition, named);
+    let names = &definition.spec.names;
+    let short = names.short_names.iter().flatten().map(|name| format!(", short `{name}`")).collect::<String>();
+    let schema =
+        definition.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+    let about = schema.filter_map(|schema| schema.description.clone()).next().unwrap_or_default();
+    let mut text = format!("## {}\n\n{about} In kubectl: `{}`{short}.\n", names.kind, names.plural);
+    for part in ["spec", "status"] {
+        let fields: Vec<&Field> =
+            page.fields.iter().filter(|field| field.path.split(['.', '[']).next() == Some(part)).collect();
+        if fields.is_empty() {
+            continue;
+        }
+        let _ = write!(
+            text,
+            "\n### {} {part}\n\n| field | type | default | bounds | |\n|---|---|---|---|---|\n",
+            names.kind
+        ); // Writing to a `String` never fails.
+        for field in fields {
+            let Field { path, type_, default, bounds, description, values } = field;
+            let about = [description.as_str(), values.as_str()].join(" ");
+            let _ = writeln!(text, "| `{path}` | {type_} | {default} | {} | {} |", cell(bounds), cell(about.trim()));
+        }
+    }
+    if !page.rules.is_empty() {
+        let _ = write!(
+            text,
+            "\n### {} rules\n\nThe API server refuses a resource that breaks one.\n\n| of | rule | in CEL |\n|---|---|---|\n",
+            names.kind
+        );
+        for Rule { path, message, expression } in &page.rules {
+            let _ = writeln!(text, "| `{path}` | {} | `{}` |", cell(message), cell(expression));
+        }
+    }
+    text
+}
+
+/// Escapes `|`, which ends a table cell even inside code.
+fn cell(text: &str) -> String {
+    text.replace('|', "\\|").replace('\n', " ")
+}
+
+/// A row of the table of fields.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Field {
+    pub(crate) path: String,
+    pub(crate) type_: String,
+    pub(crate) default: String,
+    pub(crate) bounds: String,
+    pub(crate) description: String,
+    /// Meaning of each value, for an enum.
+    pub(crate) values: String,
+}
+
+/// A validation rule that compares several fields, or the old and the new resource.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Rule {
+    pub(crate) path: String,
+    pub(crate) message: String,
+    pub(crate) expression: String,
+}
+
+/// Fields and rules of one kind.
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    pub(crate) fields: Vec<Field>,
+    pub(crate) rules: Vec<Rule>,
+}
+
+pub(crate) fn page(definition: &CustomResourceDefinition, named: &BTreeMap<String, Named>) -> Page {
+    let mut page = Page::default();
+    for version in &definition.spec.versions {
+        let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
+        let schema = serde_json::to_value(schema).unwrap_or_default();
+        rules("metadata", &schema, &mut page);
+        for part in ["spec", "status"] {
+            if let Some(schema) = schema["properties"].get(part) {
+                rules(part, schema, &mut page);
+                fields(part, schema, named, &mut page);
+            }
+        }
+    }
+    page
+}
+
+fn rules(path: &str, schema: &Value, page: &mut Page) {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    page.rules.extend(schema["x-kubernetes-validations"].as_array().into_iter().flatten().map(|rule| Rule {
+        // A rule for the whole resource names the field that it is about.
+        path: rule["fieldPath"].as_str().map_or(path, |field| field.trim_start_matches('.')).to_owned(),
+        message: text(&rule["message"]),
+        expression: text(&rule["rule"]),
+    }));
+}
+
+/// Adds all fields below an object. The fields inside of a Kubernetes type are left out.
+fn fields(path: &str, schema: &Value, named: &BTreeMap<String, Named>, page: &mut Page) {
+    let required: Vec<&str> = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
+        let path = format!("{path}.{name}");
+        let known = named.get(&path);
+        let foreign = known.and_then(|known| known.foreign.as_deref());
+        let is_required = required.contains(&name.as_str()) && schema.get("default").is_none();
+        page.fields.push(Field {
+            path: path.clone(),
+            type_: type_of(schema, foreign),
+            default: if is_required { "required".to_owned() } else { default_of(schema) },
+            bounds: bounds_of(schema),
+            description: schema["description"].as_str().unwrap_or_default().to_owned(),
+            values: known.map(|known| known.values.join(" ")).unwrap_or_default(),
+        });
+        rules(&path, schema, page);
+        if foreign.is_none() {
+            fields(&path, schema, named, page);
+            rules(&format!("{path}[]"), &schema["items"], page);
+            fields(&format!("{path}[]"), &schema["items"], named, page);
+        }
+    }
+}
+
+fn type_of(schema: &Value, foreign: Option<&str>) -> String {
+    let kind = schema["type"].as_str().unwrap_or("any");
+    if kind == "array" {
+        return format!("list of {}", type_of(&schema["items"], foreign));
+    }
+    if let Some(foreign) = foreign {
+        return link(foreign);
+    }
+    if let Some(values) = schema["enum"].as_array() {
+        let mut values: Vec<String> =
+            values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")).collect();
+        values.sort();
+        return values.join(", ");
+    }
+    match (kind, schema["format"].as_str(), schema.get("additionalProperties")) {
+        ("string", Some("date-time"), _) => "time".to_owned(),
+        ("object", _, Some(values)) => format!("map of {}", type_of(values, None)),
+        (kind, ..) => kind.to_owned(),
+    }
+}
+
+/// Returns a link to the documentation of a type such as `io.k8s.api.core.v1.Affinity`.
+fn link(name: &str) -> String {
+    let mut parts = name.rsplit('.');
+    let (kind, version, group) = (parts.next(), parts.next(), parts.next());
+    let [kind, version, group] = [kind, version, group].map(Option::unwrap_or_default);
+    let anchor = format!("{}-{version}-{group}", kind.to_lowercase());
+    format!("[{kind}](https://kubernetes.io/docs/reference/generated/kubernetes-api/{KUBERNETES}/#{anchor})")
+}
+
+/// Returns the default of a field, or an empty text for objects and lists: the fields inside of an object show their own defaults.
+fn default_of(schema: &Value) -> String {
+    match schema.get("default") {
+        None | Some(Value::Null | Value::Object(_) | Value::Array(_)) => String::new(),
+        Some(Value::String(text)) => format!("`{text}`"),
+        Some(value) => format!("`{value}`"),
+    }
+}
+
+fn bounds_of(schema: &Value) -> String {
+    let number = |key: &str| schema[key].as_f64().map(|number| number.to_string());
+    let mut bounds = Vec::new();
+    bounds.extend(range(number("minimum"), number("maximum"), ""));
+    bounds.extend(range(number("minLength").filter(|least| least != "0"), number("maxLength"), " characters"));
+    bounds.extend(range(number("minItems").filter(|least| least != "0"), number("maxItems"), " items"));
+    bounds.extend(schema["pattern"].as_str().map(|pattern| format!("`{pattern}`")));
+    let items = &schema["items"];
+    // The bounds of an object's fields are shown in their own rows.
+    if items["type"].as_str().is_some_and(|kind| kind != "object") {
+        let each = bounds_of(items);
+        bounds.extend((!each.is_empty()).then(|| format!("each {each}")));
+    }
+    bounds.join(", ")
+}
+
+fn range(least: Option<String>, most: Option<String>, unit: &str) -> Option<String> {
+    match (least, most) {
+        (Some(least), Some(most)) => Some(format!("{least} to {most}{unit}")),
+        (Some(least), None) => Some(format!("at least {least}{unit}")),
+        (None, Some(most)) => Some(format!("at most {most}{unit}")),
+        (None, None) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use std::path::Path;
+
+    use super::{Field, Page, all_named, markdown, page};
+    use crate::crd::*;
+
+    fn pages() -> [Page; 5] {
+        let named = all_named();
+        let definitions = definitions();
+        std::array::from_fn(|kind| page(&definitions[kind].1, &named[kind]))
+    }
+
+    fn field(path: &str) -> Field {
+        pages()[0].fields.iter().find(|field| field.path == path).cloned().unwrap()
+    }
+
+    #[test]
+    fn the_reference_matches_the_types() {
+        let file = Path::new("../docs/operator/reference.md");
+        let found = std::fs::read_to_string(file).unwrap_or_default();
+        assert!(found == markdown(), "docs/operator/reference.md is not what the types say; `make fix` writes it");
+    }
+
+    #[test]
+    fn every_field_is_described() {
+        let pages = pages();
+        assert!(pages[0].fields.len() > 70 && pages[1].fields.len() > 5, "fields are missing");
+        let bare: Vec<String> = pages
+            .into_iter()
+            .flat_map(|page| page.fields)
+            .filter(|field| field.description.trim().is_empty())
+            .map(|field| field.path)
+            .collect();
+        assert_eq!(bare, [""; 0], "these have no description");
+    }
+
+    #[test]
+    fn a_row_has_everything_that_the_schema_says() {
+        let replicas = field("spec.replicas");
+        assert_eq!(
+            (replicas.type_.as_str(), replicas.default.as_str(), replicas.bounds.as_str()),
+            ("integer", "`3`", "0 to 9")
+        );
+        let arguments = field("spec.etcd.extraArgs");
+        assert_eq!(arguments.type_, "list of string");
+        assert_eq!(arguments.bounds, "at most 32 items, each at most 512 characters, `^--[a-z0-9-]+(=.*)?$`");
+        assert_eq!(field("spec.storage.medium").default, "`Disk`");
+        assert_eq!(field("status.members[].name").default, "required");
+    }
+
+    #[test]
+    fn types_of_kubernetes_are_links_and_are_not_unfolded() {
+        let affinity = field("spec.podTemplate.affinity");
+        assert!(affinity.type_.starts_with("[Affinity](https://"), "{}", affinity.type_);
+        assert!(affinity.type_.ends_with("#affinity-v1-core)"), "{}", affinity.type_);
+        assert!(field("spec.podTemplate.tolerations").type_.starts_with("list of [Toleration]("));
+        assert!(field("status.conditions").type_.contains("#condition-v1-meta"));
+        let [cluster, ..] = pages();
+        assert!(!cluster.fields.iter().any(|field| field.path.starts_with("spec.podTemplate.affinity.")));
+    }
+
+    #[test]
+    fn values_are_listed_with_their_meaning() {
+        assert!(field("status.phase").values.contains("`Unavailable`: No quorum answers."));
+    }
+
+    #[test]
+    fn every_rule_is_there() {
+        let [cluster, ..] = pages();
+        let of = |path: &str| cluster.rules.iter().filter(|rule| rule.path == path).count();
+        assert_eq!(of("metadata"), 2);
+        assert!(of("spec") >= 5);
+        assert_eq!(of("spec.etcd.extraArgs"), 1);
+        assert!(cluster.rules.iter().all(|rule| !rule.message.is_empty()));
+    }
+
+    /// Returns the first column of the table rows in a section of the page.
+    fn rows(page: &str, section: &str) -> Vec<String> {
+        let (_, after) = page.split_once(&format!("## {section}\n")).unwrap();
+        let section = after.split("\n## ").next().unwrap();
+        let row = |line: &str| Some(line.strip_prefix("| `")?.split_once('`')?.0.to_owned());
+        section.lines().filter_map(row).collect()
+    }
+
+    fn sorted(mut names: Vec<String>) -> Vec<String> {
+        names.sort();
+        names
+    }
+
+    /// Condition, reason and step names are read from the source of one file each. The phases come from the schema.
+    #[test]
+    fn every_condition_reason_phase_and_step_is_explained() {
+        let page = std::fs::read_to_string("../docs/operator/conditions.md").unwrap();
+        let named = |code: &str, before: &str| {
+            let names = code.lines().filter_map(|line| Some(line.split_once(before)?.1.split_once('"')?.0.to_owned()));
+            sorted(names.collect())
+        };
+        let conditions = include_str!("../condition.rs");
+        assert_eq!(sorted(rows(&page, "Conditions")), named(conditions, ": &str = \""));
+        assert_eq!(sorted(rows(&page, "Reasons")), named(conditions, " => \""));
+        assert_eq!(sorted(rows(&page, "Steps")), named(include_str!("../../plan/step.rs"), " => \""));
+        let phases = field("status.phase").type_.split(", ").map(|phase| phase.trim_matches('`').to_owned()).collect();
+        assert_eq!(sorted(rows(&page, "Phases")), sorted(phases));
+    }
+}

@@ -1,0 +1,93 @@
+//! The schema of the values of the chart `etcd-cluster`. By it, Helm refuses misspelt fields. Kubernetes would ignore them.
+
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
+use schemars::generate::SchemaSettings;
+use serde_json::{Map, Value, json};
+
+/// Limits that the chart repeats. They don't apply to null, which means that a field isn't given. The API server checks everything else.
+const LIMITS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
+
+pub fn schema() -> Value {
+    let [(_, definition), ..] = crate::crd::definitions();
+    let definition = serde_json::to_value(definition).unwrap_or_default();
+    let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    json!({
+        "$schema": "https://json-schema.org/draft-07/schema#",
+        "type": "object",
+        "additionalProperties": false,
+        "properties": {
+            "global": {"type": "object"},
+            "name": {"type": "string", "pattern": "^([a-z]([-a-z0-9]*[a-z0-9])?)?$", "maxLength": 40},
+            "spec": strict(spec),
+            "networkPolicy": {
+                "type": "object",
+                "additionalProperties": false,
+                "properties": {
+                    "enabled": {"type": "boolean"},
+                    "clientLabels": {"type": ["object", "null"], "additionalProperties": {"type": "string"}},
+                    "clients": {"type": "array", "items": client()},
+                    "operatorNamespace": {"type": "string", "minLength": 1},
+                },
+            },
+        },
+    })
+}
+
+/// Returns the schema of a client in a NetworkPolicy. Kubernetes would take a selector with a misspelt field for one that admits all pods.
+fn client() -> Value {
+    let settings = SchemaSettings::openapi3().with(|settings| settings.inline_subschemas = true);
+    strict(settings.into_generator().root_schema_for::<NetworkPolicyPeer>().as_value())
+}
+
+/// Returns a schema that allows only the fields of this one.
+fn strict(schema: &Value) -> Value {
+    let limits = LIMITS.iter().filter_map(|limit| Some(((*limit).to_owned(), schema.get(limit)?.clone())));
+    let mut strict: Map<String, Value> = limits.collect();
+    if let Some(values) = schema["enum"].as_array() {
+        let values = values.iter().filter(|value| !value.is_null()).cloned();
+        strict.insert("enum".to_owned(), values.chain([Value::Null]).collect());
+    }
+    for inside in ["items", "additionalProperties"] {
+        strict.extend(schema.get(inside).map(|schema| (inside.to_owned(), crate::crd::values::strict(schema))));
+    }
+    if let Some(fields) = schema["properties"].as_object() {
+        let fields: Map<String, Value> =
+            fields.iter().map(|(name, field)| (name.clone(), crate::crd::values::strict(field))).collect();
+        strict.insert("properties".to_owned(), fields.into());
+        strict.insert("additionalProperties".to_owned(), false.into());
+    }
+    strict.into()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use super::*;
+
+    #[test]
+    fn the_chart_has_the_schema_that_the_types_give() {
+        let file = std::fs::read_to_string("../charts/etcd-cluster/values.schema.json").unwrap();
+        let found: Value = serde_json::from_str(&file).unwrap();
+        assert!(found == schema(), "the schema of etcd-cluster is not what the types say; `make fix` writes it");
+    }
+
+    #[test]
+    fn only_known_fields_are_allowed_at_every_depth_and_any_of_them_may_be_empty() {
+        let resource = json!({"type": "object", "properties": {
+            "labels": {"type": "object", "additionalProperties": {"type": "string"}},
+            "list": {"type": "array", "items": {"type": "object", "required": ["mode"], "properties": {
+                "mode": {"type": "string", "enum": ["A", "B"], "description": "x", "default": "A"},
+                "maybe": {"type": "string", "enum": ["A", null], "nullable": true},
+            }}},
+        }});
+        let wanted = json!({"additionalProperties": false, "properties": {
+            "labels": {"additionalProperties": {}},
+            "list": {"items": {"additionalProperties": false, "properties": {
+                "mode": {"enum": ["A", "B", null]},
+                "maybe": {"enum": ["A", null]},
+            }}},
+        }});
+        assert_eq!(strict(&resource), wanted);
+    }
+}

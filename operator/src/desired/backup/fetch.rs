@@ -1,0 +1,78 @@
+//! The container that fetches a cluster's first data into the first member's volume. It runs as an init container of the member, or in a
+//! pod of its own before the member exists. That pod runs on the same nodes as the member and has the same identity.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec, Volume};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt;
+
+use super::worker::{CONTAINER, Errand};
+use crate::crd::label;
+use crate::crd::store::Worker;
+use crate::desired::member;
+
+/// Prefix of the operator's own annotations.
+const OWN: &str = "quorate.io/";
+
+/// Adds the container to the member's pod, with the labels, identity and scheduling rules that it needs. Settings that the pod already has
+/// take precedence.
+pub fn add(pod: &mut Pod, errand: Errand, worker: Worker, image: &str) {
+    let container = errand.container(image, &worker);
+    fill(pod.labels_mut(), worker.labels);
+    fill(pod.annotations_mut(), worker.annotations);
+    let spec = pod.spec.get_or_insert_default();
+    spec.init_containers.get_or_insert_default().push(container);
+    spec.volumes.get_or_insert_default().extend(errand.volumes);
+    spec.image_pull_secrets.get_or_insert_default().extend(worker.image_pull_secrets);
+    spec.service_account_name = worker.service_account_name;
+    fill(spec.node_selector.get_or_insert_default(), worker.node_selector);
+    spec.tolerations.get_or_insert_default().extend(worker.tolerations);
+    spec.priority_class_name = spec.priority_class_name.take().or(worker.priority_class_name);
+}
+
+fn fill(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, String>) {
+    for (key, value) in more {
+        pairs.entry(key).or_insert(value);
+    }
+}
+
+/// Returns a pod with the fetching container of the member's pod, but without the member. `labels` replace the labels by which members are
+/// found. The pod may run on the node of another member, because all other members stop before the new one starts.
+pub fn alone(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
+    let Pod { metadata, spec, .. } = member;
+    let spec = spec.unwrap_or_default();
+    let containers: Vec<_> =
+        spec.init_containers.into_iter().flatten().filter(|container| container.name == CONTAINER).collect();
+    let is_mounted = |volume: &Volume| {
+        containers
+            .iter()
+            .flat_map(|container| container.volume_mounts.iter().flatten())
+            .any(|mount| mount.name == volume.name)
+    };
+    let volumes = spec.volumes.into_iter().flatten().filter(is_mounted).collect();
+    let affinity = spec.affinity.map(|mut affinity| {
+        affinity.pod_anti_affinity = None;
+        affinity
+    });
+    let of_members = member::labels("", "");
+    let mut all = metadata.labels.unwrap_or_default();
+    all.retain(|key, _| !of_members.contains_key(key));
+    all.extend(labels);
+    let mut annotations = metadata.annotations.unwrap_or_default();
+    // Members may move to other nodes while they serve. This pod would have to begin anew.
+    annotations.retain(|key, value| !key.starts_with(OWN) && (key != label::EVICTABLE || value.as_str() == "false"));
+    PodTemplateSpec {
+        metadata: Some(ObjectMeta { labels: Some(all), annotations: Some(annotations), ..ObjectMeta::default() }),
+        spec: Some(PodSpec {
+            volumes: Some(volumes),
+            containers,
+            affinity,
+            init_containers: None,
+            topology_spread_constraints: None,
+            hostname: None,
+            subdomain: None,
+            ..spec
+        }),
+    }
+}

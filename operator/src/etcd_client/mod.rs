@@ -1,0 +1,225 @@
+//! Sends requests to the members of a cluster. Requests about users and roles are in [`auth`].
+
+mod auth;
+pub mod client_tls;
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_proto::etcdserverpb::kv_client::KvClient;
+use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, HashKvRequest, MemberAddRequest, MemberListRequest,
+    MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
+    StatusRequest, StatusResponse,
+};
+use quorate_tls::client::Connector;
+use quorate_tls::net::address::{self, Address};
+use quorate_tls::net::dial::Dial;
+use quorate_tls::net::grpc;
+use rustls::ClientConfig;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+/// Time limit for connecting and for reading requests.
+const QUESTION: Duration = Duration::from_secs(3);
+/// Time limit for changes. It exceeds etcd's own limit, which is 7 s with the default election timeout.
+const CHANGE: Duration = Duration::from_secs(10);
+/// Time limit for requests for which the member reads or copies all its data. It finishes its work after that.
+const THOROUGH: Duration = Duration::from_secs(60);
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{member} has an invalid address")]
+    Address { member: String, source: address::Error },
+    #[error("{member} can't be reached")]
+    Connect { member: String, source: tonic::transport::Error },
+    #[error("{member} answers: {}", status.message())]
+    Refused { member: String, status: Box<Status> },
+}
+
+impl Error {
+    /// Returns whether the member serves, but doesn't accept the operator as a user.
+    pub fn is_denied(&self) -> bool {
+        let denials = ["user name is empty", "permission denied", "authentication failed", "user name not found"];
+        matches!(self, Self::Refused { status, .. } if denials.iter().any(|denial| status.message().contains(denial)))
+    }
+
+    /// Returns whether the member may serve others: no connection was possible, but nothing refused it. The network may be the cause.
+    pub fn leaves_doubt(&self) -> bool {
+        let Self::Connect { source, .. } = self else { return false };
+        let first: &(dyn std::error::Error + 'static) = source;
+        let mut causes = std::iter::successors(Some(first), |cause| cause.source());
+        !causes.any(|cause| {
+            cause.downcast_ref::<io::Error>().map(io::Error::kind) == Some(io::ErrorKind::ConnectionRefused)
+        })
+    }
+}
+
+/// Address of a member. The operator connects to the IP address, because the DNS name may not exist yet. The certificate must be valid for
+/// `host`.
+#[derive(Clone, Debug)]
+pub struct Target {
+    pub member: String,
+    pub address: IpAddr,
+    pub port: u16,
+    pub host: String,
+    /// Whether clients must use TLS. `has_secured_peers` is the same for other members.
+    pub is_secured: bool,
+    pub has_secured_peers: bool,
+}
+
+/// The token that a user gets by logging in.
+pub type Token = AsciiMetadataValue;
+
+/// A connection to one member.
+#[derive(Clone, Debug)]
+pub struct Client {
+    member: String,
+    channel: Channel,
+    is_secured: bool,
+    token: Option<Token>,
+}
+
+impl Client {
+    /// Connects to a member of this cluster, with TLS if `tls` is given.
+    pub async fn connect(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
+        let address = Address::parse(&format!("{}:{}", target.host, target.port), tls.is_some());
+        Self::open(&target.member, address.map(|address| address.at(target.address)), tls).await
+    }
+
+    /// Connects to a member at one of its listed URLs.
+    pub async fn connect_to_url(member: &str, url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
+        Self::open(member, Address::parse(url, false), tls).await
+    }
+
+    async fn open(
+        member: &str,
+        address: Result<Address, address::Error>,
+        tls: Option<Arc<ClientConfig>>,
+    ) -> Result<Self, Error> {
+        let member = member.to_owned();
+        let address = match address {
+            Ok(address) => address,
+            Err(source) => return Err(Error::Address { member, source }),
+        };
+        let is_secured = address.is_secured();
+        let dial = tls.map(|config| Dial::new(Connector::fixed(config))).unwrap_or_default();
+        let endpoint = grpc::endpoint(&address).connect_timeout(QUESTION);
+        match endpoint.connect_with_connector(dial.to(address)).await {
+            Ok(channel) => Ok(Self { member, channel, is_secured, token: None }),
+            Err(source) => Err(Error::Connect { member, source }),
+        }
+    }
+
+    /// Returns whether the connection uses TLS, so that the member knows the operator's user name.
+    pub fn is_secured(&self) -> bool {
+        self.is_secured
+    }
+
+    pub fn member(&self) -> &str {
+        &self.member
+    }
+
+    fn refused(&self, status: Status) -> Error {
+        Error::Refused { member: self.member.clone(), status: Box::new(status) }
+    }
+
+    pub async fn status(&self) -> Result<StatusResponse, Error> {
+        let call =
+            MaintenanceClient::new(self.channel.clone()).status(self.within(QUESTION, StatusRequest::default())).await;
+        call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
+    }
+
+    /// Returns the member list, after a quorum has confirmed it.
+    pub async fn members(&self) -> Result<MemberListResponse, Error> {
+        let request = self.within(QUESTION, MemberListRequest { linearizable: true });
+        let call = ClusterClient::new(self.channel.clone()).member_list(request).await;
+        call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
+    }
+
+    pub async fn add_learner(&self, peer_url: &str) -> Result<(), Error> {
+        let request = MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner: true };
+        let call = ClusterClient::new(self.channel.clone()).member_add(self.within(CHANGE, request)).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    pub async fn promote(&self, id: u64) -> Result<(), Error> {
+        let request = self.within(CHANGE, MemberPromoteRequest { id });
+        let call = ClusterClient::new(self.channel.clone()).member_promote(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    pub async fn update(&self, id: u64, peer_url: &str) -> Result<(), Error> {
+        let request = self.within(CHANGE, MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] });
+        let call = ClusterClient::new(self.channel.clone()).member_update(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    pub async fn remove(&self, id: u64) -> Result<(), Error> {
+        let request = self.within(CHANGE, MemberRemoveRequest { id });
+        let call = ClusterClient::new(self.channel.clone()).member_remove(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    /// Returns the hash of all keys at `revision`, for a member that is compacted up to `compacted`. Compacts the member first if
+    /// necessary, because the hash depends on that.
+    pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<i64, Error> {
+        let ask = async |revision| {
+            let request = self.within(THOROUGH, HashKvRequest { revision });
+            let call = MaintenanceClient::new(self.channel.clone()).hash_kv(request).await;
+            call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
+        };
+        let said = ask(revision).await?;
+        if said.compact_revision >= compacted {
+            return Ok(said.hash.into());
+        }
+        self.compact(compacted).await?;
+        // For the revision of the last compaction, the member would return the hash from before the compaction. 0 makes it compute the hash
+        // of the current revision.
+        Ok(ask(if compacted == revision { 0 } else { revision }).await?.hash.into())
+    }
+
+    /// Removes what was overwritten or deleted before `revision`, and waits until its space in the databases is free.
+    pub async fn compact(&self, revision: i64) -> Result<(), Error> {
+        let request = self.within(THOROUGH, CompactionRequest { revision, physical: true });
+        let call = KvClient::new(self.channel.clone()).compact(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    /// Defragments this member. It may answer nothing else until then.
+    pub async fn defragment(&self) -> Result<(), Error> {
+        let request = self.within(THOROUGH, DefragmentRequest {});
+        let call = MaintenanceClient::new(self.channel.clone()).defragment(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    /// Ends the alarm of the member `id` that its database is full.
+    pub async fn clear_alarm(&self, id: u64) -> Result<(), Error> {
+        let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Nospace.into());
+        let request = self.within(CHANGE, AlarmRequest { action, member_id: id, alarm });
+        let call = MaintenanceClient::new(self.channel.clone()).alarm(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    /// Transfers leadership. Only the leader accepts this request.
+    pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
+        let request = self.within(CHANGE, MoveLeaderRequest { target_id: to });
+        let call = MaintenanceClient::new(self.channel.clone()).move_leader(request).await;
+        call.map(drop).map_err(|status| self.refused(status))
+    }
+
+    fn within<T>(&self, limit: Duration, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(limit);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+}

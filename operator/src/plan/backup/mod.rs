@@ -1,0 +1,545 @@
+//! Decides the next action for an `EtcdBackup`. The functions are pure.
+
+pub mod rehearsal;
+pub mod schedule;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
+use serde_json::Value;
+
+use super::readiness::{self, Readiness};
+use crate::crd::EtcdBackupSchedule;
+use crate::crd::backup::{COMPLETE, Catalogue, DELETED, DeletionPolicy, EtcdBackup, EtcdBackupStatus, Phase};
+use crate::desired::backup::{job, worker};
+use crate::desired::quantity;
+use crate::observe::job::{Failure, Outcome};
+
+/// Reason for a backup that is being retried, or whose pod can't run. Other backups don't wait for it.
+const HELD_UP: &str = "HeldUp";
+
+/// Time that a backup waits for another one that uses a different store.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(15);
+
+/// Difference between the clocks of the operator and the API server that is tolerated.
+const SKEW: SignedDuration = SignedDuration::from_secs(10);
+
+/// Reason for a resource whose store or encryption names an object that doesn't exist.
+pub const REFERENCE_MISSING: &str = "ReferenceMissing";
+
+/// Reason for a resource whose Job is invalid for Kubernetes.
+pub const JOB_REFUSED: &str = "JobRefused";
+
+/// Finalizer that keeps the resource until its data is deleted from the store.
+pub const FINALIZER: &str = "quorate.io/backup-data";
+
+/// Everything that the decision depends on.
+pub struct Seen<'a> {
+    pub backup: &'a EtcdBackup,
+    /// Problem that prevents the backup from starting: a reason and a sentence.
+    pub obstacle: Option<(&'static str, String)>,
+    pub take: Outcome,
+    pub delete: Outcome,
+    /// Whether the namespace is being deleted. Nothing can be created in it then.
+    pub is_ending: bool,
+    /// Whether the resource may be the copy of one that still exists. The data belongs to the original then.
+    pub is_copy: bool,
+    pub now: Timestamp,
+}
+
+impl<'a> Seen<'a> {
+    pub fn without_jobs(backup: &'a EtcdBackup, now: Timestamp) -> Self {
+        let (take, delete) = (Outcome::Absent, Outcome::Absent);
+        Self { backup, obstacle: None, take, delete, is_ending: false, is_copy: false, now }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Act {
+    Nothing,
+    /// Adds the finalizer.
+    Protect,
+    Release,
+    Take,
+    Delete,
+    /// Deletes the Job that takes the backup.
+    Stop,
+}
+
+pub struct Decision {
+    pub act: Act,
+    pub status: EtcdBackupStatus,
+}
+
+pub fn next(seen: &Seen<'_>) -> Decision {
+    let backup = seen.backup;
+    let status = backup.status.clone().unwrap_or_default();
+    let is_protected = backup.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
+    if backup.metadata.deletion_timestamp.is_some() {
+        return leave(seen, status, is_protected);
+    }
+    let wants_protection = backup.spec.deletion_policy == DeletionPolicy::Delete;
+    if is_protected != wants_protection {
+        let act = if wants_protection { Act::Protect } else { Act::Release };
+        return Decision { act, status };
+    }
+    if let Some(phase @ (Phase::Completed | Phase::Failed)) = status.phase {
+        return ended(seen, status, phase);
+    }
+    match (&seen.take, &seen.obstacle) {
+        (Outcome::Absent, Some((reason, message))) => say(seen, status, Phase::Pending, reason, message.clone()),
+        (Outcome::Absent, None) => {
+            let message = "its pod is being created".to_owned();
+            let mut decision = say(seen, status, Phase::Running, "Running", message);
+            decision.act = Act::Take;
+            decision.status.id = Some(job::id(backup));
+            decision.status.started.get_or_insert(Time(seen.now));
+            decision
+        }
+        (Outcome::Running { failed, trouble }, _) => {
+            let message = match (failed, trouble) {
+                (0, None) => "a snapshot is taken, copied to the store and verified".to_owned(),
+                (0, Some(trouble)) => format!("its pod waits: {trouble}"),
+                (failed, Some(trouble)) => format!("trying again, failed attempts: {failed} ({trouble})"),
+                (failed, None) => format!("trying again, failed attempts: {failed}"),
+            };
+            let is_held_up = *failed > 0 || trouble.is_some();
+            let reason = if is_held_up { HELD_UP } else { "Running" };
+            let mut decision = say(seen, status, Phase::Running, reason, message);
+            decision.status.failed_tries = *failed;
+            decision
+        }
+        (Outcome::Succeeded(report), _) => complete(seen, status, report.as_ref()),
+        (Outcome::Failed(Failure { reason, message, tries }), _) => {
+            let mut decision = say(seen, status, Phase::Failed, reason, message.clone());
+            decision.status.failed_tries = *tries;
+            decision
+        }
+    }
+}
+
+/// Returns the status of an EtcdBackup that a backup of Kubernetes has restored. It must not run again: retention would replace the real
+/// backups by copies of the present data. `saved` is the status of the original. Returns `None` if the backup is new, or never began.
+pub fn restored(
+    backup: &EtcdBackup,
+    saved: Option<EtcdBackupStatus>,
+    schedule: Option<&EtcdBackupSchedule>,
+    now: Timestamp,
+) -> Option<EtcdBackupStatus> {
+    if !matches!(backup.status.as_ref().and_then(|status| status.phase), None | Some(Phase::Pending)) {
+        return None;
+    }
+    let seen = Seen::without_jobs(backup, now);
+    let saved = saved.unwrap_or_default();
+    let message = match saved.phase {
+        Some(phase @ (Phase::Completed | Phase::Failed)) => return Some(ended(&seen, saved, phase).status),
+        Some(Phase::Running) => {
+            "create another EtcdBackup: this one was restored from a backup of Kubernetes while it ran"
+        }
+        _ if is_older(backup, schedule?) => {
+            "use `quorate-backup list` to find the data: this EtcdBackup was restored without its saved state, and doesn't run again"
+        }
+        _ => return None,
+    };
+    Some(say(&seen, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
+}
+
+/// Returns whether the backup was due before it and its schedule were created. The name of a scheduled backup ends with its due time.
+fn is_older(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
+    let due = backup.name_any().rsplit('-').next().and_then(|due| utc("%Y%m%d%H%M%S", due));
+    let created = backup.creation_timestamp().min(schedule.creation_timestamp());
+    due.zip(created).is_some_and(|(due, created)| created.0.duration_since(due) > SKEW)
+}
+
+/// Returns the time at which the backup with this id was created.
+pub fn time_of(id: &str) -> Option<Timestamp> {
+    utc("%Y%m%dT%H%M%SZ", id.split('-').next()?)
+}
+
+fn utc(format: &str, text: &str) -> Option<Timestamp> {
+    TimeZone::UTC.to_timestamp(DateTime::strptime(format, text).ok()?).ok()
+}
+
+/// Returns whether the Job of `backup` has deleted the data of `other`.
+pub fn has_pruned(backup: &EtcdBackup, take: &Outcome, other: &EtcdBackup) -> bool {
+    let Outcome::Succeeded(Some(report)) = take else { return false };
+    let id = other.status.as_ref().and_then(|status| status.id.as_deref());
+    other.spec.store == backup.spec.store
+        && report["prunedIds"].as_array().into_iter().flatten().any(|pruned| id.is_some_and(|id| pruned == id))
+}
+
+/// Returns the status of a backup whose data the retention of a schedule has deleted.
+pub fn pruned(backup: &EtcdBackup, now: Timestamp) -> EtcdBackupStatus {
+    let message = "the retention of a schedule with the same store and prefix has deleted the data".to_owned();
+    say(&Seen::without_jobs(backup, now), backup.status.clone().unwrap_or_default(), Phase::Failed, "Pruned", message)
+        .status
+}
+
+/// Returns why the data of a deleted EtcdBackup stays in its store, although the resource asks for its deletion.
+pub fn data_left(seen: &Seen<'_>) -> Option<String> {
+    let id = seen.backup.status.as_ref()?.id.as_ref()?;
+    let why = match &seen.delete {
+        _ if seen.backup.spec.deletion_policy == DeletionPolicy::Retain => return None,
+        _ if seen.is_copy => "this EtcdBackup was restored, and its original may still exist",
+        Outcome::Failed(failure) => &failure.message,
+        _ => return None,
+    };
+    Some(format!("the data of backup {id} stays in its store ({why}); `quorate-backup delete` deletes it"))
+}
+
+/// Repeats the result of a backup that has ended. Users may still change some fields, so the status has to follow the resource's
+/// generation.
+fn ended(seen: &Seen<'_>, status: EtcdBackupStatus, phase: Phase) -> Decision {
+    let complete = status.conditions.iter().find(|condition| condition.type_ == COMPLETE);
+    let reason = complete.map_or_else(|| format!("{phase:?}"), |complete| complete.reason.clone());
+    let message = status.message.clone().unwrap_or_default();
+    say(seen, status, phase, &reason, message)
+}
+
+/// Returns the status of a backup whose Job Kubernetes refuses with these words. An invalid Job stays invalid, so the backup has failed.
+pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdBackupStatus {
+    let before = seen.backup.status.clone().unwrap_or_default();
+    let (phase, reason) = if is_invalid { (Phase::Failed, JOB_REFUSED) } else { (Phase::Pending, HELD_UP) };
+    say(seen, before, phase, reason, format!("Kubernetes refuses its Job: {words}")).status
+}
+
+/// Returns the status of a backup that stays although it was deleted, because Kubernetes refuses the Job that deletes its data.
+pub fn held_back(seen: &Seen<'_>, words: &str) -> EtcdBackupStatus {
+    let mut status = seen.backup.status.clone().unwrap_or_default();
+    let message = format!(
+        "Kubernetes refuses the Job that deletes the data from the store: {words}. The operator tries again; if spec.deletionPolicy becomes Retain, \
+         this resource is deleted at once, and the data stays"
+    );
+    let generation = seen.backup.metadata.generation;
+    let held = readiness::condition(&status.conditions, DELETED, ("False", HELD_UP, &message), generation, seen.now);
+    status.conditions.retain(|condition| condition.type_ != DELETED);
+    status.conditions.push(held);
+    status.observed_generation = generation;
+    status.message = Some(message);
+    status
+}
+
+/// Returns whether the backup can't continue until the user creates or fixes something. Other backups don't wait for it.
+pub fn is_stuck(backup: &EtcdBackup) -> bool {
+    let conditions = backup.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
+    conditions.iter().any(|condition| matches!(condition.reason.as_str(), HELD_UP | REFERENCE_MISSING))
+}
+
+/// Returns whether `backup` has to wait until `other`, a backup of the same cluster, has ended. Only one runs at a time, because each reads
+/// all data of a member. A slow backup may only be waiting for its store, so backups to other stores don't wait for it.
+pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> bool {
+    let status = other.status.clone().unwrap_or_default();
+    let made = |backup: &EtcdBackup| backup.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let age = |backup: &EtcdBackup| (made(backup), backup.name_any());
+    let (is_first, since) = match status.phase {
+        None | Some(Phase::Pending) => (age(other) < age(backup), made(other)),
+        Some(Phase::Running) => (true, status.started.map(|started| started.0)),
+        Some(Phase::Completed | Phase::Failed) => return false,
+    };
+    let is_slow = since.is_some_and(|since| now.duration_since(since) > PATIENCE);
+    is_first
+        && (!is_slow || other.spec.store == backup.spec.store)
+        && other.uid() != backup.uid()
+        && other.metadata.deletion_timestamp.is_none()
+        && !is_stuck(other)
+}
+
+/// Handles the deletion of the resource. Its data is deleted from the store first, if that is wanted and possible.
+fn leave(seen: &Seen<'_>, status: EtcdBackupStatus, is_protected: bool) -> Decision {
+    if is_protected && seen.backup.spec.deletion_policy == DeletionPolicy::Retain {
+        return Decision { act: Act::Release, status };
+    }
+    if is_protected && status.id.is_none() && seen.take != Outcome::Absent {
+        // The id is stored before the Job can disappear. Without it, the data couldn't be deleted later.
+        let status = EtcdBackupStatus { id: Some(job::id(seen.backup)), ..status };
+        return Decision { act: Act::Nothing, status };
+    }
+    let has_data = status.id.is_some();
+    let act = match &seen.delete {
+        _ if !is_protected => Act::Nothing,
+        _ if seen.is_ending || seen.is_copy || !has_data => Act::Release,
+        // The Job has to end first. Otherwise it could write more data after the deletion.
+        _ if matches!(seen.take, Outcome::Running { .. }) => Act::Stop,
+        Outcome::Absent => Act::Delete,
+        Outcome::Running { .. } => Act::Nothing,
+        // A failed deletion doesn't keep the resource. An event reports the failure, and a schedule's next pruning can still delete the
+        // data.
+        Outcome::Succeeded(_) | Outcome::Failed(_) => Act::Release,
+    };
+    Decision { act, status }
+}
+
+fn complete(seen: &Seen<'_>, mut status: EtcdBackupStatus, report: Option<&Value>) -> Decision {
+    let spec = &seen.backup.spec;
+    let namespace = seen.backup.namespace().unwrap_or_default();
+    let id = job::id(seen.backup);
+    status.location = Some(worker::location(&spec.store, &namespace, &spec.cluster_name, &id));
+    let Some(told) = report.map(|report| &report["backup"]) else {
+        let message =
+            "the Job has completed, but its pod was deleted before the operator could read the details".to_owned();
+        status.finished = Some(Time(seen.now));
+        return say(seen, status, Phase::Completed, "Completed", message);
+    };
+    let number = |key: &str| told[key].as_i64();
+    let time = |key: &str| told[key].as_str().and_then(|time| time.parse::<Timestamp>().ok()).map(Time);
+    status.revision = number("revision");
+    status.keys = number("keys");
+    status.cluster_id = told["clusterId"].as_str().map(str::to_owned);
+    status.sha256 = told["sha256"].as_str().map(str::to_owned);
+    status.hash_kv = told["hash"]["hash"].as_i64();
+    status.hash_compact_revision = told["hash"]["compactRevision"].as_i64();
+    status.database_size = number("databaseBytes").map(quantity::shown);
+    status.stored_size = number("storedBytes").map(quantity::shown);
+    status.catalogue = report.and_then(catalogue);
+    status.finished = time("finished").or(Some(Time(seen.now)));
+    let seconds = |from: &Time, to: &Time| to.0.duration_since(from.0).as_secs();
+    status.duration_seconds =
+        status.started.as_ref().zip(status.finished.as_ref()).map(|(from, to)| seconds(from, to).max(0));
+    let revision = status.revision.unwrap_or_default();
+    let message = match report.and_then(|report| report["pruneTrouble"].as_str()) {
+        None => format!("all data up to revision {revision} is in the store, and was read back"),
+        Some(trouble) => {
+            format!(
+                "all data up to revision {revision} is in the store, and was read back; old backups could not be deleted: {trouble}"
+            )
+        }
+    };
+    say(seen, status, Phase::Completed, "Completed", message)
+}
+
+fn catalogue(report: &Value) -> Option<Catalogue> {
+    let told = &report["catalogue"];
+    Some(Catalogue {
+        count: told["count"].as_i64()?,
+        oldest: told["oldest"].as_str()?.to_owned(),
+        stored_size: quantity::shown(told["storedBytes"].as_i64()?),
+    })
+}
+
+fn say(seen: &Seen<'_>, mut status: EtcdBackupStatus, phase: Phase, reason: &str, message: String) -> Decision {
+    let readiness = match phase {
+        Phase::Completed => Readiness::Ready,
+        Phase::Failed => Readiness::Stalled,
+        Phase::Pending | Phase::Running => Readiness::InProgress,
+    };
+    let (before, generation) = (std::mem::take(&mut status.conditions), seen.backup.metadata.generation);
+    status.conditions = readiness::of_work(&before, COMPLETE, readiness, (reason, &message), generation, seen.now);
+    status.observed_generation = generation;
+    status.phase = Some(phase);
+    status.message = Some(message);
+    Decision { act: Act::Nothing, status }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::readiness::tests::kstatus;
+
+    fn backup(more: Value) -> EtcdBackup {
+        let mut object = json!({
+            "apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup",
+            "metadata": {"name": "b", "namespace": "ns", "uid": "4f3a9c1e-0000", "creationTimestamp": "2026-11-28T05:00:00Z"},
+            "spec": {"clusterName": "a", "store": {"s3": {"bucket": "c"}}},
+        });
+        for (key, value) in more.as_object().unwrap() {
+            object[key] = value.clone();
+        }
+        serde_json::from_value(object).unwrap()
+    }
+
+    fn decide(backup: &EtcdBackup, change: impl Fn(&mut Seen<'_>)) -> Decision {
+        let mut seen = Seen {
+            backup,
+            obstacle: None,
+            take: Outcome::Absent,
+            delete: Outcome::Absent,
+            is_ending: false,
+            is_copy: false,
+            now: "2026-11-28T05:00:10Z".parse().unwrap(),
+        };
+        change(&mut seen);
+        next(&seen)
+    }
+
+    #[test]
+    fn a_backup_waits_runs_and_completes_with_the_report_of_its_pod() {
+        let new = backup(json!({}));
+        let waits =
+            decide(&new, |seen| seen.obstacle = Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())));
+        assert_eq!((waits.act, waits.status.phase), (Act::Nothing, Some(Phase::Pending)));
+        assert_eq!(waits.status.conditions[0].reason, "ClusterMissing");
+        let begins = decide(&new, |_| {});
+        assert_eq!((begins.act, begins.status.phase), (Act::Take, Some(Phase::Running)));
+        assert_eq!(begins.status.id.as_deref(), Some("20261128T050000Z-4f3a9c1e"));
+        let report = json!({"backup": {"revision": 7, "clusterId": "c1", "keys": 6, "databaseBytes": 20480, "storedBytes": 900,
+        "sha256": "ab", "hash": {"hash": 5}, "finished": "2026-11-28T05:00:12Z"}});
+        let running = backup(json!({"status": begins.status}));
+        let done = decide(&running, |seen| seen.take = Outcome::Succeeded(Some(report.clone()))).status;
+        assert_eq!((done.phase, done.revision, done.hash_kv), (Some(Phase::Completed), Some(7), Some(5)));
+        assert_eq!((done.duration_seconds, done.stored_size.as_deref()), (Some(2), Some("900")));
+        assert_eq!(done.location.as_deref(), Some("s3://c/ns/a/backups/20261128T050000Z-4f3a9c1e"));
+        assert_eq!(done.conditions[0].status, "True");
+        // Kubernetes deletes the Job later, which must not change the result.
+        let again = decide(&backup(json!({"status": done})), |_| {});
+        assert_eq!((again.act, again.status), (Act::Nothing, done));
+    }
+
+    #[test]
+    fn a_failure_is_reported_with_its_reason_and_not_tried_again() {
+        let failure = Failure { reason: "StoreMissing".to_owned(), message: "no bucket c".to_owned(), tries: 2 };
+        let failed = decide(&backup(json!({})), |seen| seen.take = Outcome::Failed(failure.clone())).status;
+        assert_eq!((failed.phase, failed.conditions[0].reason.as_str()), (Some(Phase::Failed), "StoreMissing"));
+        assert_eq!(decide(&backup(json!({"status": failed})), |_| {}).act, Act::Nothing);
+    }
+
+    #[test]
+    fn tools_wait_for_a_backup_and_see_that_it_failed() {
+        let new = backup(json!({}));
+        assert_eq!(kstatus(None, &decide(&new, |_| {}).status), "InProgress");
+        let done = decide(&new, |seen| seen.take = Outcome::Succeeded(None)).status;
+        let failed = decide(&new, |seen| seen.take = Outcome::Failed(Failure::default())).status;
+        for (mut status, verdict) in [(done, "Current"), (failed, "Failed")] {
+            assert_eq!(kstatus(None, &status), verdict);
+            // An earlier release of the operator knew only the first condition. A user has changed the deletion policy since then.
+            status.conditions.truncate(1);
+            let mut changed = backup(json!({"status": status}));
+            changed.metadata.generation = Some(2);
+            assert_eq!(kstatus(Some(2), &decide(&changed, |_| {}).status), verdict);
+        }
+    }
+
+    #[test]
+    fn the_data_of_a_backup_is_deleted_with_it_only_on_request() {
+        let metadata = |finalizers: Value| {
+            json!({"name": "b", "namespace": "ns", "uid": "4f3a9c1e-0000", "creationTimestamp": "2026-11-28T05:00:00Z",
+            "deletionTimestamp": "2026-11-28T06:00:00Z", "finalizers": finalizers})
+        };
+        let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Delete"});
+        assert_eq!(decide(&backup(json!({"spec": spec})), |_| {}).act, Act::Protect);
+        let leaving = backup(json!({"spec": spec, "metadata": metadata(json!([FINALIZER])), "status": {"id": "x"}}));
+        assert_eq!(decide(&leaving, |_| {}).act, Act::Delete);
+        assert_eq!(
+            decide(&leaving, |seen| seen.delete = Outcome::Running { failed: 0, trouble: None }).act,
+            Act::Nothing
+        );
+        assert_eq!(decide(&leaving, |seen| seen.delete = Outcome::Succeeded(None)).act, Act::Release);
+        assert_eq!(decide(&leaving, |seen| seen.is_ending = true).act, Act::Release);
+        assert_eq!(decide(&leaving, |seen| seen.take = Outcome::Running { failed: 0, trouble: None }).act, Act::Stop);
+        let just_begun = backup(json!({"spec": spec, "metadata": metadata(json!([FINALIZER]))}));
+        assert_eq!(decide(&just_begun, |_| {}).act, Act::Release);
+        let noted = decide(&just_begun, |seen| seen.take = Outcome::Running { failed: 0, trouble: None });
+        assert_eq!((noted.act, noted.status.id.is_some()), (Act::Nothing, true));
+        // A deletion that Kubernetes refuses again and again can be given up.
+        let given_up = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Retain"});
+        let given_up = json!({"spec": given_up, "metadata": metadata(json!([FINALIZER])), "status": {"id": "x"}});
+        assert_eq!(decide(&backup(given_up), |_| {}).act, Act::Release);
+        let kept = backup(json!({"metadata": metadata(json!([])), "status": {"id": "x"}}));
+        assert_eq!(decide(&kept, |_| {}).act, Act::Nothing);
+    }
+
+    #[test]
+    fn a_backup_that_fails_repeatedly_does_not_delay_others() {
+        let after = |failed: i32, trouble: Option<&str>| {
+            let trouble = trouble.map(str::to_owned);
+            let status =
+                decide(&backup(json!({})), |seen| seen.take = Outcome::Running { failed, trouble: trouble.clone() })
+                    .status;
+            is_stuck(&backup(json!({"status": status})))
+        };
+        assert!(!after(0, None));
+        assert!(after(1, Some("there is no bucket c")));
+        assert!(after(0, Some("its image can't be pulled")));
+    }
+
+    #[test]
+    fn a_backup_with_a_refused_job_does_not_delay_others() {
+        for (is_invalid, phase, reason) in [(true, Phase::Failed, JOB_REFUSED), (false, Phase::Pending, HELD_UP)] {
+            let new = backup(
+                json!({"metadata": {"name": "a", "uid": "another", "creationTimestamp": "2026-11-28T04:00:00Z"}}),
+            );
+            let now = "2026-11-28T05:00:10Z".parse().unwrap();
+            let (take, delete) = (Outcome::Absent, Outcome::Absent);
+            let seen = Seen { backup: &new, obstacle: None, take, delete, is_ending: false, is_copy: false, now };
+            let status = refused(&seen, is_invalid, "must be less than or equal to memory limit");
+            assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(phase), reason));
+            assert!(status.message.as_ref().unwrap().ends_with("memory limit"));
+            assert!(waits_for(&backup(json!({})), &new, now));
+            let told = EtcdBackup { status: Some(status), ..new.clone() };
+            assert!(!waits_for(&backup(json!({})), &told, now));
+        }
+    }
+
+    #[test]
+    fn a_store_that_never_answers_holds_up_no_backup_that_goes_to_another() {
+        let other = |bucket: &str, phase: &str| {
+            backup(json!({
+                "metadata": {"name": "a-hole", "uid": "another", "creationTimestamp": "2026-11-28T04:59:59Z"},
+                "spec": {"clusterName": "a", "store": {"s3": {"bucket": bucket}}},
+                "status": {"phase": phase, "started": "2026-11-28T05:00:00Z"},
+            }))
+        };
+        let waits = |other: &EtcdBackup, now: &str| waits_for(&backup(json!({})), other, now.parse().unwrap());
+        for phase in ["Running", "Pending"] {
+            assert!(waits(&other("hole", phase), "2026-11-28T05:00:10Z"));
+            assert!(!waits(&other("hole", phase), "2026-11-28T05:00:20Z"));
+            assert!(waits(&other("c", phase), "2026-11-28T06:00:00Z"), "it would wait there too");
+        }
+        assert!(!waits(&other("c", "Completed"), "2026-11-28T05:00:10Z"));
+    }
+
+    #[test]
+    fn a_backup_from_a_backup_of_kubernetes_never_runs_again() {
+        let now = Timestamp::UNIX_EPOCH;
+        let phase = |backup: &EtcdBackup, saved: Value, schedule: Option<&EtcdBackupSchedule>| {
+            restored(backup, serde_json::from_value(saved).unwrap(), schedule, now)
+                .map(|status| (status.phase.unwrap(), status.id))
+        };
+        let (mut new, id) = (backup(json!({})), Some("x".to_owned()));
+        assert_eq!(phase(&new, json!({"phase": "Completed", "id": "x"}), None), Some((Phase::Completed, id.clone())));
+        assert_eq!(phase(&new, json!({"phase": "Running", "id": "x"}), None), Some((Phase::Failed, id)));
+        assert_eq!(phase(&new, json!({"phase": "Pending"}), None), None);
+        let spec = json!({"clusterName": "a", "schedule": "@daily", "store": {"s3": {"bucket": "c"}}});
+        let schedule = serde_json::from_value(json!({"metadata": new.metadata, "spec": spec})).unwrap();
+        for (name, expected) in
+            [("s-20261127000000", Some((Phase::Failed, None))), ("s-20261128050000", None), ("s-gap-7", None)]
+        {
+            new.metadata.name = Some(name.to_owned());
+            assert_eq!(phase(&new, Value::Null, Some(&schedule)), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_copy_leaves_the_data_to_its_original() {
+        let mut copy = backup(json!({"status": {"phase": "Completed", "id": "x"}}));
+        copy.spec.deletion_policy = DeletionPolicy::Delete;
+        copy.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
+        copy.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        assert_eq!(decide(&copy, |_| {}).act, Act::Delete);
+        assert_eq!(decide(&copy, |seen| seen.is_copy = true).act, Act::Release);
+        assert!(json!(job::delete(&copy, "image")).to_string().contains("\"--id=x\""));
+    }
+
+    #[test]
+    fn a_backup_whose_data_was_pruned_is_recognised_and_not_ready() {
+        let take = Outcome::Succeeded(Some(json!({"prunedIds": ["x"]})));
+        let is_pruned = |id: Value| has_pruned(&backup(json!({})), &take, &backup(json!({"status": {"id": id}})));
+        assert!(is_pruned(json!("x")) && !is_pruned(json!("y")) && !is_pruned(Value::Null));
+        let status = pruned(&backup(json!({"status": {"phase": "Completed", "id": "x"}})), Timestamp::UNIX_EPOCH);
+        assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(Phase::Failed), "Pruned"));
+    }
+
+    #[test]
+    fn long_names_fit_the_labels_of_the_job() {
+        let mut long = backup(json!({}));
+        long.metadata.name = Some("b".repeat(77));
+        let metadata = job::delete(&long, "image").metadata;
+        assert!(metadata.labels.unwrap().into_values().chain(metadata.name).all(|text| text.len() <= 63));
+        assert_ne!(job::name_of_take(&"b".repeat(77)), job::name_of_take(&"b".repeat(78)));
+    }
+}

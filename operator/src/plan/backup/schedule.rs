@@ -1,0 +1,779 @@
+//! Decides the next action for an `EtcdBackupSchedule`. The functions are pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::ResourceExt;
+
+use super::{is_stuck, time_of};
+use crate::crd::backup::{self, EtcdBackup, EtcdBackupSpec, EtcdBackupStatus};
+use crate::crd::label;
+use crate::crd::rehearsal::{REHEARSED, RehearsalPhase, RehearsalStatus};
+use crate::crd::schedule::{
+    BACKED_UP, ConcurrencyPolicy, EtcdBackupSchedule, EtcdBackupScheduleStatus, Failure, Gap, Phase, RECORDING,
+    RecorderPhase, RecorderStatus, SCHEDULED, Success,
+};
+use crate::observe::follower::Recorded;
+use crate::plan::cron;
+use crate::plan::readiness::{self, Readiness};
+
+/// Time between two checks of the recorder.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// Time between two checks if there is no recorder. The end of a backup triggers a reconcile anyway.
+const SELDOM: Duration = Duration::from_secs(600);
+/// Time between two checks for a missing cluster or Secret. Their creation triggers no reconcile.
+const OBSTRUCTED: Duration = Duration::from_secs(5);
+/// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next upload count too.
+const LAG: i64 = 100_000;
+
+/// Everything that the decision depends on.
+pub struct Seen<'a> {
+    pub schedule: &'a EtcdBackupSchedule,
+    /// Problem that prevents backups: a reason and a sentence.
+    pub obstacle: Option<(&'static str, String)>,
+    /// Id of the cluster that exists now, in hexadecimal. `None` until it has formed.
+    pub cluster_id: Option<String>,
+    /// Existing EtcdBackups that this schedule has created.
+    pub backups: Vec<EtcdBackup>,
+    /// Status of the recorder, or why it isn't available.
+    pub recorder: Option<Result<Recorded, String>>,
+    /// Status of the last rehearsal.
+    pub rehearsal: Option<RehearsalStatus>,
+    pub now: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub struct Decision {
+    pub create: Option<EtcdBackup>,
+    /// Names of EtcdBackups to delete.
+    pub delete: Vec<String>,
+    pub status: EtcdBackupScheduleStatus,
+    /// Time until the next reconcile.
+    pub wait: Duration,
+}
+
+pub fn next(seen: &Seen<'_>) -> Decision {
+    let schedule = seen.schedule;
+    let mut decision = Decision { status: schedule.status.clone().unwrap_or_default(), ..Decision::default() };
+    decision.status.observed_generation = schedule.metadata.generation;
+    decision.status.rehearsal.clone_from(&seen.rehearsal);
+    history(seen, &mut decision);
+    recording(seen, &mut decision);
+    decision.wait = if schedule.spec.recorder.is_some() { CHECK_INTERVAL } else { SELDOM };
+    let times = match times(seen) {
+        Ok(times) => times,
+        Err(message) => {
+            decision.status.next_time = None;
+            return end(seen, decision, Phase::Invalid, ("False", "InvalidSchedule"), message);
+        }
+    };
+    if schedule.spec.suspend {
+        decision.status.next_time = None;
+        // Backups that were due while the schedule was suspended aren't taken later.
+        decision.status.last_time = times.due.map(Time).or(decision.status.last_time);
+        let message = "spec.suspend is set: no backups are taken".to_owned();
+        return end(seen, decision, Phase::Suspended, ("False", "Suspended"), message);
+    }
+    decision.status.next_time = Some(times.next.to_string());
+    if let Some((reason, message)) = &seen.obstacle {
+        decision.wait = OBSTRUCTED;
+        return end(seen, decision, Phase::Waiting, ("False", reason), message.clone());
+    }
+    let note = restart_stuck(seen, &mut decision).or_else(|| begin(seen, &times, &mut decision));
+    let until_next = times.next.duration_since(seen.now).unsigned_abs();
+    decision.wait = decision.wait.min(until_next + Duration::from_millis(200));
+    let is_running = decision.create.is_some() || seen.backups.iter().any(is_unfinished);
+    let failed = decision.status.last_failure.as_ref().filter(|_| decision.status.consecutive_failures > 0);
+    let failed = failed.map(|failure| format!("{} failed: {}", failure.name, failure.message));
+    let (phase, message) = match (is_running, held_up(&seen.backups).or_else(|| failed.clone()), failed) {
+        (true, Some(trouble), _) => (Phase::Running, format!("a backup is under way; {trouble}")),
+        (true, None, _) => (Phase::Running, "a backup is under way".to_owned()),
+        (false, _, Some(failed)) => (Phase::Failing, failed),
+        _ => (Phase::Waiting, format!("the next backup is due at {}", times.next)),
+    };
+    let message = note.map_or(message.clone(), |note| format!("{message}; {note}"));
+    end(seen, decision, phase, ("True", "AsWanted"), message)
+}
+
+/// Returns the status of a schedule that a backup of Kubernetes has restored. A rehearsal that was running has lost its cluster.
+pub fn restored(mut saved: EtcdBackupScheduleStatus) -> EtcdBackupScheduleStatus {
+    saved.rehearsal.take_if(|rehearsal| rehearsal.phase == RehearsalPhase::Running);
+    EtcdBackupScheduleStatus { phase: Some(Phase::Waiting), ..saved }
+}
+
+/// Due times of backups.
+struct Times {
+    /// The last due time, if it hasn't been handled yet.
+    due: Option<Timestamp>,
+    next: Timestamp,
+}
+
+fn times(seen: &Seen<'_>) -> Result<Times, String> {
+    let schedule = seen.schedule;
+    if let Some(rehearsal) = &schedule.spec.rehearsal {
+        times_of(schedule, "spec.rehearsal.schedule", &rehearsal.schedule, None, seen.now)?;
+    }
+    let dealt = schedule.status.as_ref().and_then(|status| status.last_time.as_ref());
+    times_of(schedule, "spec.schedule", &schedule.spec.schedule, dealt, seen.now)
+}
+
+/// Returns the last time at which a rehearsal was due. [`next`] reports an invalid cron line.
+pub fn rehearsal_due(schedule: &EtcdBackupSchedule, now: Timestamp) -> Option<Timestamp> {
+    let line = &schedule.spec.rehearsal.as_ref()?.schedule;
+    times_of(schedule, "spec.rehearsal.schedule", line, None, now).ok()?.due
+}
+
+/// Returns the due times of the cron line `text` in this field. `dealt` is the last due time that was handled.
+fn times_of(
+    schedule: &EtcdBackupSchedule,
+    field: &str,
+    text: &str,
+    dealt: Option<&Time>,
+    now: Timestamp,
+) -> Result<Times, String> {
+    let zoned = now.to_zoned(cron::zone("spec.timeZone", &schedule.spec.time_zone)?);
+    let line = cron::Line::parse(field, text)?;
+    let next = line.next(&zoned)?;
+    let made = schedule.metadata.creation_timestamp.as_ref();
+    // A restored schedule doesn't make up for the time in which it didn't exist.
+    let dealt = dealt.max(made).map_or(now, |time| time.0);
+    Ok(Times { due: line.last(&zoned).filter(|last| *last > dealt), next })
+}
+
+/// Returns the problem of a backup that can't continue, such as a missing Secret.
+fn held_up(backups: &[EtcdBackup]) -> Option<String> {
+    let backup = backups.iter().find(|backup| is_unfinished(backup) && is_stuck(backup))?;
+    Some(format!("{}: {}", backup.name_any(), backup.status.as_ref()?.message.as_ref()?))
+}
+
+fn is_unfinished(backup: &EtcdBackup) -> bool {
+    let phase = backup.status.as_ref().and_then(|status| status.phase);
+    backup.metadata.deletion_timestamp.is_none()
+        && !matches!(phase, Some(backup::Phase::Completed | backup::Phase::Failed))
+}
+
+/// Replaces a backup that can't continue, after a change of the schedule that may have corrected the cause.
+fn restart_stuck(seen: &Seen<'_>, decision: &mut Decision) -> Option<String> {
+    let schedule = seen.schedule;
+    let is_changed = schedule.status.as_ref()?.observed_generation != schedule.metadata.generation;
+    let stuck = seen.backups.iter().find(|backup| is_changed && is_unfinished(backup) && is_stuck(backup))?;
+    let anew = Some(new_backup(schedule, stuck.name_any())).filter(|anew| anew.spec != stuck.spec)?;
+    decision.delete.push(stuck.name_any());
+    decision.create = Some(anew);
+    Some(format!("{} was started again with the changed settings", stuck.name_any()))
+}
+
+/// Starts a backup if one is due. Returns a note for the status message, if there is one.
+fn begin(seen: &Seen<'_>, times: &Times, decision: &mut Decision) -> Option<String> {
+    let spec = &seen.schedule.spec;
+    let name = seen.schedule.name_any();
+    let made = seen.schedule.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let is_first = spec.immediate && decision.status.last_time.is_none();
+    let unfinished: Vec<String> =
+        seen.backups.iter().filter(|one| is_unfinished(one)).map(ResourceExt::name_any).collect();
+    let gap = uncovered_gap(decision).map(|gap| {
+        (format!("{name}-gap-{}", gap.resumed_at), format!("revisions after {} were not recorded", gap.after))
+    });
+    let at_once = gap.or_else(|| {
+        let why = "the last backup is of an earlier cluster with another id".to_owned();
+        // With the whole id, the names of the backup's Jobs could be longer than the 63 characters that Kubernetes allows.
+        another_cluster(seen, decision).map(|id| (format!("{name}-of-{}", id.get(..12).unwrap_or(id)), why))
+    });
+    if let Some((name, why)) = at_once
+        && unfinished.is_empty()
+        && decision.status.consecutive_failures == 0
+        // If this backup exists and didn't help, only the regular ones continue.
+        && seen.backups.iter().all(|backup| backup.name_any() != name)
+    {
+        decision.create = Some(new_backup(seen.schedule, name));
+        return Some(format!("it was started at once, because {why}"));
+    }
+    let due = match (times.due, made) {
+        (Some(due), _) => due,
+        (None, Some(made)) if is_first => made,
+        _ => return None,
+    };
+    decision.status.last_time = Some(Time(due));
+    let late = seen.now.duration_since(due);
+    if late > SignedDuration::from_secs(spec.starting_deadline_seconds) && !is_first {
+        return Some(format!(
+            "the backup that was due at {due} was skipped, because it was {} s late, see spec.startingDeadlineSeconds",
+            late.as_secs()
+        ));
+    }
+    match spec.concurrency_policy {
+        ConcurrencyPolicy::Forbid if !unfinished.is_empty() => {
+            return Some(format!(
+                "the backup that was due at {due} was skipped, because {} is not finished",
+                unfinished.join(", ")
+            ));
+        }
+        ConcurrencyPolicy::Replace => decision.delete.extend(unfinished),
+        ConcurrencyPolicy::Forbid => {}
+    }
+    decision.create = Some(new_backup(seen.schedule, format!("{name}-{}", due.strftime("%Y%m%d%H%M%S"))));
+    None
+}
+
+/// Returns the range of revisions that were neither recorded nor backed up.
+fn uncovered_gap(decision: &Decision) -> Option<&Gap> {
+    let gap = decision.status.recorder.as_ref()?.gap.as_ref()?;
+    let covered = decision.status.last_success.as_ref().map_or(0, |success| success.revision);
+    (gap.resumed_at > covered).then_some(gap)
+}
+
+/// Returns the id of the current cluster, if the last backup was taken from an earlier cluster of the same name.
+fn another_cluster<'a>(seen: &'a Seen<'_>, decision: &Decision) -> Option<&'a String> {
+    let last = decision.status.last_success.as_ref()?;
+    let of = seen.backups.iter().find(|backup| backup.name_any() == last.name)?.status.as_ref()?.cluster_id.as_ref()?;
+    seen.cluster_id.as_ref().filter(|now| *now != of)
+}
+
+/// Returns another backup of the schedule. The names of regular ones contain their due time, so that a second attempt to create one fails.
+pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
+    let spec = schedule.spec.clone();
+    let labels = BTreeMap::from([
+        (label::MANAGED_BY.0.to_owned(), label::MANAGED_BY.1.to_owned()),
+        (label::SCHEDULE.to_owned(), schedule.name_any()),
+    ]);
+    EtcdBackup {
+        metadata: ObjectMeta {
+            name: Some(name),
+            namespace: schedule.namespace(),
+            labels: Some(labels),
+            ..ObjectMeta::default()
+        },
+        spec: EtcdBackupSpec {
+            cluster_name: spec.cluster_name,
+            store: spec.store,
+            compression: spec.compression,
+            encryption: spec.encryption,
+            worker: spec.worker,
+            deadline_seconds: spec.deadline_seconds,
+            retries: spec.retries,
+            deletion_policy: backup::DeletionPolicy::Retain,
+        },
+        status: None,
+    }
+}
+
+/// Updates the results of finished backups. Selects the EtcdBackups to delete: those whose data the store doesn't have any more, and
+/// surplus failed ones.
+fn history(seen: &Seen<'_>, decision: &mut Decision) {
+    let status = &mut decision.status;
+    let ended = |phase: backup::Phase| {
+        let mut ended: Vec<(&Time, &EtcdBackup)> = seen
+            .backups
+            .iter()
+            .filter(|backup| backup.status.as_ref().is_some_and(|status| status.phase == Some(phase)))
+            .filter_map(|backup| Some((ended_at(backup)?, backup)))
+            .collect();
+        ended.sort_by_key(|(time, _)| time.0);
+        ended
+    };
+    let (good, failed) = (ended(backup::Phase::Completed), ended(backup::Phase::Failed));
+    if let Some((finished, newest)) = good.last()
+        && let Some(told) = &newest.status
+        && status.last_success.as_ref().is_none_or(|last| last.finished.0 < finished.0)
+    {
+        status.successes += 1;
+        status.last_success = Some(Success {
+            name: newest.name_any(),
+            id: told.id.clone().unwrap_or_default(),
+            revision: told.revision.unwrap_or_default(),
+            finished: (*finished).clone(),
+            duration_seconds: told.duration_seconds.unwrap_or_default(),
+            stored_size: told.stored_size.clone().unwrap_or_default(),
+        });
+        if let Some(catalogue) = &told.catalogue {
+            status.backups = catalogue.count;
+            status.stored_size = Some(catalogue.stored_size.clone());
+            // The catalogue lists the backups of one cluster in one store. A restore changes the cluster's id, so older backups aren't in
+            // this list. An id has the time at which its resource was created, and a backup can be taken much later.
+            let oldest = time_of(&catalogue.oldest);
+            let is_gone = |backup: &&EtcdBackup| {
+                let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == told.cluster_id;
+                let finished = backup.status.as_ref().filter(is_listed).and_then(|status| status.finished.as_ref());
+                backup.spec.store == newest.spec.store
+                    && finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
+            };
+            decision.delete.extend(good.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
+        }
+    }
+    let since = status.last_success.as_ref().map(|success| success.finished.0);
+    let newer = |time: &Time| since.is_none_or(|since| time.0 > since);
+    status.consecutive_failures =
+        i32::try_from(failed.iter().filter(|(time, _)| newer(time)).count()).unwrap_or(i32::MAX);
+    if let Some((time, newest)) = failed.last() {
+        let message = newest.status.as_ref().and_then(|status| status.message.clone()).unwrap_or_default();
+        status.last_failure = Some(Failure { name: newest.name_any(), time: (*time).clone(), message });
+    }
+    let limit = usize::try_from(seen.schedule.spec.failed_history_limit).unwrap_or_default();
+    let surplus = failed.len().saturating_sub(limit);
+    decision.delete.extend(failed.iter().take(surplus).map(|(_, backup)| backup.name_any()));
+}
+
+/// Returns the time at which the backup completed or failed.
+fn ended_at(backup: &EtcdBackup) -> Option<&Time> {
+    let status = backup.status.as_ref()?;
+    let failed = status.conditions.iter().find(|one| one.type_ == backup::COMPLETE);
+    status.finished.as_ref().or_else(|| failed.map(|one| &one.last_transition_time))
+}
+
+fn recording(seen: &Seen<'_>, decision: &mut Decision) {
+    let status = &mut decision.status;
+    if seen.schedule.spec.recorder.is_none() || seen.schedule.spec.suspend {
+        status.recorder = None;
+        return;
+    }
+    let before = status.recorder.take();
+    let kept = before.as_ref().and_then(|before| before.gap.clone());
+    let of = |phase, message, gap| Some(RecorderStatus { phase, message, gap });
+    status.recorder = match &seen.recorder {
+        None => of(RecorderPhase::Starting, None, kept),
+        Some(Err(why)) => match before {
+            Some(before) if before.phase != RecorderPhase::Starting => {
+                of(RecorderPhase::Behind, Some(why.clone()), kept)
+            }
+            _ => of(RecorderPhase::Starting, None, kept),
+        },
+        Some(Ok(told)) => {
+            let gap = told.gap.clone().or(kept);
+            match &told.trouble {
+                Some(trouble) => of(RecorderPhase::Behind, Some(trouble.clone()), gap),
+                None if told.lag_revisions > LAG => {
+                    of(RecorderPhase::Behind, Some("the recorder is catching up".to_owned()), gap)
+                }
+                None if status.last_success.is_none() => of(
+                    RecorderPhase::Waiting,
+                    Some("changes are recorded as soon as there is a first backup".to_owned()),
+                    gap,
+                ),
+                None => of(RecorderPhase::Recording, None, gap),
+            }
+        }
+    };
+    // A gap ends when a backup covers it.
+    let covered = status.last_success.as_ref().map_or(0, |success| success.revision);
+    if let Some(recorder) = &mut status.recorder {
+        recorder.gap.take_if(|gap| gap.resumed_at <= covered);
+    }
+}
+
+fn end(
+    seen: &Seen<'_>,
+    mut decision: Decision,
+    phase: Phase,
+    (scheduled, reason): (&str, &str),
+    message: String,
+) -> Decision {
+    let status = &mut decision.status;
+    let (generation, now) = (seen.schedule.metadata.generation, seen.now);
+    let before = std::mem::take(&mut status.conditions);
+    let mut say = |type_, what: (&str, &str, &str)| {
+        status.conditions.push(readiness::condition(&before, type_, what, generation, now));
+    };
+    say(SCHEDULED, (scheduled, reason, &message));
+    match (&status.last_success, &status.last_failure, status.consecutive_failures) {
+        (_, Some(failure), 1..) => say(BACKED_UP, ("False", "BackupFailed", &failure.message)),
+        (Some(success), _, _) => {
+            let words = format!("{} has all data up to revision {}", success.name, success.revision);
+            say(BACKED_UP, ("True", "Completed", &words));
+        }
+        (None, _, _) => say(BACKED_UP, ("Unknown", "NoBackupYet", "no backup has finished yet")),
+    }
+    if let Some(rehearsal) = &status.rehearsal {
+        let words = rehearsal.message.clone().unwrap_or_default();
+        match (rehearsal.phase, &rehearsal.last_passed) {
+            (RehearsalPhase::Passed, _) => say(REHEARSED, ("True", "Passed", &words)),
+            (RehearsalPhase::Failed, _) => say(REHEARSED, ("False", "RehearsalFailed", &words)),
+            (RehearsalPhase::Running, Some(_)) => say(REHEARSED, ("True", "Running", "another rehearsal is under way")),
+            (RehearsalPhase::Running, None) => {
+                say(REHEARSED, ("Unknown", "Running", "the first rehearsal is under way"))
+            }
+        }
+    }
+    if let Some(recorder) = &status.recorder {
+        let words = recorder.message.clone().unwrap_or_default();
+        match (&recorder.gap, recorder.phase) {
+            (Some(gap), _) => {
+                let words = format!("revisions {} to {} were not recorded: {}", gap.after + 1, gap.resumed_at, gap.why);
+                say(RECORDING, ("False", "Gap", &words));
+            }
+            (None, RecorderPhase::Recording) => say(RECORDING, ("True", "Recording", "changes are recorded")),
+            (None, RecorderPhase::Behind) => say(RECORDING, ("False", "Behind", &words)),
+            (None, RecorderPhase::Starting) => {
+                say(RECORDING, ("Unknown", "Starting", "the pod of the recorder is starting"))
+            }
+            (None, RecorderPhase::Waiting) => say(RECORDING, ("Unknown", "NoBackupYet", &words)),
+        }
+    }
+    let readiness = match (phase, scheduled) {
+        (Phase::Invalid, _) => Readiness::Stalled,
+        // A schedule without backups is what the resource asks for then.
+        (Phase::Suspended, _) | (_, "True") => Readiness::Ready,
+        _ => Readiness::InProgress,
+    };
+    status.conditions.extend(readiness::conditions(&before, readiness, (reason, &message), generation, now));
+    status.phase = Some(phase);
+    status.message = Some(message);
+    decision
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::desired::backup::job;
+    use crate::plan::readiness::tests::kstatus;
+
+    fn schedule(spec: Value, status: Value) -> EtcdBackupSchedule {
+        let mut all = json!({"clusterName": "a", "schedule": "0 * * * *", "store": {"s3": {"bucket": "c"}}});
+        all.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+        serde_json::from_value(json!({
+            "apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackupSchedule",
+            "metadata": {"name": "s", "namespace": "ns", "creationTimestamp": "2026-11-28T04:30:00Z"},
+            "spec": all, "status": status,
+        }))
+        .unwrap()
+    }
+
+    fn backup(name: &str, status: Value) -> EtcdBackup {
+        serde_json::from_value(json!({
+            "apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": name},
+            "spec": {"clusterName": "a", "store": {"s3": {"bucket": "c"}}}, "status": status,
+        }))
+        .unwrap()
+    }
+
+    fn good(name: &str, finished: &str, revision: i64) -> EtcdBackup {
+        let catalogue = json!({"count": 2, "oldest": "20261128T040000Z", "storedSize": "3.0Ki"});
+        let status = json!({"phase": "Completed", "id": finished.replace(['-', ':'], ""), "revision": revision, "finished": finished,
+        "storedSize": "1.5Ki", "catalogue": catalogue});
+        backup(name, status)
+    }
+
+    fn failed(name: &str, time: &str) -> EtcdBackup {
+        let condition = json!({"type": "Complete", "status": "False", "reason": "StoreMissing", "message": "m", "lastTransitionTime": time});
+        backup(name, json!({"phase": "Failed", "message": "no bucket", "conditions": [condition]}))
+    }
+
+    fn at(schedule: &EtcdBackupSchedule, now: &str, backups: Vec<EtcdBackup>) -> Decision {
+        next(&Seen {
+            schedule,
+            obstacle: None,
+            cluster_id: None,
+            backups,
+            recorder: None,
+            rehearsal: None,
+            now: now.parse().unwrap(),
+        })
+    }
+
+    fn created(decision: &Decision) -> Option<String> {
+        decision.create.as_ref().map(ResourceExt::name_any)
+    }
+
+    #[test]
+    fn a_backup_is_made_at_its_time_once() {
+        let new = schedule(json!({}), json!({}));
+        let early = at(&new, "2026-11-28T04:59:59Z", Vec::new());
+        assert_eq!((created(&early), early.status.next_time.as_deref()), (None, Some("2026-11-28T05:00:00Z")));
+        assert!(early.wait < Duration::from_secs(2));
+        let due = at(&new, "2026-11-28T05:00:01Z", Vec::new());
+        assert_eq!(created(&due).as_deref(), Some("s-20261128050000"));
+        let dealt = schedule(json!({}), json!({"lastTime": due.status.last_time}));
+        assert_eq!(created(&at(&dealt, "2026-11-28T05:00:02Z", Vec::new())), None);
+        let immediate = schedule(json!({"immediate": true}), json!({}));
+        assert_eq!(created(&at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(), Some("s-20261128043000"));
+    }
+
+    #[test]
+    fn only_the_last_missed_backup_is_taken_and_not_too_late() {
+        let new = schedule(json!({}), json!({}));
+        assert_eq!(created(&at(&new, "2026-11-28T09:10:00Z", Vec::new())).as_deref(), Some("s-20261128090000"));
+        let strict = schedule(json!({"startingDeadlineSeconds": 60}), json!({}));
+        let late = at(&strict, "2026-11-28T09:10:00Z", Vec::new());
+        assert_eq!(created(&late), None);
+        assert!(late.status.message.unwrap().contains("was skipped, because it was 600 s late"));
+        assert_eq!(late.status.last_time.unwrap().0.to_string(), "2026-11-28T09:00:00Z");
+    }
+
+    #[test]
+    fn a_running_backup_skips_the_next_one_or_is_replaced_by_it() {
+        let runs = || vec![backup("s-1", json!({"phase": "Running"}))];
+        let left_out = at(&schedule(json!({}), json!({})), "2026-11-28T05:00:01Z", runs());
+        assert_eq!(created(&left_out), None);
+        assert!(left_out.status.message.unwrap().contains("was skipped, because s-1 is not finished"));
+        let replaced =
+            at(&schedule(json!({"concurrencyPolicy": "Replace"}), json!({})), "2026-11-28T05:00:01Z", runs());
+        assert_eq!((created(&replaced).is_some(), replaced.delete), (true, vec!["s-1".to_owned()]));
+    }
+
+    #[test]
+    fn an_invalid_schedule_and_an_invalid_time_zone_are_reported() {
+        for (spec, words) in [
+            (json!({"schedule": "0 3 * *"}), "it has 4 fields"),
+            (json!({"schedule": "0 3 * * * *"}), "it has 6 fields"),
+            (json!({"schedule": "61 3 * * *"}), "spec.schedule: \"61 3 * * *\" is no cron line"),
+            (json!({"schedule": "0 3 31 2 *"}), "matches no date"),
+            (json!({"timeZone": "Europe/Nowhere"}), "spec.timeZone: \"Europe/Nowhere\" is no time zone"),
+        ] {
+            let told = at(&schedule(spec, json!({})), "2026-11-28T05:00:01Z", Vec::new());
+            assert_eq!((created(&told), told.status.phase), (None, Some(Phase::Invalid)));
+            assert!(told.status.message.as_ref().unwrap().contains(words), "{:?}", told.status.message);
+        }
+    }
+
+    #[test]
+    fn a_schedule_is_ready_when_it_is_followed_whatever_comes_of_its_backups() {
+        let verdict = |spec: Value, backups: Vec<EtcdBackup>| {
+            kstatus(None, &at(&schedule(spec, json!({})), "2026-11-28T04:59:59Z", backups).status)
+        };
+        assert_eq!(verdict(json!({}), vec![failed("f", "2026-11-28T04:50:00Z")]), "Current");
+        assert_eq!(verdict(json!({"suspend": true}), Vec::new()), "Current");
+        assert_eq!(verdict(json!({"schedule": "0 3 * *"}), Vec::new()), "Failed");
+        let alone = next(&Seen {
+            schedule: &schedule(json!({}), json!({})),
+            obstacle: Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())),
+            cluster_id: None,
+            backups: Vec::new(),
+            recorder: None,
+            rehearsal: None,
+            now: "2026-11-28T04:59:59Z".parse().unwrap(),
+        });
+        assert_eq!(kstatus(None, &alone.status), "InProgress");
+    }
+
+    #[test]
+    fn times_are_those_of_the_zone_through_its_changes() {
+        let berlin = |now: &str| {
+            let schedule = schedule(json!({"schedule": "30 3 * * *", "timeZone": "Europe/Berlin"}), json!({}));
+            at(&schedule, now, Vec::new()).status.next_time.unwrap()
+        };
+        assert_eq!(berlin("2026-11-28T05:00:00Z"), "2026-11-29T02:30:00Z");
+        assert_eq!(berlin("2027-06-28T05:00:00Z"), "2027-06-29T01:30:00Z");
+    }
+
+    #[test]
+    fn backups_missed_during_a_suspension_are_not_taken() {
+        let paused = at(&schedule(json!({"suspend": true}), json!({})), "2026-11-28T09:10:00Z", Vec::new());
+        assert_eq!((created(&paused), paused.status.phase), (None, Some(Phase::Suspended)));
+        let resumed = schedule(json!({}), json!({"lastTime": paused.status.last_time}));
+        assert_eq!(created(&at(&resumed, "2026-11-28T09:11:00Z", Vec::new())), None);
+    }
+
+    #[test]
+    fn results_of_backups_are_reported_and_resources_without_a_backup_are_deleted() {
+        let backups = || {
+            vec![
+                good("old", "2026-11-28T03:00:05Z", 3),
+                good("new", "2026-11-28T05:00:05Z", 9),
+                failed("f1", "2026-11-28T05:10:00Z"),
+                failed("f2", "2026-11-28T05:20:00Z"),
+            ]
+        };
+        let one = schedule(
+            json!({"failedHistoryLimit": 1, "schedule": "0 0 * * *"}),
+            json!({"lastTime": "2026-11-28T05:00:00Z"}),
+        );
+        let told = at(&one, "2026-11-28T05:30:00Z", backups());
+        let status = told.status;
+        assert_eq!(told.delete, ["old", "f1"]);
+        assert_eq!((status.backups, status.consecutive_failures, status.successes), (2, 2, 1));
+        assert_eq!(status.last_success.as_ref().unwrap().name, "new");
+        assert_eq!((status.phase, status.message.as_deref()), (Some(Phase::Failing), Some("f2 failed: no bucket")));
+        let again = schedule(json!({}), json!(status));
+        assert_eq!(at(&again, "2026-11-28T05:30:01Z", backups()).status.successes, 1);
+    }
+
+    #[test]
+    fn backups_from_before_a_restoration_and_in_another_store_stay() {
+        let in_other_place = |change: fn(&mut EtcdBackup)| {
+            let mut backup = good("old", "2026-11-28T03:00:05Z", 3);
+            change(&mut backup);
+            let all = vec![backup, good("new", "2026-11-28T05:00:05Z", 9)];
+            at(&schedule(json!({}), json!({})), "2026-11-28T05:30:00Z", all).delete
+        };
+        assert_eq!(in_other_place(|_| {}), ["old"]);
+        let of_another = |backup: &mut EtcdBackup| backup.status.as_mut().unwrap().cluster_id = Some("c1".to_owned());
+        assert!(in_other_place(of_another).is_empty());
+        assert!(in_other_place(|backup| backup.spec.store.prefix = "elsewhere".to_owned()).is_empty());
+    }
+
+    #[test]
+    fn the_schedule_reports_errors_of_the_store_while_a_backup_is_tried_again() {
+        let mut one = failed("b", "2026-11-28T05:10:00Z");
+        let status = one.status.as_mut().unwrap();
+        status.phase = Some(backup::Phase::Running);
+        status.message = Some("trying again, failed attempts: 1 (no such bucket)".to_owned());
+        status.conditions[0].reason = "HeldUp".to_owned();
+        let told = |backups| {
+            at(&schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"})), "2026-11-28T05:30:00Z", backups)
+                .status
+                .message
+                .unwrap()
+        };
+        assert_eq!(told(vec![one]), "a backup is under way; b: trying again, failed attempts: 1 (no such bucket)");
+        let new = backup("c", json!({"phase": "Running"}));
+        assert_eq!(told(vec![failed("b", "2026-11-28T05:10:00Z"), new]), "a backup is under way; b failed: no bucket");
+    }
+
+    #[test]
+    fn the_schedule_of_rehearsals_is_checked_and_their_result_is_a_condition() {
+        let wrong = schedule(json!({"rehearsal": {"schedule": "61 0 * * *"}}), json!({}));
+        let told = at(&wrong, "2026-11-28T05:30:00Z", Vec::new()).status;
+        assert_eq!(told.phase, Some(Phase::Invalid));
+        assert!(told.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is no cron line"));
+        let fine = schedule(json!({"rehearsal": {"schedule": "0 5 * * *"}}), json!({}));
+        assert_eq!(rehearsal_due(&fine, "2026-11-28T04:59:00Z".parse().unwrap()), None);
+        assert_eq!(rehearsal_due(&fine, "2026-11-28T05:30:00Z".parse().unwrap()), "2026-11-28T05:00:00Z".parse().ok());
+        for (phase, holds, reason) in
+            [("Passed", "True", "Passed"), ("Failed", "False", "RehearsalFailed"), ("Running", "Unknown", "Running")]
+        {
+            let time = "2026-11-28T05:00:00Z";
+            let rehearsal =
+                serde_json::from_value(json!({"phase": phase, "due": time, "backup": "b", "started": time}));
+            let now = "2026-11-28T05:30:00Z".parse().unwrap();
+            let seen = Seen {
+                schedule: &fine,
+                obstacle: None,
+                cluster_id: None,
+                backups: Vec::new(),
+                recorder: None,
+                rehearsal: rehearsal.ok(),
+                now,
+            };
+            let conditions = next(&seen).status.conditions;
+            let rehearsed = conditions.iter().find(|one| one.type_ == REHEARSED).unwrap();
+            assert_eq!((rehearsed.status.as_str(), rehearsed.reason.as_str()), (holds, reason));
+        }
+    }
+
+    #[test]
+    fn a_gap_is_reported_and_closed_by_a_backup() {
+        let spec = json!({"recorder": {}, "schedule": "0 0 * * *"});
+        let with = |status: Value, backups: Vec<EtcdBackup>| {
+            let schedule = schedule(spec.clone(), status);
+            let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
+            let recorder = Some(Ok(Recorded { gap: Some(gap), ..Recorded::default() }));
+            next(&Seen {
+                cluster_id: None,
+                schedule: &schedule,
+                obstacle: None,
+                backups,
+                recorder,
+                rehearsal: None,
+                now: "2026-11-28T05:30:00Z".parse().unwrap(),
+            })
+        };
+        let first = || good("one", "2026-11-28T05:00:05Z", 9);
+        let open = with(json!({"lastTime": "2026-11-28T05:00:00Z"}), vec![first()]);
+        assert_eq!(created(&open).as_deref(), Some("s-gap-20"));
+        let recording = open.status.conditions.iter().find(|one| one.type_ == RECORDING).unwrap();
+        assert_eq!((recording.status.as_str(), recording.reason.as_str()), ("False", "Gap"));
+        assert!(recording.message.contains("revisions 11 to 20 were not recorded: compacted"));
+        let closed = with(json!(open.status), vec![first(), good("two", "2026-11-28T05:29:00Z", 25)]);
+        assert_eq!((created(&closed), closed.status.recorder.unwrap().gap), (None, None));
+    }
+
+    /// The revisions of a restored cluster can be lower than those of the gap.
+    #[test]
+    fn a_gap_that_its_backup_does_not_cover_prevents_no_other_backup() {
+        let schedule = schedule(json!({"recorder": {}}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
+        let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
+        let decision = next(&Seen {
+            cluster_id: None,
+            schedule: &schedule,
+            obstacle: None,
+            backups: vec![good("s-gap-20", "2026-11-28T05:10:00Z", 3)],
+            recorder: Some(Ok(Recorded { gap: Some(gap), ..Recorded::default() })),
+            rehearsal: None,
+            now: "2026-11-28T06:00:01Z".parse().unwrap(),
+        });
+        assert_eq!(created(&decision).as_deref(), Some("s-20261128060000"));
+    }
+
+    #[test]
+    fn a_cluster_that_took_the_place_of_another_is_backed_up_at_once() {
+        let status = json!({"lastTime": "2026-11-28T05:00:00Z"});
+        let schedule = schedule(json!({}), status);
+        let mut last = good("s-1", "2026-11-28T05:00:10Z", 7);
+        last.status.as_mut().unwrap().cluster_id = Some("a1".to_owned());
+        let with = |now: Option<&str>, backups: Vec<EtcdBackup>| {
+            let now = now.map(str::to_owned);
+            created(&next(&Seen {
+                schedule: &schedule,
+                obstacle: None,
+                cluster_id: now,
+                backups,
+                recorder: None,
+                rehearsal: None,
+                now: "2026-11-28T05:10:00Z".parse().unwrap(),
+            }))
+        };
+        assert_eq!(with(Some("b2"), vec![last.clone()]).as_deref(), Some("s-of-b2"));
+        assert_eq!(with(Some("a1"), vec![last.clone()]), None);
+        assert_eq!(with(None, vec![last.clone()]), None);
+        assert_eq!(with(Some("b2"), vec![last.clone(), backup("s-of-b2", json!({"phase": "Running"}))]), None);
+        assert_eq!(with(Some("b2"), vec![last, failed("s-of-b2", "2026-11-28T05:09:00Z")]), None);
+    }
+
+    #[test]
+    fn the_jobs_of_each_backup_have_names_that_kubernetes_takes() {
+        let mut schedule = schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
+        schedule.metadata.name = Some("s".repeat(40));
+        let mut last = good("s-1", "2026-11-28T05:00:10Z", 7);
+        last.status.as_mut().unwrap().cluster_id = Some("a1".to_owned());
+        for (now, cluster_id) in [("2026-11-28T05:10:00Z", "f687c7a9675b14b1"), ("2026-11-28T06:00:01Z", "a1")] {
+            let decision = next(&Seen {
+                schedule: &schedule,
+                obstacle: None,
+                cluster_id: Some(cluster_id.to_owned()),
+                backups: vec![last.clone()],
+                recorder: None,
+                rehearsal: None,
+                now: now.parse().unwrap(),
+            });
+            let name = created(&decision).unwrap();
+            for job in [job::name_of_take(&name), job::name_of_delete(&name)] {
+                assert!(job.len() <= 63, "{job}");
+            }
+        }
+    }
+
+    /// Its id has the time at which the resource was created, which is before that of the oldest backup.
+    #[test]
+    fn a_delayed_backup_keeps_its_resource() {
+        let mut delayed = good("delayed", "2026-11-28T05:00:00Z", 9);
+        delayed.status.as_mut().unwrap().id = Some("20261128T030000Z".to_owned());
+        let backups = vec![good("other", "2026-11-28T04:00:00Z", 5), delayed];
+        assert!(at(&schedule(json!({}), json!({})), "2026-11-28T04:59:00Z", backups).delete.is_empty());
+    }
+
+    #[test]
+    fn a_stuck_backup_starts_again_when_its_schedule_changes() {
+        let condition = json!({"type": "Complete", "status": "Unknown", "reason": "HeldUp", "message": "", "lastTransitionTime": "2026-11-28T04:30:00Z"});
+        let stuck = backup("s-1", json!({"phase": "Running", "conditions": [condition]}));
+        let mut changed = schedule(json!({"retries": 1}), json!({"observedGeneration": 1}));
+        for (generation, expected) in [(1, None), (2, Some("s-1".to_owned()))] {
+            changed.metadata.generation = Some(generation);
+            let decision = at(&changed, "2026-11-28T04:40:00Z", vec![stuck.clone()]);
+            assert_eq!((created(&decision), decision.delete.first()), (expected.clone(), expected.as_ref()));
+        }
+    }
+
+    #[test]
+    fn a_missing_secret_is_looked_for_again_within_seconds() {
+        let (schedule, obstacle) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
+        let now = "2026-11-28T04:40:00Z".parse().unwrap();
+        let seen =
+            Seen { schedule, obstacle, cluster_id: None, backups: Vec::new(), recorder: None, rehearsal: None, now };
+        assert!(next(&seen).wait <= Duration::from_secs(5));
+    }
+}

@@ -1,0 +1,162 @@
+//! Replaces members that can't come back. The operator needs evidence for that, and dismisses a member only while the others have a quorum
+//! without it.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use quorate_format::exit;
+
+use super::quorum_rules;
+use crate::crd::condition::Reason;
+use crate::crd::member::{Begins, Leaves};
+use crate::crd::repair::Auto;
+use crate::crd::status::Phase;
+use crate::observe::{Member, Row, View, World, pod};
+use crate::plan::rollout::roll;
+use crate::plan::step::{Decision, Situation, Step};
+
+/// Texts in the last message of a server whose data is missing or unusable. They count for servers that name no reason: etcd, and Quorate
+/// 0.1.
+const DATA_LOST: [&str; 5] = [
+    "a part of the data folder is gone",
+    "the log of this member can't be used",
+    "the store of this member can't be used",
+    "has already been bootstrapped",
+    "has been permanently removed from the cluster",
+];
+
+/// Texts by which such a message shows that the data may be intact. The server only can't use it now.
+const PASSING: [&str; 4] = ["(os error", "io error", "permission denied", "no space left on device"];
+
+/// Returns whether the last message of a server says that its data is lost.
+fn names_lost_data(said: &str) -> bool {
+    if let Some(reason) = exit::Reason::of(said) {
+        return reason == exit::Reason::DataLost;
+    }
+    let said = said.to_lowercase();
+    let may_pass = PASSING.iter().any(|text| said.contains(text)) && !said.contains("no such file or directory");
+    DATA_LOST.iter().any(|loss| said.contains(loss)) && !may_pass
+}
+
+pub fn delete_pod(pod: &Pod) -> Step {
+    let metadata = &pod.metadata;
+    Step::DeletePod { pod: metadata.name.clone().unwrap_or_default(), uid: metadata.uid.clone().unwrap_or_default() }
+}
+
+/// Deletes a pod that has ended, for example after an eviction or a shutdown of its node. Such a pod never runs again, and the member's
+/// data is in its volume.
+pub fn ended_pod(world: &World) -> Option<Decision> {
+    let mut pods = world.members.iter().filter_map(|member| member.pod.as_ref());
+    let pod = pods.find(|found| !pod::is_leaving(found) && pod::has_ended(found))?;
+    let name = pod.metadata.name.clone().unwrap_or_default();
+    let message = format!("the pod of {name} has ended, and another pod takes its place");
+    Some(Situation::new(Phase::Degraded, Reason::MembersMissing, message).with(delete_pod(pod)))
+}
+
+/// Reason for replacing a member.
+enum Verdict {
+    DataLost(String),
+    Gone(String),
+}
+
+pub fn dismiss_broken(world: &World, view: &View) -> Option<Decision> {
+    let auto = world.cluster.spec.repair.auto;
+    let mut held_back = None;
+    // Members that are already to leave are skipped. They may still run because others have to join first.
+    let staying = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
+    for (member, row) in staying.filter_map(|member| Some((member, member.row(&view.rows)?))) {
+        let why = match (find_fault(world, view, member, row), auto) {
+            (None, _) | (_, Auto::Disabled) | (Some(Verdict::Gone(_)), Auto::DataLoss) => continue,
+            (Some(Verdict::DataLost(why)), Auto::DataLoss | Auto::All) => why,
+            (Some(Verdict::Gone(why)), Auto::All) => why,
+        };
+        let name = member.name();
+        // If one of two voters fails, the other one can't know whether it has every committed entry.
+        let is_pair = view.voters().count() == 2 && !row.is_learner;
+        if is_pair || !quorum_rules::can_remove(view, row.id) {
+            let message =
+                format!("{name} is broken ({why}), and can't be replaced while the others have no quorum without it");
+            held_back = Some(Situation::new(Phase::Degraded, Reason::Replacing, message).waiting());
+            continue;
+        }
+        let message = format!("{name} is replaced by another member ({why})");
+        let step = Step::Dismiss { member: name, why: Leaves::Replaced };
+        return Some(Situation::new(Phase::Changing, Reason::Replacing, message).with(step));
+    }
+    held_back
+}
+
+/// Returns why a learner can never catch up, if its data is lost.
+pub fn lost_data(world: &World, view: &View, member: &Member, row: &Row) -> Option<String> {
+    match find_fault(world, view, member, row)? {
+        Verdict::DataLost(why) => Some(why),
+        // A learner that still copies the data may be not ready for a long time.
+        Verdict::Gone(_) => None,
+    }
+}
+
+fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<Verdict> {
+    if view.is_ready(row.id) {
+        return None;
+    }
+    let has_joined = member.object.spec.begins == Begins::Joined;
+    if world.has_volumes() && has_joined {
+        match &member.volume {
+            // The member's disk is retained and gets a new claim.
+            None if member.kept_disk().is_some() => {}
+            None => return Some(Verdict::DataLost("its volume is gone".to_owned())),
+            Some(volume) if volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost") => {
+                return Some(Verdict::DataLost("its volume is lost".to_owned()));
+            }
+            Some(_) => {}
+        }
+    }
+    if !world.has_volumes() && has_joined && member.pod.is_none() {
+        return Some(Verdict::DataLost("its data was in memory, and its pod is gone".to_owned()));
+    }
+    let pod = member.pod.as_ref()?;
+    if let Some(said) = pod::current_exit_message(pod).filter(|said| names_lost_data(said)) {
+        return Some(Verdict::DataLost(pod::last_line(&said)));
+    }
+    let limit = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
+    let (since, what) = if has_joined && let Some(since) = pod::bound_elsewhere_since(pod) {
+        (since, "the node with its volume has accepted no pods")
+    } else {
+        (pod::unready_since(pod).filter(|_| pod::has_run(pod))?, "it hasn't been ready")
+    };
+    if pod::crashes(pod) && roll::is_trial(world, member) {
+        return None;
+    }
+    // When a lost quorum comes back, other members may still be starting. They get the whole time from then on.
+    let counted = if world.is_spanning() { since } else { since.max(served_since(world)?) };
+    (world.now.duration_since(counted) > limit).then(|| Verdict::Gone(format!("{what} since {since}")))
+}
+
+/// Returns since when the members have served. Without a quorum, no pod is ready. Returns `None` if no pod is ready yet.
+fn served_since(world: &World) -> Option<Timestamp> {
+    world.members.iter().filter_map(|member| pod::ready_since(member.pod.as_ref()?)).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lost_data_counts_and_a_named_reason_overrules_the_text() {
+        let unusable = "failed to start the member: the log of this member can't be used";
+        for (said, is_lost) in [
+            (format!("{unusable}: it was cut"), true),
+            (format!("{unusable}: failed to open 0.wal: Permission denied (os error 13)"), false),
+            (format!("{unusable}: failed to read 0.wal: Input/output error (os error 5)"), false),
+            (
+                "the store of this member can't be used: IO error: While lock file: Resource temporarily unavailable"
+                    .to_owned(),
+                false,
+            ),
+            ("the store of this member can't be used: IO error: No such file or directory: 9.sst".to_owned(), true),
+            (exit::Reason::Other.before(unusable), false),
+            (exit::Reason::DataLost.before("any text"), true),
+        ] {
+            assert_eq!(names_lost_data(&said), is_lost, "{said}");
+        }
+    }
+}

@@ -1,0 +1,475 @@
+//! Recovers from a permanent loss of the quorum. The user has to consent by quoting the cluster's id. Then the surviving member with the
+//! most up-to-date log starts a one-member cluster from its own data, and the other members are created again.
+
+use std::collections::BTreeMap;
+
+use jiff::SignedDuration;
+use kube::ResourceExt;
+
+use crate::crd::condition::{self, Reason};
+use crate::crd::member::Begins;
+use crate::crd::status::Phase;
+use crate::desired;
+use crate::observe::{Answer, Member, View, World, pod};
+use crate::plan::membership::replace::delete_pod;
+use crate::plan::membership::{presence, quorum_rules};
+use crate::plan::step::{Decision, Situation, Step};
+
+/// Time that a lost quorum has to come back by itself.
+const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+
+fn recovering(message: String) -> Situation {
+    Situation::new(Phase::Changing, Reason::Recovering, message)
+}
+
+/// Returns the text that `spec.recovery.consent` must have: the cluster's id, and a number that makes each consent valid for one recovery.
+fn consent(world: &World) -> Option<String> {
+    let before = world.cluster.status.as_ref()?.recovery.as_ref().map_or(0, |recovery| recovery.number);
+    Some(format!("{:x}-{}", world.cluster_id()?, before + 1))
+}
+
+/// Returns whether the user has consented to a recovery that hasn't started yet.
+pub fn has_consent(world: &World) -> bool {
+    let given = world.cluster.spec.recovery.as_ref().map(|recovery| recovery.consent.clone());
+    given.is_some() && given == consent(world)
+}
+
+/// Tells the user how to consent to a recovery, and which data it loses.
+pub fn offer(world: &World) -> String {
+    let Some(consent) = consent(world) else { return String::new() };
+    let given = world.cluster.spec.recovery.as_ref().filter(|recovery| recovery.consent != consent);
+    let other = given
+        .map(|given| format!(" (it says {:?}, which is invalid or was used before)", given.consent))
+        .unwrap_or_default();
+    format!(
+        "Only if members are lost for good, set spec.recovery.consent to {consent:?}{other}: the survivor with the highest commit index then starts a new \
+         cluster, and everything that only the others had is lost"
+    )
+}
+
+/// Returns the member that starts a new cluster from its data. While the user replaces it by another one, both are recorded, and the named
+/// one counts.
+pub fn survivor(world: &World) -> Option<&Member> {
+    elected(world).find(|member| is_named(world, member)).or_else(|| elected(world).next())
+}
+
+fn elected(world: &World) -> impl Iterator<Item = &Member> {
+    world.members.iter().filter(|member| member.object.spec.begins == Begins::Recovering)
+}
+
+/// Returns whether the user has named this member as the survivor.
+fn is_named(world: &World, member: &Member) -> bool {
+    let named = world.cluster.spec.recovery.as_ref().and_then(|recovery| recovery.survivor.as_ref());
+    named.is_some_and(|name| *name == member.name())
+}
+
+/// Returns whether a new cluster can start from the member's data. A member that hadn't joined yet has only a part of the data, if any.
+fn has_data(member: &Member) -> bool {
+    member.volume.is_some() && member.object.spec.begins != Begins::Joining
+}
+
+/// Returns the next step of a recovery that is in progress or that the user has consented to.
+pub fn next(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
+    proceed(world).or_else(|| begin(world, answers))
+}
+
+/// Returns the next step of a recovery that is in progress. If the survivor can't start, the user can name another one.
+pub fn proceed(world: &World) -> Option<Decision> {
+    let survivor = survivor(world)?;
+    let name = survivor.name();
+    let is_other = |member: &&Member| member.name() != name;
+    if let Some(other) = world.members.iter().filter(is_other).find(|other| is_named(world, other) && has_data(other)) {
+        let message = format!("{} will start a new cluster from its data, and not {name}", other.name());
+        return Some(recovering(message).with(Step::Elect { member: other.name() }));
+    }
+    if let Some(former) = elected(world).find(is_other) {
+        let message = format!("{name} will start a new cluster from its data, and not {}", former.name());
+        return Some(recovering(message).with(Step::Disarm { member: former.name() }));
+    }
+    Some(restart(world, survivor))
+}
+
+fn begin(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
+    let is_away = has_been_away(world) && !quorum_rules::is_cut_off(world);
+    if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_away {
+        return None;
+    }
+    // A member that is starting may have log entries that the others lack. A member without a pod isn't waited for, because Kubernetes has
+    // refused its pod.
+    if presence::starting(world).any(|member| member.pod.is_some()) {
+        return None;
+    }
+    let named = world.cluster.spec.recovery.as_ref()?.survivor.as_ref();
+    let survivor = match named {
+        Some(_) => world.members.iter().find(|member| is_named(world, member) && has_data(member)),
+        None => most_advanced(world, answers),
+    };
+    let Some(survivor) = survivor else {
+        let message = match named {
+            Some(name) => format!("spec.recovery.survivor: {name} is no member with data"),
+            None => {
+                let with_data = world.members.iter().filter(|member| has_data(member)).map(Member::name);
+                format!(
+                    "no member answers, so the operator can't tell which one has the highest commit index: bring one back, or name the survivor in \
+                     spec.recovery.survivor ({}); everything that only the others had is lost then",
+                    with_data.collect::<Vec<_>>().join(", ")
+                )
+            }
+        };
+        return Some(Situation::new(Phase::Unavailable, Reason::QuorumLost, message).waiting());
+    };
+    let name = survivor.name();
+    let message = format!("{name} is the survivor, and will start a new cluster from its data");
+    Some(recovering(message).with(Step::Elect { member: name }))
+}
+
+/// Returns whether the operator has reported the cluster as unavailable for at least `PATIENCE`. A hibernated cluster isn't unavailable.
+pub fn has_been_away(world: &World) -> bool {
+    let status = world.cluster.status.as_ref().filter(|status| status.phase == Some(Phase::Unavailable));
+    let is_lasting = |type_: &str| {
+        let mut conditions = status.iter().flat_map(|status| &status.conditions);
+        let found = conditions.find(|condition| condition.type_ == type_ && condition.status == "False");
+        found.is_some_and(|found| world.now.duration_since(found.last_transition_time.0) >= PATIENCE)
+    };
+    // The time in which the operator itself had stopped the members doesn't count.
+    is_lasting(condition::AVAILABLE) && is_lasting(condition::PROGRESSING)
+}
+
+/// Returns the voter that knows of the most committed log entries. It has all that the others know to be committed. The terms decide only
+/// between equals: a member gets a higher one by voting, whatever its log has.
+fn most_advanced<'a>(world: &'a World, answers: &BTreeMap<u64, Answer>) -> Option<&'a Member> {
+    let candidates = world.members.iter().filter_map(|member| {
+        let answer = answers.get(&member.id()?).filter(|answer| !answer.is_learner)?;
+        Some((answer, member))
+    });
+    candidates.max_by_key(|(answer, _)| (answer.committed, answer.term)).map(|(_, member)| member)
+}
+
+/// Stops all other members and restarts the survivor alone. Otherwise two of the others could form a quorum without it.
+fn restart(world: &World, survivor: &Member) -> Decision {
+    let name = survivor.name();
+    let situation = |what: &str| recovering(format!("{name} starts a new cluster from its data: {what}"));
+    let others =
+        || world.members.iter().filter(|member| member.name() != name).filter_map(|member| member.pod.as_ref());
+    if let Some(other) = others().find(|other| !pod::is_leaving(other)) {
+        return situation(&format!("{} stops", other.name_any())).with(delete_pod(other));
+    }
+    if others().any(|other| !pod::is_out_of_reach(other, world.now)) {
+        return situation("waiting for the others to stop").waiting();
+    }
+    match &survivor.pod {
+        Some(own) if !desired::pod::is_forced(own) && !pod::is_leaving(own) => {
+            situation("it restarts").with(delete_pod(own))
+        }
+        _ => {
+            let obstacle = survivor.obstacle_in_brackets(world.now);
+            situation(&format!("waiting for it to serve{obstacle}{}", alternative(world, survivor))).waiting()
+        }
+    }
+}
+
+/// Tells the user how to choose another survivor, if this one can't start.
+fn alternative(world: &World, survivor: &Member) -> String {
+    let others = world.members.iter().filter(|member| member.name() != survivor.name() && has_data(member));
+    let others: Vec<String> = others.map(Member::name).collect();
+    let may_start = has_data(survivor) && survivor.obstacle(world.now).is_none();
+    if may_start || others.is_empty() {
+        return String::new();
+    }
+    format!("; if it can't, name another survivor in spec.recovery.survivor ({})", others.join(", "))
+}
+
+/// Restarts the survivor without the flag for a new cluster, before another member joins. With the flag, its next start would remove the
+/// other members.
+pub fn unforce(world: &World, _: &View) -> Option<Decision> {
+    let forced =
+        world.members.iter().filter_map(|member| member.pod.as_ref()).find(|pod| desired::pod::is_forced(pod))?;
+    let situation = recovering(format!("{} serves alone, and restarts as a normal member", forced.name_any()));
+    Some(if pod::is_leaving(forced) { situation.waiting() } else { situation.with(delete_pod(forced)) })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
+
+    use jiff::SignedDuration;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use crate::crd::condition::{self, Reason};
+    use crate::crd::member::Begins;
+    use crate::crd::status::Phase;
+    use crate::desired::pod::is_forced;
+    use crate::observe::{Etcd, Silence};
+    use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
+    use crate::plan::next;
+    use crate::plan::step::{Decision, Step};
+    use crate::status;
+
+    /// Returns a cluster of three in which two members have failed permanently, and the ids of all three.
+    fn lost() -> (Sim, Vec<u64>) {
+        let mut sim = Sim::settled(3);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        sim.down = ids[1..].to_vec();
+        sim.breathe();
+        (sim, ids)
+    }
+
+    fn consent(sim: &mut Sim, text: &str) {
+        sim.cluster.spec.recovery = Some(serde_json::from_value(json!({"consent": text})).unwrap());
+    }
+
+    /// Reconciles with these faults until the cluster runs again.
+    fn run(sim: &mut Sim, faults: impl IntoIterator<Item = Fault>) -> Decision {
+        let mut faults = faults.into_iter();
+        for _ in 0..200 {
+            sim.breathe();
+            let decision = sim.reconcile(faults.next().unwrap_or(Fault::None));
+            let forced = sim.pods.values().filter(|pod| is_forced(pod)).count();
+            assert!(forced == 0 || sim.rows.len() == 1 || !sim.kinds().contains(&"Elect"), "grows while it is forced");
+            if decision.situation.phase == Phase::Running {
+                return decision;
+            }
+        }
+        panic!("it never ends: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn without_consent_a_lost_quorum_stays_and_the_message_names_the_consent() {
+        let (mut sim, _) = lost();
+        let (before, away) = (sim.done.len(), sim.now);
+        for text in [None, Some("yes"), Some("c1"), Some("c2-1"), Some("c1-2")] {
+            text.inspect(|text| consent(&mut sim, text));
+            for _ in 0..60 {
+                sim.breathe();
+                let decision = sim.reconcile(Fault::None);
+                assert_eq!((decision.step, decision.situation.reason), (None, Reason::QuorumLost));
+                // In the first seconds, all members may only be restarting.
+                let is_lasting = sim.now >= away + SignedDuration::from_secs(31);
+                let message = decision.situation.message;
+                assert_eq!(message.contains("spec.recovery.consent to \"c1-1\""), is_lasting, "{message}");
+            }
+        }
+        assert_eq!(sim.done.len(), before);
+    }
+
+    #[test]
+    fn with_consent_the_survivor_with_the_newest_log_restarts_the_cluster() {
+        let mut sim = Sim::settled(5);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        sim.down = ids[2..].to_vec();
+        sim.committed.insert(ids[1], 1500);
+        let survivor = sim.name_of(ids[1]);
+        consent(&mut sim, &format!("{CLUSTER_ID:x}-1"));
+        sim.breathe();
+        // A quorum that was lost only a moment ago may come back by itself.
+        assert_eq!(sim.reconcile(Fault::None).step, None);
+        run(&mut sim, []);
+        assert!(sim.done.contains(&Step::Elect { member: survivor.clone() }));
+        assert_eq!(sim.rows.len(), 5);
+        let left: Vec<u64> = sim.rows.iter().map(|row| row.id).filter(|id| ids.contains(id)).collect();
+        assert_eq!(left, [ids[1]]);
+        // The volumes of the replaced members are kept.
+        assert_eq!(sim.volumes.len(), 9);
+        let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
+        assert_eq!((recovery.number, recovery.survivor, recovery.is_done), (1, survivor, true));
+    }
+
+    /// A member that has voted for a lost candidate has a higher term than one that the candidate didn't reach.
+    #[test]
+    fn a_survivor_with_more_entries_is_preferred_to_one_with_a_higher_term() {
+        let mut sim = Sim::settled(5);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        sim.down = ids[2..].to_vec();
+        sim.committed.insert(ids[0], 1500);
+        consent(&mut sim, "c1-1");
+        sim.breathe();
+        sim.reconcile(Fault::None);
+        sim.now += SignedDuration::from_secs(60);
+        let mut world = sim.world();
+        let Etcd::Silent(silence) = &mut world.etcd else { panic!("a quorum answers") };
+        silence.answers.get_mut(&ids[1]).unwrap().term += 1;
+        assert_eq!(next(&world).step, Some(Step::Elect { member: sim.name_of(ids[0]) }));
+    }
+
+    /// The removed members would form a quorum with their old data while the survivor restarts.
+    #[test]
+    fn members_that_a_recovery_has_removed_never_start_again() {
+        let (mut sim, ids) = lost();
+        let removed: Vec<String> = ids[1..].iter().map(|id| sim.name_of(*id)).collect();
+        consent(&mut sim, "c1-1");
+        while sim.rows.len() > 1 {
+            sim.breathe();
+            sim.reconcile(Fault::None);
+        }
+        for _ in 0..60 {
+            assert!(removed.iter().all(|name| !sim.pods.contains_key(name)), "{:?}", sim.kinds());
+            sim.reconcile(Fault::None);
+            sim.breathe();
+        }
+        assert_eq!(sim.rows.len(), 3);
+    }
+
+    #[test]
+    fn a_consent_is_used_once() {
+        let (mut sim, _) = lost();
+        consent(&mut sim, "c1-1");
+        run(&mut sim, []);
+        sim.down = sim.rows[1..].iter().map(|row| row.id).collect();
+        let (before, away) = (sim.done.len(), sim.now);
+        for _ in 0..60 {
+            sim.breathe();
+            let decision = sim.reconcile(Fault::None);
+            assert_eq!((decision.step, decision.situation.reason), (None, Reason::QuorumLost));
+            let is_lasting = sim.now >= away + SignedDuration::from_secs(31);
+            let message = decision.situation.message;
+            assert_eq!(message.contains("\"c1-2\" (it says \"c1-1\""), is_lasting, "{message}");
+        }
+        assert_eq!(sim.done.len(), before);
+    }
+
+    #[test]
+    fn consent_does_nothing_while_there_is_a_quorum() {
+        let mut sim = Sim::settled(3);
+        consent(&mut sim, "c1-1");
+        let before = sim.done.len();
+        let decision = run(&mut sim, []);
+        assert!(decision.situation.message.contains("spec.recovery is not needed"), "{}", decision.situation.message);
+        assert_eq!(sim.done.len(), before);
+    }
+
+    /// The network between the operator and the leader or all members fails, but not the one between the members and their clients.
+    #[test]
+    fn consent_does_nothing_while_the_operator_alone_can_not_reach_a_member() {
+        for (replicas, is_cut_off) in [(2, false), (3, false), (3, true)] {
+            let mut sim = Sim::settled(replicas);
+            consent(&mut sim, "c1-1");
+            for _ in 0..3 {
+                sim.now += SignedDuration::from_secs(60);
+                let mut world = sim.world();
+                match &mut world.etcd {
+                    etcd if is_cut_off => *etcd = Etcd::Silent(Silence { is_cut_off, ..Silence::default() }),
+                    Etcd::Seen(view) => drop(view.answers.remove(&sim.leader)),
+                    _ => panic!("no quorum answers"),
+                }
+                let decision = next(&world);
+                assert_eq!((&decision.step, decision.situation.reason), (&None, Reason::MembersUnreachable));
+                let status = status::of(&world, &decision);
+                let is_available = |one: &Condition| one.type_ == condition::AVAILABLE && one.status == "True";
+                assert!(status.conditions.iter().any(is_available), "{status:?}");
+                sim.cluster.status = Some(status);
+            }
+        }
+    }
+
+    #[test]
+    fn members_that_neither_the_operator_nor_kubernetes_sees_have_lost_their_quorum() {
+        let mut sim = Sim::settled(3);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        ids.iter().for_each(|id| sim.loses_its_node(*id));
+        let mut world = sim.world();
+        world.etcd = Etcd::Silent(Silence { is_cut_off: true, ..Silence::default() });
+        let situation = next(&world).situation;
+        assert_eq!((situation.phase, situation.reason), (Phase::Unavailable, Reason::QuorumLost));
+        assert!(situation.message.contains("Kubernetes considers no pod ready"), "{}", situation.message);
+    }
+
+    #[test]
+    fn a_survivor_whose_claim_was_deleted_begins_anew_with_its_disk() {
+        let (mut sim, ids) = lost();
+        sim.keeps_disks = true;
+        let survivor = sim.name_of(ids[0]);
+        let members: Vec<String> = sim.records.keys().cloned().collect();
+        sim.delete_claims(&members);
+        consent(&mut sim, "c1-1");
+        run(&mut sim, []);
+        assert!(sim.done.contains(&Step::Elect { member: survivor.clone() }));
+        let claim = &sim.volumes[&format!("data-{survivor}")];
+        assert_eq!(claim.metadata.deletion_timestamp, None);
+    }
+
+    #[test]
+    fn a_quorum_that_returns_during_a_recovery_continues_unchanged() {
+        let (mut sim, ids) = lost();
+        consent(&mut sim, "c1-1");
+        while !sim.kinds().contains(&"Elect") {
+            sim.breathe();
+            sim.reconcile(Fault::None);
+        }
+        sim.down.clear();
+        run(&mut sim, []);
+        assert_eq!(sim.rows.iter().map(|row| row.id).collect::<Vec<_>>(), ids);
+    }
+
+    #[test]
+    fn if_no_member_answers_the_user_names_the_survivor() {
+        let (mut sim, ids) = lost();
+        sim.down.clone_from(&ids);
+        consent(&mut sim, "c1-1");
+        let mut messages = Vec::new();
+        for _ in 0..60 {
+            sim.breathe();
+            messages.push(sim.reconcile(Fault::None).situation.message);
+        }
+        assert!(messages.last().unwrap().contains("name the survivor in spec.recovery.survivor"), "{messages:?}");
+        let name = sim.name_of(ids[2]);
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some("a-other".to_owned());
+        assert!(sim.reconcile(Fault::None).situation.message.contains("a-other is no member with data"));
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(name.clone());
+        sim.reconcile(Fault::None);
+        assert_eq!(sim.done.last(), Some(&Step::Elect { member: name }));
+    }
+
+    #[test]
+    fn a_survivor_whose_disk_fails_makes_way_for_another_one() {
+        let (mut sim, ids) = lost();
+        let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
+        consent(&mut sim, "c1-1");
+        while !sim.kinds().contains(&"Elect") {
+            sim.breathe();
+            sim.reconcile(Fault::None);
+        }
+        sim.volumes.remove(&format!("data-{}", names[0]));
+        let mut message = String::new();
+        for _ in 0..20 {
+            sim.breathe();
+            message = sim.reconcile(Fault::None).situation.message;
+        }
+        assert!(message.contains("name another survivor in spec.recovery.survivor"), "{message}");
+        assert!(message.contains(&names[1]) && message.contains(&names[2]), "{message}");
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
+        sim.down.clear();
+        run(&mut sim, []);
+        let left: Vec<u64> = sim.rows.iter().map(|row| row.id).filter(|id| ids.contains(id)).collect();
+        assert_eq!((sim.rows.len(), left), (3, vec![ids[1]]));
+        let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
+        assert_eq!((recovery.number, &recovery.survivor, recovery.is_done), (1, &names[1], true));
+    }
+
+    #[test]
+    fn only_one_survivor_stays_when_the_user_names_another_one() {
+        let (mut sim, ids) = lost();
+        let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
+        for name in &names[..2] {
+            sim.records.get_mut(name).unwrap().spec.begins = Begins::Recovering;
+        }
+        consent(&mut sim, "c1-1");
+        sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
+        assert_eq!(sim.reconcile(Fault::None).step, Some(Step::Disarm { member: names[0].clone() }));
+    }
+
+    proptest! {
+        #[test]
+        fn an_operator_that_ends_anywhere_still_recovers_once(
+            faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::Before), Just(Fault::After)], 0..80),
+        ) {
+            let (mut sim, ids) = lost();
+            consent(&mut sim, "c1-1");
+            run(&mut sim, faults);
+            prop_assert_eq!(sim.rows.len(), 3);
+            prop_assert!(sim.rows.iter().any(|row| row.id == ids[0]));
+            prop_assert_eq!(sim.cluster.status.as_ref().unwrap().recovery.as_ref().unwrap().number, 1);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Windows for maintenance that can wait.
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::crd::maintenance::Maintenance;
+use crate::plan::cron;
+
+/// Returns when the next window opens. Returns `None` if one is open, or if the resource has no windows.
+pub fn opening(maintenance: &Maintenance, now: Timestamp) -> Result<Option<Timestamp>, String> {
+    let zone = maintenance.time_zone.as_deref().unwrap_or("Etc/UTC");
+    let now = now.to_zoned(cron::zone("spec.maintenance.timeZone", zone)?);
+    let mut next: Option<Timestamp> = None;
+    for window in &maintenance.windows {
+        let line = cron::Line::parse("spec.maintenance.windows[].schedule", &window.schedule)?;
+        let length = SignedDuration::from_mins(window.minutes.into());
+        if line.last(&now).is_some_and(|opened| now.timestamp().duration_since(opened) < length) {
+            return Ok(None);
+        }
+        let opens = line.next(&now)?;
+        next = Some(next.map_or(opens, |next| next.min(opens)));
+    }
+    Ok(next)
+}
+
+/// Returns whether maintenance may begin at this time.
+pub fn is_open(maintenance: &Maintenance, now: Timestamp) -> bool {
+    matches!(opening(maintenance, now), Ok(None))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn at(time: &str, maintenance: Value) -> Result<Option<String>, String> {
+        let maintenance = serde_json::from_value(maintenance).unwrap();
+        Ok(opening(&maintenance, time.parse().unwrap())?.map(|opens| opens.to_string()))
+    }
+
+    #[test]
+    fn a_window_is_open_from_its_time_on_for_its_minutes() {
+        let saturdays = json!({"timeZone": "Europe/Berlin", "windows": [{"schedule": "0 3 * * 6", "minutes": 60}]});
+        // 2026-11-28 is a Saturday, and three o'clock in Berlin is two o'clock in UTC.
+        for (time, opens) in [
+            ("2026-11-28T01:59:59Z", Some("2026-11-28T02:00:00Z")),
+            ("2026-11-28T02:00:00Z", None),
+            ("2026-11-28T02:59:59Z", None),
+            ("2026-11-28T03:00:00Z", Some("2026-12-05T02:00:00Z")),
+        ] {
+            assert_eq!(at(time, saturdays.clone()).unwrap().as_deref(), opens, "{time}");
+        }
+        assert_eq!(at("2026-11-28T03:00:00Z", json!({})), Ok(None));
+    }
+
+    #[test]
+    fn the_first_of_several_windows_counts() {
+        let windows = json!([{"schedule": "0 3 * * *", "minutes": 10}, {"schedule": "0 1 * * *", "minutes": 10}]);
+        let next = at("2026-11-28T00:00:00Z", json!({"windows": windows})).unwrap();
+        assert_eq!(next.as_deref(), Some("2026-11-28T01:00:00Z"));
+    }
+
+    #[test]
+    fn a_wrong_window_is_named_by_its_field() {
+        let at_once = |maintenance| at("2026-11-28T00:00:00Z", maintenance).unwrap_err();
+        let line = at_once(json!({"windows": [{"schedule": "every night", "minutes": 60}]}));
+        assert!(line.starts_with("spec.maintenance.windows[].schedule: \"every night\" is no cron line"), "{line}");
+        let zone = at_once(json!({"timeZone": "Berlin"}));
+        assert!(zone.starts_with("spec.maintenance.timeZone: \"Berlin\" is no time zone"), "{zone}");
+    }
+}

@@ -1,0 +1,360 @@
+//! Makes room in the members' databases. A database keeps the space of deleted data until its member is defragmented, and etcd refuses
+//! writes when a database has reached its quota. A member may answer nothing while it is defragmented. So this happens to one member at a
+//! time, and the leader hands leadership over first.
+//!
+//! Old revisions belong to the user: the operator removes them only if the resource says so.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::volume;
+use crate::crd::condition::Reason;
+use crate::crd::maintenance::Auto;
+use crate::crd::status::Phase;
+use crate::desired::{flags, quantity};
+use crate::observe::{Answer, Row, View, World, pod};
+use crate::plan::membership::shrink;
+use crate::plan::rollout::window;
+use crate::plan::step::{Decision, Situation, Step};
+
+/// Percentage of the quota that a database may take when writes are allowed again. With a larger one, they would soon be refused again.
+const ROOM: i64 = 90;
+/// Percentage of the quota that the data may take, so that a defragmentation makes enough room.
+const DATA: i64 = 85;
+/// Shortest time between two defragmentations of a member while writes are refused.
+const SOON: SignedDuration = SignedDuration::from_mins(10);
+/// Shortest time between two defragmentations of a member at other times.
+const RARELY: SignedDuration = SignedDuration::from_hours(24);
+/// Largest data of a member that the operator defragments. With more, etcd could be silent for so long that Kubernetes restarts it.
+const DATA_MAX: i64 = 4 << 30;
+/// Part of the disk that the database and its copy may take during a defragmentation. The log needs the rest.
+const DISK: f64 = 0.75;
+
+/// Advice for a full database that the operator leaves alone.
+const BY_HAND: &str = "delete keys, compact and run `etcdctl defrag`, or raise spec.etcd.quotaBackendBytes; then run `etcdctl alarm disarm`";
+
+/// Defragments the next member whose database takes at least half of its quota, if at least half of the database is free space. In a
+/// cluster of one or two, clients have to wait meanwhile, so this happens only in a window that the user has chosen.
+pub fn tidy(world: &World, view: &View) -> Option<Decision> {
+    let maintenance = &world.cluster.spec.maintenance;
+    let is_noticed = view.voters().count() <= 2;
+    if !may_act(world) || is_noticed && maintenance.windows.is_empty() || !window::is_open(maintenance, world.now) {
+        return None;
+    }
+    let quota = flags::quota_bytes(&world.cluster, volume::smallest(world));
+    let helps = |answer: &Answer| {
+        answer.database_bytes >= quota / 2
+            && answer.in_use_bytes <= answer.database_bytes / 2
+            && danger(world, answer).is_none()
+    };
+    let (step, what) = defragment(world, view, RARELY, helps)?;
+    let message = format!("all {} members serve; {what}", world.wanted());
+    Some(Situation::new(Phase::Running, Reason::AsWanted, message).with(step))
+}
+
+/// Makes room after the member `id` has reported a full database, or explains why the operator can't.
+pub fn relieve(world: &World, view: &View, id: u64, name: &str) -> Decision {
+    let situation = |what: &str| {
+        let message = format!("the database of {name} has reached its quota, and writes are refused: {what}");
+        Situation::new(Phase::Degraded, Reason::NoSpace, message)
+    };
+    match next(world, view, id) {
+        Ok((step, what)) => situation(&what).with(step),
+        Err(why) => situation(&why).waiting(),
+    }
+}
+
+/// Returns the next step after a database has become full, and describes it. Fails with advice for the user.
+fn next(world: &World, view: &View, id: u64) -> Result<(Step, String), String> {
+    if !may_act(world) {
+        return Err(BY_HAND.to_owned());
+    }
+    let quota = flags::quota_bytes(&world.cluster, volume::smallest(world));
+    let is_below = |bytes: i64, percent: i64| bytes.saturating_mul(100) <= quota.saturating_mul(percent);
+    let answers: Vec<&Answer> = world.own_voters(view).filter_map(|row| view.answers.get(&row.id)).collect();
+    if answers.iter().all(|answer| is_below(answer.database_bytes, ROOM)) {
+        return Ok((Step::ClearAlarm { id }, "there is room again, and the alarm ends".to_owned()));
+    }
+    let data = answers.iter().map(|answer| answer.in_use_bytes).max().unwrap_or_default();
+    if !is_below(data, DATA) {
+        return compact(world, &answers).ok_or_else(|| full_of_data(world, data));
+    }
+    if let Some(why) = answers.iter().find_map(|answer| danger(world, answer)) {
+        return Err(why);
+    }
+    let wait = "a defragmentation makes room, and begins when all pods are ready, no backup is being taken, and some minutes have passed since \
+                the last one";
+    defragment(world, view, SOON, |answer| !is_below(answer.database_bytes, ROOM)).ok_or_else(|| wait.to_owned())
+}
+
+/// Returns why a defragmentation could end the member.
+fn danger(world: &World, answer: &Answer) -> Option<String> {
+    let data = answer.in_use_bytes;
+    if data > DATA_MAX {
+        let shown = quantity::shown(data);
+        return Some(format!("with {shown} of data, a defragmentation takes too long for the operator; {BY_HAND}"));
+    }
+    // etcd copies the data. If the disk becomes full, the member ends, and the unfinished copy can keep it from starting again.
+    let disk = quantity::bytes(&volume::size(world)?)?;
+    let taken = answer.database_bytes.saturating_add(data) as f64;
+    (taken > DISK * disk)
+        .then(|| "the disks lack room for the copy that a defragmentation makes: raise spec.storage.size".to_owned())
+}
+
+/// Returns whether the operator maintains the databases. A cluster in several Kubernetes has several operators, which could stop too many
+/// members. Data in memory would be lost if its copy took too much.
+fn may_act(world: &World) -> bool {
+    world.cluster.spec.maintenance.auto != Auto::Disabled && !world.is_spanning() && world.has_volumes()
+}
+
+/// Removes old revisions, unless that has already happened.
+fn compact(world: &World, answers: &[&Answer]) -> Option<(Step, String)> {
+    let revision = answers.iter().map(|answer| answer.revision).max()?;
+    let status = world.cluster.status.as_ref().and_then(|status| status.maintenance.as_ref());
+    let is_done = status.is_some_and(|status| status.compacted_revision == Some(revision));
+    (world.cluster.spec.maintenance.auto == Auto::All && !is_done)
+        .then(|| (Step::Compact { revision }, "its old revisions are removed".to_owned()))
+}
+
+/// Explains that a defragmentation can't make room, and what can.
+fn full_of_data(world: &World, data: i64) -> String {
+    let spec = &world.cluster.spec;
+    // Without a fixed quota, a larger disk may bring a larger one.
+    if let Some(progress) = volume::progress(world).filter(|_| spec.etcd.quota_backend_bytes.is_none()) {
+        return format!("its data takes {}; {progress}", quantity::shown(data));
+    }
+    let quota = match &spec.storage.max_size {
+        Some(_) if spec.etcd.quota_backend_bytes.is_none() => "spec.storage.maxSize",
+        _ => "spec.etcd.quotaBackendBytes",
+    };
+    let history = if spec.maintenance.auto == Auto::All {
+        ""
+    } else {
+        ". Old revisions count too: compact them, or let the operator remove them by setting spec.maintenance.auto to All"
+    };
+    format!("its data takes {}; delete keys, or raise {quota}{history}", quantity::shown(data))
+}
+
+/// Returns the next step towards the defragmentation of the members that `need` it, and describes it.
+fn defragment(
+    world: &World,
+    view: &View,
+    pause: SignedDuration,
+    need: impl Fn(&Answer) -> bool,
+) -> Option<(Step, String)> {
+    let is_due = |row: &&Row| {
+        let rests = last(world, &row.name).is_none_or(|last| world.now.duration_since(last) > pause);
+        rests && view.answers.get(&row.id).is_some_and(&need)
+    };
+    let row = world.own_voters(view).filter(is_due).min_by_key(|row| row.id == view.leader())?;
+    // The member before may not serve clients yet. During a backup, etcd would answer nothing until the whole snapshot has been read.
+    if world.is_backed_up || !world.members.iter().all(|member| member.pod.as_ref().is_some_and(pod::is_ready)) {
+        return None;
+    }
+    let name = &row.name;
+    if row.id == view.leader()
+        && let Some(to) = shrink::heir(view, row.id)
+    {
+        let what = format!("{name} is the leader, and hands leadership over before it is defragmented");
+        return Some((Step::HandOver { from: row.id, to }, what));
+    }
+    Some((Step::Defragment { member: name.clone(), id: row.id }, format!("{name} is defragmented")))
+}
+
+/// Returns when the operator last defragmented the member.
+fn last(world: &World, name: &str) -> Option<Timestamp> {
+    let members = &world.cluster.status.as_ref()?.members;
+    members.iter().find(|member| member.name == name)?.defragmented.as_ref().map(|time| time.0)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
+
+    use jiff::SignedDuration;
+    use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+    use serde_json::json;
+
+    use crate::crd::condition::Reason;
+    use crate::crd::maintenance::Auto;
+    use crate::crd::status::Phase;
+    use crate::desired::flags;
+    use crate::observe::Alarm;
+    use crate::plan::fixture::{Fault, Sim};
+    use crate::plan::step::Step;
+
+    /// Gives each member a database of this size with so much data, in MiB. The quota is 2 GiB by default.
+    fn fill(sim: &mut Sim, size: i64, data: i64) {
+        sim.databases = sim.rows.iter().map(|row| (row.id, (size << 20, data << 20))).collect();
+    }
+
+    /// Returns a cluster of three whose databases are full, and the number of steps so far.
+    fn full(size: i64, data: i64) -> (Sim, usize) {
+        let mut sim = Sim::settled(3);
+        fill(&mut sim, size, data);
+        let member = sim.follower();
+        sim.alarms.insert((member, Alarm::NoSpace));
+        let before = sim.done.len();
+        (sim, before)
+    }
+
+    /// Returns the sizes for which the claims ask.
+    fn volumes(sim: &Sim) -> Vec<String> {
+        let claims = sim.volumes.values().map(|claim| claim.spec.as_ref().unwrap().resources.as_ref().unwrap());
+        claims.map(|resources| resources.requests.as_ref().unwrap()["storage"].0.clone()).collect()
+    }
+
+    #[test]
+    fn members_with_much_free_space_are_defragmented_one_after_the_other_and_the_leader_last() {
+        let mut sim = Sim::settled(3);
+        let (before, leader) = (sim.done.len(), sim.name_of(sim.leader));
+        fill(&mut sim, 1500, 400);
+        assert_eq!(sim.reconcile(Fault::None).situation.phase, Phase::Running);
+        sim.settle();
+        assert_eq!(sim.kinds().split_off(before), ["Defragment", "Defragment", "HandOver", "Defragment"]);
+        assert!(matches!(sim.done.last(), Some(Step::Defragment { member, .. }) if *member == leader));
+        // It may not have helped.
+        fill(&mut sim, 1500, 400);
+        sim.settle();
+        assert_eq!(sim.done.len(), before + 4);
+        sim.now += SignedDuration::from_hours(25);
+        sim.settle();
+        assert_eq!(sim.done.len(), before + 8);
+    }
+
+    #[test]
+    fn a_defragmentation_that_frees_little_or_is_not_wanted_does_not_begin() {
+        for (size, data, auto) in [(1500, 1000, Auto::All), (500, 10, Auto::All), (1500, 400, Auto::Disabled)] {
+            let mut sim = Sim::settled(3);
+            let before = sim.done.len();
+            sim.cluster.spec.maintenance.auto = auto;
+            fill(&mut sim, size, data);
+            assert_eq!((sim.settle().situation.phase, sim.done.len()), (Phase::Running, before));
+        }
+    }
+
+    /// Clients can use the other members while one is defragmented. A small cluster has no others.
+    #[test]
+    fn a_cluster_of_one_or_two_is_defragmented_only_in_a_window() {
+        for replicas in [1, 2] {
+            let mut sim = Sim::settled(replicas);
+            let before = sim.done.len();
+            fill(&mut sim, 1500, 400);
+            sim.settle();
+            assert_eq!(sim.done.len(), before);
+            let always = json!({"windows": [{"schedule": "* * * * *", "minutes": 10}]});
+            sim.cluster.spec.maintenance = serde_json::from_value(always).unwrap();
+            sim.settle();
+            assert!(sim.kinds().split_off(before).contains(&"Defragment"), "{replicas}");
+        }
+    }
+
+    /// etcd closes its database at the end of a defragmentation, and waits with that until a snapshot has been read.
+    #[test]
+    fn no_defragmentation_begins_during_a_backup() {
+        let (mut sim, before) = full(2040, 1500);
+        sim.is_backed_up = true;
+        let message = sim.settle().situation.message;
+        assert!(message.contains("no backup is being taken") && sim.done.len() == before, "{message}");
+        sim.is_backed_up = false;
+        assert_eq!(sim.settle().situation.phase, Phase::Running);
+    }
+
+    /// A member ends when its disk is full.
+    #[test]
+    fn no_defragmentation_begins_without_room_for_the_copy() {
+        let mut sim = Sim::new(3);
+        sim.cluster.spec.storage.size = Quantity("2Gi".to_owned());
+        sim.settle();
+        let before = sim.done.len();
+        fill(&mut sim, 1000, 800);
+        let member = sim.follower();
+        sim.alarms.insert((member, Alarm::NoSpace));
+        let message = sim.settle().situation.message;
+        assert!(message.contains("raise spec.storage.size") && sim.done.len() == before, "{message}");
+    }
+
+    #[test]
+    fn a_database_that_is_full_of_old_revisions_takes_writes_again_if_the_operator_may_remove_them() {
+        let (mut sim, before) = full(2040, 2000);
+        sim.cluster.spec.maintenance.auto = Auto::All;
+        sim.history_bytes = 1500 << 20;
+        let told = sim.reconcile(Fault::None).situation;
+        assert_eq!((told.phase, told.reason), (Phase::Degraded, Reason::NoSpace));
+        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        let steps = ["Compact", "Defragment", "Defragment", "HandOver", "Defragment", "ClearAlarm"];
+        assert_eq!(sim.kinds().split_off(before), steps);
+    }
+
+    #[test]
+    fn old_revisions_stay_if_there_is_enough_free_space_or_the_resource_does_not_give_them_up() {
+        let (mut sim, before) = full(2040, 1500);
+        sim.cluster.spec.maintenance.auto = Auto::All;
+        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        assert!(!sim.kinds().split_off(before).contains(&"Compact"));
+        let (mut sim, before) = full(2040, 2000);
+        sim.history_bytes = 1500 << 20;
+        let message = sim.settle().situation.message;
+        assert!(message.contains("setting spec.maintenance.auto to All") && sim.done.len() == before, "{message}");
+    }
+
+    #[test]
+    fn a_database_that_is_full_of_data_is_left_to_the_user() {
+        let (mut sim, before) = full(2040, 2000);
+        sim.cluster.spec.maintenance.auto = Auto::All;
+        let told = sim.settle().situation;
+        assert_eq!((told.phase, told.reason), (Phase::Degraded, Reason::NoSpace));
+        assert!(told.message.contains("its data takes 2.0Gi; delete keys, or raise"), "{}", told.message);
+        assert_eq!(sim.kinds().split_off(before), ["Compact"]);
+        // The remedy works.
+        sim.cluster.spec.etcd.quota_backend_bytes = Some(4 << 30);
+        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        assert_eq!(sim.kinds().last(), Some(&"ClearAlarm"));
+    }
+
+    #[test]
+    fn a_full_database_asks_for_nothing_while_its_disk_grows() {
+        let (mut sim, _) = full(2040, 2000);
+        let resizing = serde_json::json!({"phase": "Bound", "conditions": [{"type": "Resizing", "status": "True"}]});
+        sim.volumes.values_mut().for_each(|claim| claim.status = serde_json::from_value(resizing.clone()).unwrap());
+        let message = crate::plan::next(&sim.world()).situation.message;
+        assert!(message.contains("Kubernetes enlarges") && !message.contains("delete keys"), "{message}");
+    }
+
+    #[test]
+    fn the_quota_and_the_volumes_grow_with_the_data_up_to_the_limit() {
+        let (mut sim, before) = full(2040, 2000);
+        sim.cluster.spec.storage.max_size = Some(Quantity("12Gi".to_owned()));
+        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        let roll = ["RaiseQuota", "DeletePod", "DeletePod", "HandOver", "DeletePod"];
+        assert_eq!(sim.kinds().split_off(before), [&roll[..], &["ClearAlarm"]].concat());
+        assert_eq!((flags::quota_bytes(&sim.cluster, None), volumes(&sim)), (4 << 30, vec!["8Gi".to_owned(); 3]));
+
+        let before = sim.done.len();
+        fill(&mut sim, 3500, 3500);
+        sim.settle();
+        assert_eq!(sim.kinds().split_off(before), [&["GrowVolume"; 3][..], &roll].concat());
+        assert_eq!((flags::quota_bytes(&sim.cluster, None), volumes(&sim)), (6 << 30, vec!["12Gi".to_owned(); 3]));
+
+        // New members get the same, and nothing grows beyond the limit.
+        fill(&mut sim, 6000, 6000);
+        sim.scale(4);
+        sim.settle();
+        assert_eq!((flags::quota_bytes(&sim.cluster, None), volumes(&sim)), (6 << 30, vec!["12Gi".to_owned(); 4]));
+    }
+
+    #[test]
+    fn full_disks_grow_even_if_they_have_cost_the_quorum() {
+        let mut sim = Sim::settled(3);
+        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        ids.iter().for_each(|id| {
+            sim.says_at_its_end(*id, "write /var/lib/etcd/data/member/wal/0.tmp: no space left on device")
+        });
+        assert_eq!((sim.settle().situation.phase, volumes(&sim)), (Phase::Unavailable, vec!["8Gi".to_owned(); 3]));
+        sim.cluster.spec.storage.max_size = Some(Quantity("15Gi".to_owned()));
+        // The servers need some minutes until they start again.
+        for size in ["12Gi", "15Gi", "15Gi"] {
+            assert_eq!((sim.settle().situation.phase, volumes(&sim)), (Phase::Unavailable, vec![size.to_owned(); 3]));
+            sim.now += SignedDuration::from_mins(11);
+        }
+    }
+}

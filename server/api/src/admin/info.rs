@@ -1,0 +1,63 @@
+//! Handlers for `/version`, `/metrics` and `/debug/vars`.
+
+use axum::Extension;
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use quorate_config::API_VERSION;
+use quorate_telemetry::command_line;
+use quorate_telemetry::gzip::gzip;
+use quorate_telemetry::metrics::CONTENT_TYPE;
+
+use super::{Admin, Probe, refuse_method};
+
+pub(super) async fn version<P: Probe>(method: Method, Extension(admin): Extension<Admin<P>>) -> Response {
+    if let Some(refusal) = refuse_method(&method) {
+        return refusal;
+    }
+    let versions = admin.probe.versions();
+    // Keep etcd's order of the keys: scripts extract values from this text without a JSON parser.
+    let body = format!(
+        r#"{{"etcdserver":"{API_VERSION}","etcdcluster":"{}","storage":"{}"}}"#,
+        versions.cluster.as_deref().unwrap_or("not_decided"),
+        versions.storage.as_deref().unwrap_or("unknown"),
+    );
+    ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+}
+
+/// Returns the metrics. Like Prometheus' own handler, it accepts any method.
+pub(super) async fn metrics<P: Probe>(Extension(admin): Extension<Admin<P>>, headers: HeaderMap) -> Response {
+    // Some values need the store's lock, which a large write holds for long.
+    let Ok(text) = tokio::task::spawn_blocking(move || admin.metrics.render()).await else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
+    if !takes_gzip(&headers) {
+        return ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response();
+    }
+    match gzip(text.as_bytes()) {
+        Ok(zipped) => {
+            ([(header::CONTENT_TYPE, CONTENT_TYPE), (header::CONTENT_ENCODING, "gzip")], zipped).into_response()
+        }
+        Err(_) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
+    }
+}
+
+fn takes_gzip(headers: &HeaderMap) -> bool {
+    let given = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    given.flat_map(|value| value.split(',')).any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
+        name.trim().eq_ignore_ascii_case("gzip") && !matches!(weight.trim(), "q=0" | "q=0.0")
+    })
+}
+
+/// Returns the variables in the format of Go's `expvar`, one per line.
+pub(super) async fn vars<P: Probe>(method: Method, Extension(admin): Extension<Admin<P>>) -> Response {
+    if let Some(refusal) = refuse_method(&method) {
+        return refusal;
+    }
+    let mut vars = vec![("cmdline", serde_json::Value::from(command_line::shown(std::env::args_os())))];
+    vars.extend(admin.probe.vars());
+    vars.sort_by_key(|(name, _)| *name);
+    let lines: Vec<String> = vars.into_iter().map(|(name, value)| format!("\"{name}\": {value}")).collect();
+    let body = format!("{{\n{}\n}}\n", lines.join(",\n"));
+    ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], body).into_response()
+}

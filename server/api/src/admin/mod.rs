@@ -1,0 +1,417 @@
+//! HTTP endpoints for operators and probes: `/health`, `/livez`, `/readyz`, `/version`, `/metrics` and `/debug/`.
+//!
+//! Paths, bodies and status codes are etcd's (`server/etcdserver/api/etcdhttp`), because probes in existing manifests match on
+//! them.
+
+mod access;
+mod health;
+mod info;
+mod log_level;
+mod pprof;
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use access::{Access, check as check_access};
+use axum::Router;
+use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use futures::future::BoxFuture;
+use http::{Request, Version};
+use hyper::body::Incoming;
+use quorate_telemetry::Handle;
+use quorate_telemetry::metrics::Metrics;
+use tonic::body::Body;
+use tower::ServiceExt;
+
+use super::listener::unread;
+
+/// State of the member that the endpoints report. A read that takes longer than [`Admin::request_timeout`] counts as failed.
+pub trait Probe: Send + Sync + 'static {
+    /// Returns the alarms of all members.
+    fn alarms(&self) -> Vec<Alarm>;
+
+    /// Returns a description of the damage that this member has found in its own data.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the leader's id, or `None` if no leader is known.
+    fn leader(&self) -> Option<u64>;
+
+    fn is_learner(&self) -> bool;
+
+    fn versions(&self) -> Versions;
+
+    /// Returns the variables of `/debug/vars` except the command line, for example `raft.status`.
+    fn vars(&self) -> Vec<(&'static str, serde_json::Value)>;
+
+    /// Reads one key from the local store. The client receives the text of an error.
+    fn serializable_read(&self) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Reads one key after a quorum has confirmed that the local store has every acknowledged write.
+    fn linearizable_read(&self) -> impl Future<Output = Result<(), String>> + Send;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Alarm {
+    NoSpace,
+    Corrupt,
+}
+
+impl Alarm {
+    fn name(self) -> &'static str {
+        match self {
+            Self::NoSpace => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
+        }
+    }
+}
+
+/// Versions that the cluster has agreed on; `None` before it has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Versions {
+    /// For example `3.7.0`.
+    pub cluster: Option<String>,
+    pub storage: Option<String>,
+}
+
+/// Shared state of the endpoints. Creates their routers.
+pub struct Admin<P> {
+    pub probe: Arc<P>,
+    pub metrics: Arc<Metrics>,
+    /// Time limit for the read of a health check.
+    pub request_timeout: Duration,
+    /// Log whose level clients may change. `None` disables this, and the profiles below `/debug/pprof/`.
+    pub debugged: Option<Handle>,
+}
+
+impl<P> Clone for Admin<P> {
+    fn clone(&self) -> Self {
+        let Self { probe, metrics, request_timeout, debugged } = self;
+        Self {
+            probe: Arc::clone(probe),
+            metrics: Arc::clone(metrics),
+            request_timeout: *request_timeout,
+            debugged: debugged.clone(),
+        }
+    }
+}
+
+impl<P: Probe> Admin<P> {
+    /// Returns the routes for client listeners. The caller adds the fallback for unknown paths; [`not_found`] is etcd's
+    /// response to them.
+    pub fn client_router(&self) -> Router {
+        let router = self
+            .metrics_router()
+            .route("/version", any(info::version::<P>))
+            .route("/debug/vars", any(info::vars::<P>))
+            .layer(axum::Extension(self.clone()));
+        match self.debugged.clone() {
+            Some(log) => router.merge(pprof::router()).merge(log_level::router(log)),
+            None => router,
+        }
+    }
+
+    /// Returns the routes for peer listeners.
+    pub fn version_router(&self) -> Router {
+        Router::new().route("/version", any(info::version::<P>)).layer(axum::Extension(self.clone()))
+    }
+
+    /// Returns the routes for `--listen-metrics-urls`: metrics and health only.
+    pub fn metrics_router(&self) -> Router {
+        health::router::<P>().route("/metrics", any(info::metrics::<P>)).layer(axum::Extension(self.clone()))
+    }
+}
+
+pub fn serve(
+    router: Router,
+    request: Request<Incoming>,
+) -> BoxFuture<'static, Result<http::Response<Body>, Infallible>> {
+    let request = match request.version() {
+        Version::HTTP_2 => request.map(|body| axum::body::Body::new(unread::Read::new(body))),
+        // For HTTP/1.1, hyper itself reads the rest of the body or closes the connection.
+        _ => request.map(axum::body::Body::new),
+    };
+    Box::pin(async move { Ok(router.oneshot(request).await?.map(Body::new)) })
+}
+
+/// Returns etcd's response to an unknown path.
+pub async fn not_found() -> Response {
+    plain_error(StatusCode::NOT_FOUND, "404 page not found")
+}
+
+/// Returns an error in the form of Go's HTTP server: text with a newline, and a header that disables content sniffing.
+pub(crate) fn plain_error(status: StatusCode, text: &str) -> Response {
+    let mut response = (status, format!("{text}\n")).into_response();
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// Returns an error response, unless the method is GET.
+pub(crate) fn refuse_method(method: &Method) -> Option<Response> {
+    if method == Method::GET {
+        return None;
+    }
+    let mut response = plain_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+    Some(response)
+}
+
+/// Returns the query parameters in order. A query that can't be parsed counts as empty.
+fn query(uri: &Uri) -> Vec<(String, String)> {
+    axum::extract::Query::try_from_uri(uri).map(|axum::extract::Query(pairs)| pairs).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use axum::http::Request;
+    use http_body_util::BodyExt as _;
+    use quorate_telemetry::capture;
+    use tower::ServiceExt as _;
+
+    use super::*;
+
+    #[derive(Clone)]
+    struct Member {
+        alarms: Vec<Alarm>,
+        damage: Option<String>,
+        leader: Option<u64>,
+        learner: bool,
+        local: Result<(), String>,
+        agreed: Result<(), String>,
+        versions: Versions,
+        hangs: bool,
+    }
+
+    impl Member {
+        fn healthy() -> Self {
+            Self {
+                alarms: Vec::new(),
+                damage: None,
+                leader: Some(1),
+                learner: false,
+                local: Ok(()),
+                agreed: Ok(()),
+                versions: Versions { cluster: Some("3.7.0".to_owned()), storage: Some("3.7.0".to_owned()) },
+                hangs: false,
+            }
+        }
+    }
+
+    impl Probe for Member {
+        fn alarms(&self) -> Vec<Alarm> {
+            self.alarms.clone()
+        }
+
+        fn damage(&self) -> Option<String> {
+            self.damage.clone()
+        }
+
+        fn leader(&self) -> Option<u64> {
+            self.leader
+        }
+
+        fn is_learner(&self) -> bool {
+            self.learner
+        }
+
+        fn versions(&self) -> Versions {
+            self.versions.clone()
+        }
+
+        fn vars(&self) -> Vec<(&'static str, serde_json::Value)> {
+            vec![("raft.status", serde_json::json!({"term": 2}))]
+        }
+
+        async fn serializable_read(&self) -> Result<(), String> {
+            self.local.clone()
+        }
+
+        async fn linearizable_read(&self) -> Result<(), String> {
+            if self.hangs {
+                std::future::pending::<()>().await;
+            }
+            self.agreed.clone()
+        }
+    }
+
+    /// Sends a request, and returns the status, content type and body of the response.
+    fn check(member: Member, method: &str, path: &str) -> (u16, String, String) {
+        let admin = Admin {
+            probe: Arc::new(member),
+            metrics: Arc::new(Metrics::new(false)),
+            request_timeout: Duration::from_millis(20),
+            debugged: None,
+        };
+        let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let response = admin.client_router().fallback(not_found).oneshot(request).await.unwrap();
+            let status = response.status().as_u16();
+            let kind = response.headers()[header::CONTENT_TYPE].to_str().unwrap().to_owned();
+            let body = response.into_body().collect().await.unwrap().to_bytes();
+            (status, kind, String::from_utf8(body.to_vec()).unwrap())
+        })
+    }
+
+    const OK: &str = r#"{"health":"true","reason":""}"#;
+
+    #[test]
+    fn health_answers_as_etcd_does() {
+        let no_space = || Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() };
+        let both = || Member { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..Member::healthy() };
+        let alone = || Member { leader: None, agreed: Err("etcdserver: no leader".to_owned()), ..Member::healthy() };
+        for (member, path, status, body) in [
+            (Member::healthy(), "/health", 200, OK),
+            (no_space(), "/health", 503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n"),
+            (no_space(), "/health?exclude=NOSPACE", 200, OK),
+            (both(), "/health?exclude=NOSPACE", 503, "{\"health\":\"false\",\"reason\":\"ALARM CORRUPT\"}\n"),
+            (both(), "/health?exclude=NOSPACE&exclude=CORRUPT", 200, OK),
+            (alone(), "/health", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
+            (alone(), "/health?serializable=false", 503, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
+            (alone(), "/health?serializable=true", 200, OK),
+            (
+                Member { agreed: Err("etcdserver: request timed out".to_owned()), ..Member::healthy() },
+                "/health",
+                503,
+                "{\"health\":\"false\",\"reason\":\"RANGE ERROR:etcdserver: request timed out\"}\n",
+            ),
+            (
+                Member { hangs: true, ..Member::healthy() },
+                "/health",
+                503,
+                "{\"health\":\"false\",\"reason\":\"RANGE ERROR:context deadline exceeded\"}\n",
+            ),
+        ] {
+            let expected = (status, "text/plain; charset=utf-8".to_owned(), body.to_owned());
+            assert_eq!(check(member, "GET", path), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_member_is_alive_but_neither_ready_nor_healthy() {
+        for (path, status) in [("/livez", 200), ("/health?serializable=true", 200), ("/readyz", 503), ("/health", 503)]
+        {
+            let damaged = Member { damage: Some("a flipped bit".to_owned()), ..Member::healthy() };
+            let (found, _, body) = check(damaged, "GET", path);
+            assert_eq!((found, body.contains("a flipped bit")), (status, status == 503), "{path}: {body}");
+        }
+    }
+
+    #[test]
+    fn the_log_says_why_health_is_false() {
+        let lines = capture::lines(|| {
+            check(Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() }, "GET", "/health");
+            check(Member { leader: None, ..Member::healthy() }, "GET", "/health");
+            check(Member { agreed: Err("no".to_owned()), ..Member::healthy() }, "GET", "/health");
+        });
+        for line in [
+            r#"{"level":"warn","msg":"serving /health false due to an alarm","alarm":"NOSPACE"}"#,
+            r#"{"level":"warn","msg":"serving /health false; no leader"}"#,
+            r#"{"level":"warn","msg":"serving /health false; Range fails","error":"no"}"#,
+        ] {
+            assert!(lines.iter().any(|logged| logged == line), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn livez_and_readyz_list_their_checks() {
+        let sick = || Member {
+            alarms: vec![Alarm::NoSpace, Alarm::Corrupt],
+            learner: true,
+            agreed: Err("no leader".to_owned()),
+            ..Member::healthy()
+        };
+        let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
+        for (member, path, status, body) in [
+            (Member::healthy(), "/livez", 200, "ok\n"),
+            (Member::healthy(), "/livez?verbose", 200, "[+]serializable_read ok\nok\n"),
+            (Member::healthy(), "/livez?verbose&exclude=serializable_read", 200, "ok\n"),
+            (Member::healthy(), "/livez/serializable_read", 200, "ok\n"),
+            (Member::healthy(), "/livez/linearizable_read", 404, "404 page not found\n"),
+            (Member::healthy(), "/readyz?verbose", 200, all),
+            (Member::healthy(), "/readyz?exclude=nope", 200, "ok\n"),
+            (Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() }, "/readyz", 200, "ok\n"),
+            (
+                sick(),
+                "/readyz",
+                503,
+                "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[-]linearizable_read failed: no leader\n[-]non_learner failed: not supported for learner\n\n",
+            ),
+            (sick(), "/livez", 200, "ok\n"),
+            (sick(), "/readyz/serializable_read?verbose", 200, "[+]serializable_read ok\nok\n"),
+            (sick(), "/readyz?exclude=data_corruption&exclude=linearizable_read&exclude=non_learner", 200, "ok\n"),
+        ] {
+            let expected = (status, "text/plain; charset=utf-8".to_owned(), body.to_owned());
+            assert_eq!(check(member, "GET", path), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn only_get_is_allowed() {
+        for path in ["/health", "/livez", "/readyz/non_learner", "/version", "/debug/vars"] {
+            for method in ["POST", "PUT", "DELETE", "HEAD"] {
+                let (status, _, body) = check(Member::healthy(), method, path);
+                assert_eq!(status, 405, "{method} {path}");
+                assert!(body == "Method Not Allowed\n" || method == "HEAD", "{body}");
+            }
+        }
+    }
+
+    #[test]
+    fn version_and_vars_have_etcds_shape() {
+        assert_eq!(
+            check(Member::healthy(), "GET", "/version"),
+            (
+                200,
+                "application/json".to_owned(),
+                r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#.to_owned()
+            )
+        );
+        let (_, _, body) = check(Member { versions: Versions::default(), ..Member::healthy() }, "GET", "/version");
+        assert_eq!(body, r#"{"etcdserver":"3.7.3","etcdcluster":"not_decided","storage":"unknown"}"#);
+        let (status, kind, body) = check(Member::healthy(), "GET", "/debug/vars");
+        assert_eq!((status, kind.as_str()), (200, "application/json; charset=utf-8"));
+        assert!(
+            body.starts_with("{\n\"cmdline\": [") && body.ends_with(",\n\"raft.status\": {\"term\":2}\n}\n"),
+            "{body}"
+        );
+    }
+
+    #[test]
+    fn metrics_are_served_to_any_method() {
+        for method in ["GET", "POST"] {
+            let (status, kind, body) = check(Member::healthy(), method, "/metrics");
+            assert_eq!(
+                (status, kind.as_str()),
+                (200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores")
+            );
+            assert!(body.lines().any(|line| line == "etcd_server_has_leader 0"));
+        }
+    }
+
+    #[test]
+    fn the_metrics_listener_has_no_version() {
+        let admin = Admin {
+            probe: Arc::new(Member::healthy()),
+            metrics: Arc::new(Metrics::new(false)),
+            request_timeout: Duration::from_secs(1),
+            debugged: None,
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            for (path, status) in [("/version", 404), ("/debug/vars", 404), ("/metrics", 200), ("/readyz", 200)] {
+                let request = Request::builder().uri(path).body(Body::empty()).unwrap();
+                let response = admin.metrics_router().fallback(not_found).oneshot(request).await.unwrap();
+                assert_eq!(response.status().as_u16(), status, "{path}");
+            }
+        });
+    }
+}

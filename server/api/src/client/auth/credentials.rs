@@ -1,0 +1,34 @@
+//! Credentials of a call.
+
+use std::sync::Arc;
+
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request};
+
+use crate::listener::secured::CommonName;
+
+/// Token and client certificate's common name, neither of them verified. Both may be missing.
+#[derive(Debug, Clone, Default)]
+pub struct Credentials {
+    pub(super) token: Option<String>,
+    pub(super) common_name: Option<Arc<str>>,
+}
+
+impl Credentials {
+    pub fn of(metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        // HTTP clients send `authorization`. Some of them write `Bearer` before the token.
+        let token = metadata.get("token").or_else(|| metadata.get("authorization"));
+        // A token that isn't valid text must be refused, not treated as missing.
+        let token = token.map(|value| String::from_utf8_lossy(value.as_encoded_bytes()));
+        Self {
+            token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).to_owned()),
+            common_name: extensions.get::<CommonName>().map(|name| name.0.clone()),
+        }
+    }
+
+    /// Splits a request into its credentials and its message.
+    pub fn split<T>(request: Request<T>) -> (Self, T) {
+        let (metadata, extensions, message) = request.into_parts();
+        (Self::of(&metadata, &extensions), message)
+    }
+}

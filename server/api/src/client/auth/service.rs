@@ -1,0 +1,271 @@
+//! The Auth service: users, roles, permissions and tokens.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use quorate_format::bbolt::KEY_BYTES_MAX;
+use quorate_proto::authpb::Permission;
+use quorate_proto::authpb::permission::Type;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::auth_server::Auth;
+use quorate_store::auth::{Caller, ROOT, Refusal, Registry};
+use tonic::{Request, Response, Status};
+
+use super::credentials::Credentials;
+use crate::client::member::Member;
+use crate::status;
+
+pub struct Service {
+    member: Member,
+}
+
+impl Service {
+    pub fn new(member: Member) -> Self {
+        Self { member }
+    }
+
+    /// Proposes a change of users, roles or permissions, and waits until it is applied.
+    async fn change(&self, credentials: &Credentials, request: pb::InternalRaftRequest) -> Result<Header, Status> {
+        self.member.propose(credentials, request).await?;
+        Ok(self.header())
+    }
+
+    /// Reads users and roles if the caller is permitted to. The result includes every change that was acknowledged before the
+    /// call.
+    async fn read<T>(
+        &self,
+        credentials: &Credentials,
+        read: impl FnOnce(&Caller, &Registry) -> Result<T, Refusal>,
+    ) -> Result<(Header, T), Status> {
+        self.member.raft().read_barrier().await.map_err(status::raft)?;
+        let caller = self.member.identify(credentials).await?;
+        let read = read(&caller, &self.member.store().auth()).map_err(status::auth)?;
+        Ok((self.header(), read))
+    }
+
+    /// Refuses names that are too long for a key in a snapshot. Names that exceed the limit for requests are refused later,
+    /// with the request.
+    fn check_name(&self, name: &str) -> Result<(), Status> {
+        let is_too_long = (KEY_BYTES_MAX + 1..self.member.limits().max_request_bytes).contains(&name.len());
+        if is_too_long { Err(status::auth(Refusal::NameTooLong)) } else { Ok(()) }
+    }
+
+    fn header(&self) -> Header {
+        Some(self.member.header(self.member.store().revision()))
+    }
+
+    /// Returns the hash of a password for the log, which never contains the password itself. Hashing is expensive and delays
+    /// logins, so the caller's permission is checked first.
+    async fn hashed(&self, credentials: &Credentials, password: String) -> Result<String, Status> {
+        self.read(credentials, |caller, registry| caller.may_administer(registry)).await?;
+        Ok(STANDARD.encode(self.member.authority().hash(password).await?))
+    }
+}
+
+type Header = Option<pb::ResponseHeader>;
+
+#[tonic::async_trait]
+impl Auth for Service {
+    async fn auth_enable(
+        &self,
+        request: Request<pb::AuthEnableRequest>,
+    ) -> Result<Response<pb::AuthEnableResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_enable: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthEnableResponse { header }))
+    }
+
+    async fn auth_disable(
+        &self,
+        request: Request<pb::AuthDisableRequest>,
+    ) -> Result<Response<pb::AuthDisableResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_disable: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthDisableResponse { header }))
+    }
+
+    /// Requires no permission.
+    async fn auth_status(
+        &self,
+        request: Request<pb::AuthStatusRequest>,
+    ) -> Result<Response<pb::AuthStatusResponse>, Status> {
+        let (credentials, _) = Credentials::split(request);
+        let read = self.read(&credentials, |_, registry| Ok((registry.enabled(), registry.revision()))).await?;
+        let (header, (enabled, auth_revision)) = read;
+        Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
+    }
+
+    async fn authenticate(
+        &self,
+        request: Request<pb::AuthenticateRequest>,
+    ) -> Result<Response<pb::AuthenticateResponse>, Status> {
+        let member = &self.member;
+        let token = member.authority().authenticate(request.into_inner(), member.raft(), member.store()).await?;
+        Ok(Response::new(pb::AuthenticateResponse { header: self.header(), token }))
+    }
+
+    async fn user_add(
+        &self,
+        request: Request<pb::AuthUserAddRequest>,
+    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
+        let (credentials, mut request) = Credentials::split(request);
+        self.check_name(&request.name)?;
+        let has_password = !request.options.is_some_and(|options| options.no_password);
+        let password = std::mem::take(&mut request.password);
+        request.hashed_password = if has_password { self.hashed(&credentials, password).await? } else { String::new() };
+        let request = pb::InternalRaftRequest { auth_user_add: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthUserAddResponse { header }))
+    }
+
+    async fn user_get(
+        &self,
+        request: Request<pb::AuthUserGetRequest>,
+    ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let read = self.read(&credentials, |caller, registry| {
+            // Users may read their own roles.
+            caller
+                .may_administer(registry)
+                .or_else(|refusal| (caller.name == request.name).then_some(()).ok_or(refusal))?;
+            registry.user(&request.name).map(|user| user.roles.clone()).ok_or(Refusal::UserNotFound)
+        });
+        let (header, roles) = read.await?;
+        Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
+    }
+
+    async fn user_list(
+        &self,
+        request: Request<pb::AuthUserListRequest>,
+    ) -> Result<Response<pb::AuthUserListResponse>, Status> {
+        let (credentials, _) = Credentials::split(request);
+        let read = self.read(&credentials, |caller, registry| {
+            caller.may_administer(registry)?;
+            Ok(registry.users().cloned().collect())
+        });
+        let (header, users) = read.await?;
+        Ok(Response::new(pb::AuthUserListResponse { header, users }))
+    }
+
+    async fn user_delete(
+        &self,
+        request: Request<pb::AuthUserDeleteRequest>,
+    ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_user_delete: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthUserDeleteResponse { header }))
+    }
+
+    async fn user_change_password(
+        &self,
+        request: Request<pb::AuthUserChangePasswordRequest>,
+    ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
+        let (credentials, mut request) = Credentials::split(request);
+        let password = std::mem::take(&mut request.password);
+        // As in etcd, the given hash is kept if the password is empty. If the hash is empty as well, the user can't log in with
+        // a password.
+        if !password.is_empty() {
+            request.hashed_password = self.hashed(&credentials, password).await?;
+        }
+        let request = pb::InternalRaftRequest { auth_user_change_password: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
+    }
+
+    async fn user_grant_role(
+        &self,
+        request: Request<pb::AuthUserGrantRoleRequest>,
+    ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_user_grant_role: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
+    }
+
+    async fn user_revoke_role(
+        &self,
+        request: Request<pb::AuthUserRevokeRoleRequest>,
+    ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_user_revoke_role: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
+    }
+
+    async fn role_add(
+        &self,
+        request: Request<pb::AuthRoleAddRequest>,
+    ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        self.check_name(&request.name)?;
+        let request = pb::InternalRaftRequest { auth_role_add: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthRoleAddResponse { header }))
+    }
+
+    async fn role_get(
+        &self,
+        request: Request<pb::AuthRoleGetRequest>,
+    ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let read = self.read(&credentials, |caller, registry| {
+            // Users may read the permissions of their own roles.
+            let has = |name: &str| registry.user(name).is_some_and(|user| user.roles.contains(&request.role));
+            caller.may_administer(registry).or_else(|refusal| has(&caller.name).then_some(()).ok_or(refusal))?;
+            let role = registry.role(&request.role).ok_or(Refusal::RoleNotFound)?;
+            Ok(if request.role == ROOT { vec![everything()] } else { role.key_permission.clone() })
+        });
+        let (header, perm) = read.await?;
+        Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
+    }
+
+    async fn role_list(
+        &self,
+        request: Request<pb::AuthRoleListRequest>,
+    ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
+        let (credentials, _) = Credentials::split(request);
+        let read = self.read(&credentials, |caller, registry| {
+            caller.may_administer(registry)?;
+            Ok(registry.roles().cloned().collect())
+        });
+        let (header, roles) = read.await?;
+        Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
+    }
+
+    async fn role_delete(
+        &self,
+        request: Request<pb::AuthRoleDeleteRequest>,
+    ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_role_delete: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
+    }
+
+    async fn role_grant_permission(
+        &self,
+        request: Request<pb::AuthRoleGrantPermissionRequest>,
+    ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_role_grant_permission: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
+    }
+
+    async fn role_revoke_permission(
+        &self,
+        request: Request<pb::AuthRoleRevokePermissionRequest>,
+    ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { auth_role_revoke_permission: Some(request), ..Default::default() };
+        let header = self.change(&credentials, request).await?;
+        Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
+    }
+}
+
+/// Returns the permission that is shown for the role `root`: access to all keys. The role has no stored permissions.
+fn everything() -> Permission {
+    Permission { perm_type: Type::Readwrite as i32, key: Default::default(), range_end: vec![0].into() }
+}

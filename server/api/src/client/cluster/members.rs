@@ -1,0 +1,99 @@
+//! Functions to list and change the members, for all APIs that offer this.
+
+use std::time::SystemTime;
+
+use quorate_config::Url;
+use quorate_config::url::texts;
+use quorate_consensus::Change;
+use quorate_member::identity;
+use quorate_proto::served::etcdserverpb as pb;
+use tonic::Status;
+
+use crate::client::member::Member;
+use crate::status;
+
+/// Returns all members, sorted by id. Their names and client URLs are those that they have published after their start.
+pub fn list(member: &Member) -> Vec<pb::Member> {
+    let attributes = member.store().member_attributes();
+    let mut members: Vec<pb::Member> = member
+        .raft()
+        .agreed_members()
+        .into_iter()
+        .map(|known| {
+            let own = attributes.iter().find(|(id, _)| *id == known.id).map(|(_, own)| own.clone());
+            let own = own.unwrap_or_default();
+            pb::Member {
+                id: known.id,
+                name: own.name,
+                peer_ur_ls: known.peer_urls,
+                client_ur_ls: own.client_urls,
+                is_learner: known.is_learner,
+            }
+        })
+        .collect();
+    members.sort_by_key(|member| member.id);
+    members
+}
+
+/// Adds a member. Returns the new member, and all members after the change.
+pub async fn add(
+    member: &Member,
+    peer_urls: &[String],
+    is_learner: bool,
+) -> Result<(pb::Member, Vec<pb::Member>), Status> {
+    let urls = parse(peer_urls)?;
+    let id = new_id(member, &urls).await?;
+    let peer_urls = texts(&urls);
+    let all = change(member, Change::Add { id, peer_urls: peer_urls.clone(), learner: is_learner }).await?;
+    Ok((pb::Member { id, peer_ur_ls: peer_urls, is_learner, ..Default::default() }, all))
+}
+
+/// Returns an id for a new member. As in etcd, it depends on the current second. Ids of removed members must not be reused, so
+/// if the id is taken, the next second is tried.
+async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Status> {
+    member.raft().read_barrier().await.map_err(status::raft)?;
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let is_used =
+        |id| member.store().is_removed_member(id) || member.raft().status().members.iter().any(|known| known.id == id);
+    let mut seconds = now.as_secs() as i64;
+    loop {
+        let id = identity::member_id(urls, "", Some(seconds));
+        if !is_used(id) {
+            return Ok(id);
+        }
+        seconds += 1;
+    }
+}
+
+/// Changes the peer URLs of a member. Returns all members after the change.
+pub async fn update(member: &Member, id: u64, peer_urls: &[String]) -> Result<Vec<pb::Member>, Status> {
+    let peer_urls = texts(&parse(peer_urls)?);
+    change(member, Change::Update { id, peer_urls }).await
+}
+
+/// Changes the membership. Returns all members after the change.
+pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, Status> {
+    tracing::info!(?change, "changing the members");
+    let removed = match change {
+        Change::Remove(id) => Some(id),
+        _ => None,
+    };
+    let raft = member.raft();
+    raft.change_members(change).await.map_err(status::raft)?;
+    // A member that has removed itself doesn't receive the change, so it can't wait for it.
+    if removed != Some(raft.identity().member_id) {
+        raft.read_barrier().await.map_err(status::raft)?;
+    }
+    let mut members = list(member);
+    members.retain(|member| Some(member.id) != removed);
+    Ok(members)
+}
+
+/// Parses the URLs and sorts them, as etcd does.
+fn parse(texts: &[String]) -> Result<Vec<Url>, Status> {
+    let mut urls = texts.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
+    if let Ok(urls) = &mut urls {
+        urls.sort();
+    }
+    urls.ok().filter(|urls| !urls.is_empty()).ok_or_else(status::bad_member_urls)
+}

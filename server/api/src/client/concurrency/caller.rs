@@ -1,0 +1,122 @@
+//! Calls of the Lock and Election services to other services. They carry the credentials of the original caller, so they have
+//! the caller's permissions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use quorate_proto::etcdserverpb as plain;
+use quorate_proto::etcdserverpb::watch_client::WatchClient;
+use quorate_proto::etcdserverpb::watch_create_request::FilterType;
+use quorate_proto::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::kv_server::Kv;
+use quorate_proto::served::etcdserverpb::lease_server::Lease;
+use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Status, Streaming};
+
+use crate::client::{kv, lease, watch};
+
+/// Services on which locks and elections are based.
+pub struct Inner {
+    pub kv: kv::Service,
+    pub lease: lease::Service,
+    pub watch: watch::Service,
+}
+
+/// Credentials of the original caller, and the services that are called with them.
+#[derive(Clone)]
+pub(super) struct Caller {
+    inner: Arc<Inner>,
+    metadata: MetadataMap,
+    extensions: Extensions,
+}
+
+impl Caller {
+    pub(super) fn of<T>(inner: &Arc<Inner>, request: Request<T>) -> (Self, T) {
+        let (metadata, extensions, message) = request.into_parts();
+        (Self { inner: inner.clone(), metadata, extensions }, message)
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
+    }
+
+    /// Executes a transaction. Use this for single reads, too: the KV service's `range` may return a large reply outside its
+    /// message.
+    pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        self.inner.kv.execute(self.request(request)).await
+    }
+
+    /// Executes a transaction that takes back what a call has written, whether or not the caller still has the permission.
+    pub(super) async fn txn_as_root(&self, request: pb::TxnRequest) -> Result<(), Status> {
+        self.inner.kv.execute_as_root(request).await
+    }
+
+    pub(super) async fn delete(&self, key: Bytes) -> Result<pb::DeleteRangeResponse, Status> {
+        let request = pb::DeleteRangeRequest { key, ..Default::default() };
+        Ok(self.inner.kv.delete_range(self.request(request)).await?.into_inner())
+    }
+
+    pub(super) async fn grant(&self, ttl: i64) -> Result<i64, Status> {
+        let request = pb::LeaseGrantRequest { ttl, id: 0 };
+        Ok(self.inner.lease.lease_grant(self.request(request)).await?.into_inner().id)
+    }
+
+    pub(super) async fn revoke(&self, id: i64) -> Result<(), Status> {
+        self.inner.lease.lease_revoke(self.request(pb::LeaseRevokeRequest { id })).await?;
+        Ok(())
+    }
+
+    /// Watches keys or ranges on a single stream.
+    pub(super) async fn watch(&self, creates: Vec<plain::WatchCreateRequest>) -> Result<Watching, Status> {
+        let creates = creates
+            .into_iter()
+            .map(|create| plain::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+        // Keep the request stream open. If it ended, the watch would end after the last watcher is cancelled.
+        let requests = stream::iter(creates).chain(stream::pending());
+        let server = WatchServer::new(self.inner.watch.clone());
+        let mut client = WatchClient::new(server).max_decoding_message_size(usize::MAX);
+        Ok(Watching { responses: client.watch(self.request(requests)).await?.into_inner() })
+    }
+}
+
+/// Returns a request to watch for the deletion of a key.
+pub(super) fn deletion(key: Bytes, start_revision: i64) -> plain::WatchCreateRequest {
+    plain::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..changes(key, start_revision) }
+}
+
+/// Returns a request to watch for all changes of a key.
+pub(super) fn changes(key: Bytes, start_revision: i64) -> plain::WatchCreateRequest {
+    plain::WatchCreateRequest { key, start_revision, ..Default::default() }
+}
+
+/// Open watch. Dropping it ends the watch.
+pub(super) struct Watching {
+    responses: Streaming<plain::WatchResponse>,
+}
+
+pub(super) enum Seen {
+    Events(plain::WatchResponse),
+    /// The start revision has been compacted, so the events after it are unknown.
+    Compacted,
+}
+
+impl Watching {
+    pub(super) async fn next(&mut self) -> Result<Seen, Status> {
+        loop {
+            let response = self.responses.message().await?;
+            let response = response.ok_or_else(|| Status::unavailable("etcdserver: the watch has ended"))?;
+            if response.compact_revision != 0 {
+                return Ok(Seen::Compacted);
+            }
+            if response.canceled {
+                return Err(Status::failed_precondition(response.cancel_reason));
+            }
+            if !response.events.is_empty() {
+                return Ok(Seen::Events(response));
+            }
+        }
+    }
+}

@@ -1,0 +1,389 @@
+//! Checks of KV requests that need no data except the request itself.
+//!
+//! The rules come from etcd's `v3rpc/key.go`. They concern empty keys, contradicting options, the number of operations in a
+//! transaction, and the key ranges that one path through a transaction may write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::served::etcdserverpb::request_op::Request as Op;
+use tonic::{Code, Status};
+
+use crate::status::{Invalid, invalid};
+
+pub fn range(request: &pb::RangeRequest) -> Result<(), Status> {
+    if request.key.is_empty() {
+        return Err(invalid(Invalid::EmptyKey));
+    }
+    if SortOrder::try_from(request.sort_order).is_err() || SortTarget::try_from(request.sort_target).is_err() {
+        return Err(invalid(Invalid::SortOption));
+    }
+    Ok(())
+}
+
+pub fn range_stream(request: &pb::RangeRequest) -> Result<(), Status> {
+    range(request)?;
+    // A stream always has ascending order of keys, so a request may also ask for it.
+    let natural = request.sort_order == SortOrder::None as i32
+        || (request.sort_order == SortOrder::Ascend as i32 && request.sort_target == SortTarget::Key as i32);
+    if !natural {
+        return Err(Status::new(Code::Unimplemented, "RangeStream does not support custom sort orders"));
+    }
+    if is_filtered(request) {
+        return Err(Status::new(Code::Unimplemented, "RangeStream does not support revision filters"));
+    }
+    Ok(())
+}
+
+pub fn put(request: &pb::PutRequest) -> Result<(), Status> {
+    if request.key.is_empty() {
+        return Err(invalid(Invalid::EmptyKey));
+    }
+    if request.ignore_value && !request.value.is_empty() {
+        return Err(invalid(Invalid::ValueProvided));
+    }
+    if request.ignore_lease && request.lease != 0 {
+        return Err(invalid(Invalid::LeaseProvided));
+    }
+    Ok(())
+}
+
+pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Status> {
+    if request.key.is_empty() { Err(invalid(Invalid::EmptyKey)) } else { Ok(()) }
+}
+
+pub fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Status> {
+    content(request, max_ops, 1)?;
+    // Deletions may overlap. On one path, a key must not be put twice, and usually not be both put and deleted. `written` shows
+    // the exceptions.
+    written(&request.success)?;
+    written(&request.failure)?;
+    Ok(())
+}
+
+/// Number of operations that are checked in about a millisecond.
+const SHORT_TXN_OPS: usize = 4096;
+
+/// Returns true if [`txn`] takes longer than other calls on the same thread should wait. Nested transactions can have hundreds of
+/// thousands of operations.
+pub fn is_long(request: &pb::TxnRequest) -> bool {
+    left_after(request, SHORT_TXN_OPS).is_none()
+}
+
+/// Subtracts the number of operations and compares from `left`. Returns `None` if there are more.
+fn left_after(request: &pb::TxnRequest, left: usize) -> Option<usize> {
+    let pb::TxnRequest { compare, success, failure } = request;
+    let left = left.checked_sub(compare.len() + success.len() + failure.len())?;
+    success.iter().chain(failure).try_fold(left, |left, op| match &op.request {
+        Some(Op::RequestTxn(nested)) => left_after(nested, left),
+        _ => Some(left),
+    })
+}
+
+/// Largest depth of nested transactions. The protobuf decoder accepts at most 100 nested messages, and each transaction
+/// consists of two. The transaction must also be readable in the log, where it is nested more deeply than in the request.
+const MAX_TXN_DEPTH: usize = 40;
+
+fn content(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Status> {
+    if depth > MAX_TXN_DEPTH {
+        return Err(invalid(Invalid::TooManyOps));
+    }
+    let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
+    if ops > max_ops {
+        return Err(invalid(Invalid::TooManyOps));
+    }
+    if request.compare.iter().any(|compare| compare.key.is_empty()) {
+        return Err(invalid(Invalid::EmptyKey));
+    }
+    for op in request.success.iter().chain(&request.failure) {
+        match &op.request {
+            Some(Op::RequestRange(request)) => range(request)?,
+            Some(Op::RequestPut(request)) => put(request)?,
+            Some(Op::RequestDeleteRange(request)) => delete_range(request)?,
+            Some(Op::RequestTxn(request)) => content(request, max_ops - ops, depth + 1)?,
+            None => return Err(invalid(Invalid::EmptyOp)),
+        }
+    }
+    Ok(())
+}
+
+/// Keys that one path may put, and key ranges that it may delete. Nested transactions can contain very many of both, so
+/// comparing every key with every range would take too long.
+#[derive(Default)]
+struct Written {
+    puts: BTreeSet<Bytes>,
+    deletes: Spans,
+}
+
+/// Key ranges, as a map from start to end. They neither overlap nor touch.
+#[derive(Default)]
+struct Spans(BTreeMap<Bytes, Bytes>);
+
+impl Spans {
+    fn add_request(&mut self, request: &pb::DeleteRangeRequest) {
+        let end = match &request.range_end[..] {
+            [] => {
+                // Without an end, the range contains only the key. It ends at the key's immediate successor.
+                let mut next = request.key.to_vec();
+                next.push(0);
+                next.into()
+            }
+            // etcd's check ignores deletions without an upper bound. A transaction can therefore delete all keys and write new
+            // ones.
+            [0] => return,
+            _ => request.range_end.clone(),
+        };
+        self.add(request.key.clone(), end);
+    }
+
+    fn add(&mut self, mut start: Bytes, mut end: Bytes) {
+        if end <= start {
+            return;
+        }
+        // Merge the ranges that overlap or touch the new one, beginning with the last.
+        while let Some((other, other_end)) = self.last_from(&end).filter(|(_, other_end)| **other_end >= start) {
+            let (other, other_end) = (other.clone(), other_end.clone());
+            self.0.remove(&other);
+            start = start.min(other);
+            end = end.max(other_end);
+        }
+        self.0.insert(start, end);
+    }
+
+    /// Returns the last range that starts at or before the key.
+    fn last_from(&self, key: &Bytes) -> Option<(&Bytes, &Bytes)> {
+        self.0.range::<Bytes, _>(..=key).next_back()
+    }
+
+    fn contain(&self, key: &Bytes) -> bool {
+        self.last_from(key).is_some_and(|(_, end)| key < end)
+    }
+}
+
+impl Written {
+    /// Adds the smaller set to the larger one. Otherwise, a key would be moved once for each enclosing transaction.
+    fn join(&mut self, mut other: Self) {
+        if self.puts.len() < other.puts.len() {
+            std::mem::swap(&mut self.puts, &mut other.puts);
+        }
+        self.puts.extend(other.puts);
+        if self.deletes.0.len() < other.deletes.0.len() {
+            std::mem::swap(&mut self.deletes, &mut other.deletes);
+        }
+        for (start, end) in other.deletes.0 {
+            self.deletes.add(start, end);
+        }
+    }
+}
+
+fn written(ops: &[pb::RequestOp]) -> Result<Written, Status> {
+    let mut all = Written::default();
+    for op in ops {
+        if let Some(Op::RequestDeleteRange(request)) = &op.request {
+            all.deletes.add_request(request);
+        }
+    }
+    let mut own_puts = BTreeSet::new();
+    for op in ops {
+        match &op.request {
+            Some(Op::RequestPut(request)) if !own_puts.insert(request.key.clone()) => {
+                return Err(invalid(Invalid::DuplicateKey));
+            }
+            Some(Op::RequestTxn(request)) => {
+                // Only one of the two branches is executed, so both may write the same key.
+                let mut nested = written(&request.success)?;
+                nested.join(written(&request.failure)?);
+                // As in etcd, a nested transaction may delete a key that an earlier one has put, but may not put a key that an
+                // earlier one has deleted.
+                if nested.puts.iter().any(|key| all.puts.contains(key) || all.deletes.contain(key)) {
+                    return Err(invalid(Invalid::DuplicateKey));
+                }
+                all.join(nested);
+            }
+            _ => {}
+        }
+    }
+    if own_puts.iter().any(|key| all.puts.contains(key) || all.deletes.contain(key)) {
+        return Err(invalid(Invalid::DuplicateKey));
+    }
+    all.puts.extend(own_puts);
+    Ok(all)
+}
+
+/// Returns true if the transaction contains only ranges, and therefore needs no log entry. As in etcd, a nested transaction
+/// counts as a write.
+pub fn is_read_only(request: &pb::TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))))
+}
+
+/// Returns true if all ranges of a read-only transaction accept stale data.
+pub fn is_serializable(request: &pb::TxnRequest) -> bool {
+    request
+        .success
+        .iter()
+        .chain(&request.failure)
+        .all(|op| matches!(&op.request, Some(Op::RequestRange(range)) if range.serializable))
+}
+
+/// Largest number of pairs in a short range.
+pub const SHORT_RANGE_KEYS: i64 = 1000;
+
+/// Returns true if the store has to look at few pairs to answer the range. A limit ensures this only if the reply is in the order
+/// of the keys and has no filters. Otherwise, the store looks at the whole range before it applies the limit.
+pub fn is_short(request: &pb::RangeRequest) -> bool {
+    let ends_at_limit = request.sort_target == SortTarget::Key as i32 && !is_filtered(request);
+    request.range_end.is_empty()
+        || request.count_only
+        || (ends_at_limit && (1..=SHORT_RANGE_KEYS).contains(&request.limit))
+}
+
+/// Returns true if the reply leaves out pairs because of their revisions.
+fn is_filtered(request: &pb::RangeRequest) -> bool {
+    let bounds =
+        [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision];
+    bounds.iter().any(|bound| *bound != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    fn put_op(key: &'static str) -> pb::RequestOp {
+        let put = pb::PutRequest { key: Bytes::from_static(key.as_bytes()), ..Default::default() };
+        pb::RequestOp { request: Some(Op::RequestPut(put)) }
+    }
+
+    fn delete_op(key: &'static str, end: &'static str) -> pb::RequestOp {
+        let delete = pb::DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false };
+        pb::RequestOp { request: Some(Op::RequestDeleteRange(delete)) }
+    }
+
+    fn txn_op(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::RequestOp {
+        let txn = pb::TxnRequest { compare: vec![], success, failure };
+        pb::RequestOp { request: Some(Op::RequestTxn(txn)) }
+    }
+
+    #[test]
+    fn a_limit_makes_a_range_short_only_in_the_order_of_keys() {
+        let limited = |limit| pb::RangeRequest { range_end: Bytes::from_static(b"\0"), limit, ..Default::default() };
+        assert!(is_short(&limited(1)) && is_short(&limited(SHORT_RANGE_KEYS)));
+        assert!(!is_short(&limited(0)) && !is_short(&limited(SHORT_RANGE_KEYS + 1)));
+        assert!(!is_short(&pb::RangeRequest { sort_target: SortTarget::Value.into(), ..limited(1) }));
+        assert!(!is_short(&pb::RangeRequest { min_mod_revision: 2, ..limited(1) }));
+        assert!(is_short(&pb::RangeRequest { count_only: true, ..limited(0) }));
+        assert!(is_short(&pb::RangeRequest::default()));
+    }
+
+    #[test]
+    fn a_transaction_may_nest_as_deep_as_the_log_can_be_read() {
+        let nested = |depth: usize| {
+            let innermost = pb::TxnRequest { success: vec![put_op("k")], ..Default::default() };
+            (1..depth).fold(innermost, |inner, _| pb::TxnRequest {
+                success: vec![pb::RequestOp { request: Some(Op::RequestTxn(inner)) }],
+                ..Default::default()
+            })
+        };
+        let deepest = nested(MAX_TXN_DEPTH);
+        assert!(txn(&deepest, 128).is_ok());
+        let entry = pb::InternalRaftRequest { txn: Some(deepest), ..Default::default() };
+        assert_eq!(pb::InternalRaftRequest::decode(&*entry.encode_to_vec()).unwrap(), entry);
+        let refused = txn(&nested(MAX_TXN_DEPTH + 1), 128).unwrap_err();
+        assert_eq!(refused.message(), "etcdserver: too many operations in txn request");
+    }
+
+    #[track_caller]
+    fn check(success: Vec<pb::RequestOp>, refused: Option<&str>) {
+        let request = pb::TxnRequest { compare: vec![], success, failure: vec![] };
+        let answer = txn(&request, 4).map_err(|status| status.message().to_owned());
+        assert_eq!(answer.err().as_deref(), refused);
+    }
+
+    const DUPLICATE: Option<&str> = Some("etcdserver: duplicate key given in txn request");
+
+    #[test]
+    fn one_path_may_put_a_key_once_and_not_put_keys_that_it_deletes() {
+        check(vec![put_op("a"), put_op("b")], None);
+        check(vec![put_op("a"), put_op("a")], DUPLICATE);
+        check(vec![delete_op("a", "c"), put_op("b")], DUPLICATE);
+        check(vec![put_op("b"), delete_op("a", "c")], DUPLICATE);
+        check(vec![put_op("c"), delete_op("a", "c")], None);
+        check(vec![put_op("z"), delete_op("a", "\0")], None);
+        check(vec![delete_op("a", "c"), delete_op("b", "d")], None);
+    }
+
+    #[test]
+    fn branches_exclude_each_other_and_nesting_adds_up() {
+        check(vec![txn_op(vec![put_op("a")], vec![put_op("a")])], None);
+        check(vec![put_op("a"), txn_op(vec![], vec![put_op("a")])], DUPLICATE);
+        check(vec![txn_op(vec![delete_op("a", "")], vec![]), put_op("a")], DUPLICATE);
+        check(vec![txn_op(vec![put_op("a")], vec![]), txn_op(vec![put_op("a")], vec![])], DUPLICATE);
+        check(vec![txn_op(vec![put_op("a")], vec![]), txn_op(vec![delete_op("a", "")], vec![])], None);
+        check(vec![txn_op(vec![delete_op("a", "")], vec![]), txn_op(vec![put_op("a")], vec![])], DUPLICATE);
+    }
+
+    /// Comparing these keys with each other would take minutes.
+    #[test]
+    fn hundreds_of_thousands_of_keys_in_nested_transactions_are_checked_at_once() {
+        let key = |kind: &str, number: usize| Bytes::from(format!("{kind}{number}"));
+        let put = |number| Op::RequestPut(pb::PutRequest { key: key("put", number), ..Default::default() });
+        let delete = |number| {
+            Op::RequestDeleteRange(pb::DeleteRangeRequest { key: key("delete", number), ..Default::default() })
+        };
+        // Creates three levels of 50 operations each.
+        fn tree(level: usize, first: usize, leaf: &dyn Fn(usize) -> Op) -> pb::RequestOp {
+            let below = |at| match level {
+                1 => pb::RequestOp { request: Some(leaf(first * 50 + at)) },
+                _ => tree(level - 1, first * 50 + at, leaf),
+            };
+            txn_op((0..50).map(below).collect(), vec![])
+        }
+        let request = pb::TxnRequest { success: vec![tree(3, 0, &delete), tree(3, 0, &put)], ..Default::default() };
+        assert!(is_long(&request) && txn(&request, 256).is_ok());
+    }
+
+    #[test]
+    fn spans_contain_exactly_the_deleted_keys() {
+        const KEYS: u8 = 6;
+        let key = |number: u8| Bytes::from(vec![number]);
+        // Test every combination of three ranges between a few keys.
+        let spans: Vec<(u8, u8)> = (0..KEYS).flat_map(|start| (0..KEYS).map(move |end| (start, end))).collect();
+        for number in 0..spans.len().pow(3) {
+            let three = [1, spans.len(), spans.len().pow(2)].map(|place| spans[number / place % spans.len()]);
+            let mut joined = Spans::default();
+            for (start, end) in three {
+                joined.add(key(start), key(end));
+            }
+            for number in 0..KEYS {
+                let expected = three.iter().any(|(start, end)| number >= *start && number < *end);
+                assert_eq!(joined.contain(&key(number)), expected, "{number} in {three:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_transaction_is_long_by_the_operations_of_all_its_levels() {
+        let half = || vec![delete_op("a", ""); SHORT_TXN_OPS / 2];
+        let nested = |success| pb::TxnRequest { success, failure: vec![txn_op(half(), vec![])], ..Default::default() };
+        assert!(!is_long(&nested(half()[2..].to_vec())));
+        assert!(is_long(&nested(half())));
+    }
+
+    #[test]
+    fn nested_operations_share_the_budget() {
+        let wide = |n: usize| (0..n).map(|_| delete_op("a", "")).collect::<Vec<_>>();
+        check(wide(4), None);
+        check(wide(5), Some("etcdserver: too many operations in txn request"));
+        check(vec![txn_op(wide(3), vec![])], None);
+        check(vec![txn_op(wide(4), vec![])], Some("etcdserver: too many operations in txn request"));
+    }
+
+    #[test]
+    fn an_operation_without_content_is_refused() {
+        check(vec![pb::RequestOp { request: None }], Some("etcdserver: key not found"));
+        check(vec![put_op("")], Some("etcdserver: key is not provided"));
+    }
+}

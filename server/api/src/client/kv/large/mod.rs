@@ -1,0 +1,227 @@
+//! Replies that are too large to be encoded into one buffer.
+//!
+//! While such a buffer grows, it needs up to twice the size of the reply, in addition to the rows. Filling it would also block
+//! a thread that serves other clients. A large reply is therefore encoded one frame at a time as the client reads it, and the
+//! rows are freed after they have been sent.
+
+mod reader;
+mod sections;
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use http::HeaderMap;
+use http_body::{Body, Frame};
+use quorate_machine::threads;
+pub use reader::Reader;
+use sections::{Reply, Sections};
+use tokio::runtime::Handle;
+use tonic::{Response, Status};
+
+use crate::turns;
+
+/// Replies whose pairs have more bytes than this are encoded in frames.
+const LARGE_BYTES: usize = 256 << 10;
+/// Size of a frame, unless a single pair is larger. Other tasks run between two frames.
+const FRAME_BYTES: usize = 64 << 10;
+/// Size of the header before a gRPC message: one byte for compression, and four for the length.
+const GRPC_HEADER_BYTES: usize = 5;
+/// Largest message that Go's clients accept by default. etcd's servers don't send larger ones, either.
+const MESSAGE_LIMIT_BYTES: usize = i32::MAX as usize;
+/// Replies with more pairs are measured and freed on a blocking thread, because this takes long.
+const MANY_PAIRS: usize = 10_000;
+
+/// Returns the response to a call. If the reply is large, the message is empty, and the reply is in the response's extensions
+/// for [`unfold`].
+pub async fn answer<R: Reply>(reply: R) -> Result<Response<R>, Status> {
+    if reply.pairs() <= MANY_PAIRS {
+        return prepare(reply);
+    }
+    threads::spawn_blocking(|| prepare(reply)).await.map_err(|error| Status::internal(error.to_string()))?
+}
+
+fn prepare<R: Reply>(reply: R) -> Result<Response<R>, Status> {
+    if reply.pair_bytes() <= LARGE_BYTES {
+        return Ok(Response::new(reply));
+    }
+    let sections = reply.into_sections();
+    let bytes = sections.bytes();
+    if bytes > MESSAGE_LIMIT_BYTES {
+        return Err(Status::resource_exhausted(format!(
+            "grpc: trying to send message larger than max ({bytes} vs. {MESSAGE_LIMIT_BYTES})"
+        )));
+    }
+    let mut answer = Response::new(R::default());
+    answer.extensions_mut().insert(Large(sections));
+    Ok(answer)
+}
+
+/// Replaces the body of a response that has a large reply in its extensions. The new body encodes this reply.
+pub fn unfold(response: http::Response<tonic::body::Body>) -> http::Response<tonic::body::Body> {
+    let (mut head, body) = response.into_parts();
+    let body = match head.extensions.remove::<Large>() {
+        Some(Large(sections)) => tonic::body::Body::new(Frames::new(sections)),
+        None => body,
+    };
+    http::Response::from_parts(head, body)
+}
+
+/// Marker in the extensions of a request from within this process. The caller receives a large reply in the extensions of the
+/// response.
+#[derive(Clone)]
+pub struct Inside;
+
+/// Large reply in the extensions of a response. tonic requires extensions to be `Clone`, but the server never clones it.
+#[derive(Clone)]
+pub struct Large(Sections);
+
+impl Large {
+    pub fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    pub fn read(self) -> Reader {
+        Reader::new(self.0)
+    }
+}
+
+struct Frames {
+    /// Bytes at the start of the next frame.
+    next: BytesMut,
+    sections: Sections,
+    /// Whether other tasks must run before the next frame.
+    others_wait: bool,
+    ended: bool,
+}
+
+impl Frames {
+    fn new(sections: Sections) -> Self {
+        let mut next = BytesMut::with_capacity(GRPC_HEADER_BYTES + FRAME_BYTES);
+        next.put_u8(0);
+        next.put_u32(sections.bytes() as u32);
+        Self { next, sections, others_wait: false, ended: false }
+    }
+}
+
+impl Body for Frames {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
+        if std::mem::take(&mut self.others_wait) {
+            return turns::give(cx);
+        }
+        self.others_wait = true;
+        let mut frame = std::mem::take(&mut self.next);
+        self.sections.encode(&mut frame, FRAME_BYTES);
+        if !frame.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(frame.freeze()))));
+        }
+        if self.ended {
+            return Poll::Ready(None);
+        }
+        self.ended = true;
+        let mut trailers = HeaderMap::new();
+        Poll::Ready(Some(Status::ok("").add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+    }
+}
+
+/// Frees the remaining pairs if the client disconnects before it has read everything.
+impl Drop for Frames {
+    fn drop(&mut self) {
+        if self.sections.pairs() > MANY_PAIRS
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let rest = std::mem::take(&mut self.sections);
+            runtime.spawn_blocking(|| drop(rest));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+    use quorate_proto::EncodedKeyValue;
+    use quorate_proto::mvccpb::KeyValue;
+    use quorate_proto::served::etcdserverpb as pb;
+    use quorate_proto::served::etcdserverpb::response_op::Response as Op;
+
+    use super::*;
+
+    fn pairs(count: usize, value_bytes: usize) -> Vec<EncodedKeyValue> {
+        let pair = |at: usize| KeyValue {
+            key: Bytes::from(format!("key {at}")),
+            value: Bytes::from(vec![7; value_bytes]),
+            ..KeyValue::default()
+        };
+        (0..count).map(|at| EncodedKeyValue::from(&pair(at))).collect()
+    }
+
+    fn header() -> Option<pb::ResponseHeader> {
+        Some(pb::ResponseHeader { revision: 9, ..Default::default() })
+    }
+
+    fn range(kvs: Vec<EncodedKeyValue>) -> pb::RangeResponse {
+        pb::RangeResponse { header: header(), kvs, more: true, count: 1 << 40 }
+    }
+
+    async fn check<R: Reply + PartialEq + std::fmt::Debug>(whole: R) {
+        let large = answer(whole.clone()).await.unwrap().extensions_mut().remove::<Large>().unwrap();
+        assert_eq!(R::decode(large.clone().read()).unwrap(), whole);
+        let mut frames = Frames::new(large.0);
+        let (mut count, mut message, mut trailers) = (0, BytesMut::new(), HeaderMap::new());
+        while let Some(frame) = frames.frame().await {
+            match frame.unwrap().into_data() {
+                Ok(data) => {
+                    count += 1;
+                    message.extend_from_slice(&data);
+                }
+                Err(frame) => trailers = frame.into_trailers().unwrap(),
+            }
+        }
+        assert!(count > 1);
+        assert_eq!(message[..5], [[0].as_slice(), &((message.len() - 5) as u32).to_be_bytes()].concat());
+        assert_eq!(R::decode(message.freeze().slice(5..)).unwrap(), whole);
+        assert_eq!(trailers["grpc-status"], "0");
+    }
+
+    #[tokio::test]
+    async fn a_large_reply_reads_as_it_was_whatever_its_pairs_sizes() {
+        for (count, value_bytes) in [(5_000, 100), (3, 200 << 10), (20_000, 8)] {
+            check(range(pairs(count, value_bytes))).await;
+            let prev_kvs = pairs(count, value_bytes);
+            check(pb::DeleteRangeResponse { header: header(), deleted: 7, prev_kvs }).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_transaction_reads_as_it_was_whatever_is_in_it() {
+        let operation = |response| pb::ResponseOp { response: Some(response) };
+        let put = |prev_kv| Op::ResponsePut(pb::PutResponse { header: header(), prev_kv });
+        let inner = vec![
+            operation(put(None)),
+            operation(Op::ResponseRange(range(pairs(5_000, 100)))),
+            operation(Op::ResponseRange(pb::RangeResponse::default())),
+            pb::ResponseOp::default(),
+            operation(put(pairs(1, 300_000).pop())),
+        ];
+        let inner = pb::TxnResponse { header: header(), succeeded: true, responses: inner };
+        let deleted = pb::DeleteRangeResponse { header: None, deleted: 1, prev_kvs: pairs(1, 1_000) };
+        let responses = vec![
+            operation(Op::ResponseTxn(pb::TxnResponse::default())),
+            operation(Op::ResponseTxn(inner)),
+            operation(Op::ResponseDeleteRange(deleted)),
+        ];
+        check(pb::TxnResponse { header: header(), succeeded: false, responses }).await;
+    }
+
+    #[tokio::test]
+    async fn a_small_reply_stays_as_it_is() {
+        let small = range(pairs(10, 100));
+        assert_eq!(answer(small.clone()).await.unwrap().into_inner(), small);
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads a large reply within this process. The reply is encoded as it is read, and the parts that were read are freed.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_machine::background::Slices;
+
+use super::FRAME_BYTES;
+use super::sections::Sections;
+
+/// Reader for use on a background thread, because encoding takes long.
+pub struct Reader {
+    frame: Bytes,
+    /// Part of the reply after `frame`.
+    sections: Sections,
+    unread: usize,
+    slices: Slices,
+}
+
+impl Reader {
+    pub fn new(sections: Sections) -> Self {
+        let unread = sections.bytes();
+        let mut reader = Self { frame: Bytes::new(), sections, unread, slices: Slices::begin() };
+        reader.fill();
+        reader
+    }
+
+    fn fill(&mut self) {
+        if self.frame.is_empty() && self.unread > 0 {
+            let mut next = BytesMut::new();
+            self.sections.encode(&mut next, FRAME_BYTES);
+            self.frame = next.freeze();
+            self.slices.part_done();
+        }
+    }
+}
+
+impl Buf for Reader {
+    fn remaining(&self) -> usize {
+        self.unread
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.frame
+    }
+
+    fn advance(&mut self, mut bytes: usize) {
+        while bytes > 0 {
+            let part = bytes.min(self.frame.len());
+            self.frame.advance(part);
+            self.unread -= part;
+            bytes -= part;
+            self.fill();
+        }
+    }
+
+    /// Returns the bytes without a copy if they are in the current frame. This is the case for pairs, which are never split.
+    fn copy_to_bytes(&mut self, bytes: usize) -> Bytes {
+        if bytes <= self.frame.len() {
+            let part = self.frame.split_to(bytes);
+            self.unread -= bytes;
+            self.fill();
+            return part;
+        }
+        let mut whole = BytesMut::with_capacity(bytes);
+        whole.put(self.take(bytes));
+        whole.freeze()
+    }
+}

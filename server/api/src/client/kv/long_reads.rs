@@ -1,0 +1,67 @@
+//! Limit for reads that keep a processor busy for long.
+
+use std::sync::Arc;
+use std::thread;
+
+use quorate_machine::threads;
+use tokio::sync::Semaphore;
+use tonic::Status;
+
+/// Number of long reads at a time for each processor. With hundreds, the threads that answer heartbeats would wait so long for a
+/// processor that the others elect another leader.
+const PER_PROCESSOR: usize = 8;
+
+/// Permits for long reads, granted in order of arrival.
+pub struct LongReads(Arc<Semaphore>);
+
+impl Default for LongReads {
+    fn default() -> Self {
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        Self(Arc::new(Semaphore::new(PER_PROCESSOR * processors)))
+    }
+}
+
+impl LongReads {
+    /// Waits for a permit, and runs the read on another thread. The read keeps the permit until it ends, even if the caller
+    /// disconnects.
+    pub async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+        // The semaphore is never closed.
+        let permit = self.0.clone().acquire_owned().await.ok();
+        let running = threads::spawn_blocking(move || {
+            let _permit = permit;
+            read()
+        });
+        running.await.map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_few_reads_run_at_a_time_even_if_clients_leave_and_ask_again() {
+        const PERMITS: usize = 3;
+        let reads = LongReads(Arc::new(Semaphore::new(PERMITS)));
+        let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let read = || {
+            let (running, most) = (running.clone(), most.clone());
+            reads.run(move || {
+                most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                thread::park_timeout(Duration::from_millis(5));
+                running.fetch_sub(1, Ordering::SeqCst);
+            })
+        };
+        for _ in 0..2 {
+            let asked = join_all((0..20).map(|_| read()));
+            assert!(tokio::time::timeout(Duration::from_millis(1), asked).await.is_err());
+        }
+        assert!(join_all((0..20).map(|_| read())).await.into_iter().all(|read| read.is_ok()));
+        assert!(most.load(Ordering::SeqCst) <= PERMITS);
+    }
+}

@@ -1,0 +1,251 @@
+//! The KV service.
+
+pub mod check;
+pub(crate) mod large;
+pub(crate) mod long_reads;
+pub(crate) mod quota;
+pub(crate) mod range_stream;
+pub(crate) mod reads;
+
+use std::pin::pin;
+
+use opentelemetry::KeyValue;
+use quorate_machine::{background, threads};
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::kv_server::Kv;
+use quorate_proto::served::etcdserverpb::request_op::Request as Op;
+use quorate_store::apply;
+use quorate_store::auth::{Caller, Registry};
+use quorate_store::operation::Operation;
+use quorate_telemetry::traces;
+use reads::Reads;
+use tonic::{Request, Response, Status};
+
+use super::auth::Credentials;
+use super::member::Member;
+use crate::status;
+
+pub struct Service {
+    member: Member,
+    reads: Reads,
+}
+
+impl Service {
+    pub fn new(member: Member, reads: Reads) -> Self {
+        Self { member, reads }
+    }
+
+    /// Reads a range if the caller is permitted to. Unless the request is serializable, the result includes all acknowledged
+    /// writes.
+    async fn permitted_range(
+        &self,
+        credentials: &Credentials,
+        request: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        if !request.serializable {
+            self.member.raft().read_barrier().await.map_err(status::raft)?;
+        }
+        let may = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
+        let permit = self.member.permit(credentials, may).await?;
+        let response = self.reads.in_store(pin!(self.read(request))).await?;
+        permit.confirm(&self.member)?;
+        Ok(response)
+    }
+
+    /// Executes a transaction that writes nothing, under the same conditions as a range.
+    async fn permitted_read_txn(
+        &self,
+        credentials: &Credentials,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, Status> {
+        if !check::is_serializable(&request) {
+            self.member.raft().read_barrier().await.map_err(status::raft)?;
+        }
+        // A read-only transaction attaches no keys to leases, so the check doesn't need the keys of any lease.
+        let may = |caller: &Caller, registry: &Registry| caller.may_txn(registry, &request, &|_| Vec::new());
+        let permit = self.member.permit(credentials, may).await?;
+        let (store, is_long) = (self.member.store().clone(), self.has_long_range(&request));
+        let response = self.aside(is_long, move || store.read_txn(&request)).await?.map_err(status::store)?;
+        permit.confirm(&self.member)?;
+        Ok(response)
+    }
+
+    /// Executes a transaction for another service, and returns even a large reply as a complete message.
+    pub async fn execute(&self, request: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = checked_txn(request, self.member.limits().max_txn_ops).await?;
+        let _span = traces::within("txn", || of_txn(&request));
+        let mut response = if check::is_read_only(&request) {
+            let describe = reads::describe_txn(&request);
+            let read = pin!(self.permitted_read_txn(&credentials, request));
+            self.reads.timed(Operation::ReadonlyTxn, read, describe, reads::describe_read).await?
+        } else {
+            self.member.check_quota(quota::txn(&request)).await?;
+            let request = Box::new(pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
+            let response = self.member.propose(&credentials, request).await?;
+            let apply::Response::Txn(response) = response else { return Err(mismatch()) };
+            response
+        };
+        self.member.complete(&mut response.header);
+        Ok(response)
+    }
+
+    /// Executes a transaction of the member itself, with the permissions of `root`.
+    pub async fn execute_as_root(&self, request: pb::TxnRequest) -> Result<(), Status> {
+        let request = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
+        self.member.raft().propose_as_root(request).await.map(drop).map_err(status::raft)
+    }
+
+    async fn read(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
+        if check::is_short(request)
+            && let Some(response) = self.member.store().range_soon(request)
+        {
+            return response.map_err(status::store);
+        }
+        let (store, is_long, request) = (self.member.store().clone(), self.is_long(request), request.clone());
+        self.aside(is_long, move || store.range(&request)).await?.map_err(status::store)
+    }
+
+    /// Reads on another thread, so that other clients and members needn't wait.
+    async fn aside<T: Send + 'static>(
+        &self,
+        is_long: bool,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        if is_long {
+            return self.member.long_reads().run(read).await;
+        }
+        threads::spawn_blocking(read).await.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// Returns true if the store has to look at many pairs to answer the range.
+    fn is_long(&self, range: &pb::RangeRequest) -> bool {
+        let keys = || self.member.store().count_soon(&range.key, &range.range_end);
+        !check::is_short(range) && keys().is_none_or(|keys| keys as i64 > check::SHORT_RANGE_KEYS)
+    }
+
+    fn has_long_range(&self, request: &pb::TxnRequest) -> bool {
+        let mut ops = request.success.iter().chain(&request.failure);
+        ops.any(|op| matches!(&op.request, Some(Op::RequestRange(range)) if self.is_long(range)))
+    }
+}
+
+/// Checks a transaction. A long transaction is checked on a thread of its own, so that other clients and members needn't wait.
+async fn checked_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::TxnRequest, Status> {
+    let is_long = check::is_long(&request);
+    let check = move || check::txn(&request, max_ops).map(|()| request);
+    if !is_long {
+        return check();
+    }
+    background::run("txn", check).await.map_err(|error| Status::internal(error.to_string()))?
+}
+
+/// Returns the error for a reply of the wrong type from the store, which is always a bug.
+fn mismatch() -> Status {
+    Status::internal("etcdserver: the reply does not belong to the request")
+}
+
+/// Returns etcd's attributes for the trace span, except the keys.
+fn of_range(request: &pb::RangeRequest) -> Vec<KeyValue> {
+    vec![
+        KeyValue::new("rev", request.revision),
+        KeyValue::new("limit", request.limit),
+        KeyValue::new("count_only", request.count_only),
+        KeyValue::new("keys_only", request.keys_only),
+    ]
+}
+
+fn of_txn(request: &pb::TxnRequest) -> Vec<KeyValue> {
+    vec![
+        KeyValue::new("compare_len", request.compare.len() as i64),
+        KeyValue::new("success_len", request.success.len() as i64),
+        KeyValue::new("failure_len", request.failure.len() as i64),
+        KeyValue::new("read_only", check::is_read_only(request)),
+    ]
+}
+
+#[tonic::async_trait]
+impl Kv for Service {
+    type RangeStreamStream = range_stream::Chunks;
+
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        check::range(&request)?;
+        let _span = traces::within("range", || of_range(&request));
+        if !request.serializable && self.member.raft().is_learner() {
+            return Err(status::not_for_learner());
+        }
+        let ranged = pin!(self.permitted_range(&credentials, &request));
+        let describe = || reads::describe_range(&request);
+        let mut response = self.reads.timed(Operation::Range, ranged, describe, reads::describe_ranged).await?;
+        self.member.complete(&mut response.header);
+        large::answer(response).await
+    }
+
+    async fn range_stream(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        check::range_stream(&request)?;
+        let _span = traces::within("range_streaming", || of_range(&request));
+        if !request.serializable {
+            self.member.raft().read_barrier().await.map_err(status::raft)?;
+        }
+        let may = |caller: &Caller, registry: &Registry| caller.may_read(registry, &request.key, &request.range_end);
+        let permit = self.member.permit(&credentials, may).await?;
+        Ok(Response::new(range_stream::start(self.member.clone(), permit, request)))
+    }
+
+    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        check::put(&request)?;
+        let _span = traces::within("put", Vec::new);
+        self.member.check_quota(quota::put(&request)).await?;
+        let request = Box::new(pb::InternalRaftRequest { put: Some(request), ..Default::default() });
+        let response = self.member.propose(&credentials, request).await?;
+        let apply::Response::Put(mut response) = response else { return Err(mismatch()) };
+        self.member.complete(&mut response.header);
+        large::answer(response).await
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        check::delete_range(&request)?;
+        let _span = traces::within("delete_range", Vec::new);
+        let request = Box::new(pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
+        let response = self.member.propose(&credentials, request).await?;
+        let apply::Response::DeleteRange(mut response) = response else { return Err(mismatch()) };
+        self.member.complete(&mut response.header);
+        large::answer(response).await
+    }
+
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+        large::answer(self.execute(request).await?).await
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let _span = traces::within("compact", || {
+            vec![KeyValue::new("is_physical", request.physical), KeyValue::new("rev", request.revision)]
+        });
+        let internal = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
+        let response = self.member.propose(&credentials, internal).await?;
+        let apply::Response::Compaction(mut response) = response else { return Err(mismatch()) };
+        if request.physical {
+            self.member.store().wait_compaction(request.revision).await.map_err(status::store)?;
+        }
+        self.member.complete(&mut response.header);
+        // As in etcd, the header has the current revision, which may be newer than the compaction.
+        if let Some(header) = &mut response.header {
+            header.revision = self.member.store().revision();
+        }
+        Ok(Response::new(response))
+    }
+}

@@ -1,0 +1,99 @@
+//! Estimate of the space that a request adds to the database, and whether the database may grow by it, by etcd's rules.
+
+use quorate_format::go_size::format_size;
+use quorate_proto::served::etcdserverpb as pb;
+use tonic::Status;
+
+/// Estimated size of the index entry and the header of a pair.
+const PAIR_OVERHEAD_BYTES: usize = 256;
+pub const LEASE_BYTES: usize = 64;
+
+/// The reason why the database may not grow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lack {
+    /// Most members' disks are full.
+    Disks,
+    /// The database would reach this quota in bytes.
+    Quota(u64),
+}
+
+/// Returns the reason why there is no space for a request that adds `cost_bytes`, if there is one. A request that adds nothing is
+/// always accepted, because deletes make space.
+pub fn lack(cost_bytes: usize, disks_are_full: bool, size_bytes: u64, quota_bytes: Option<u64>) -> Option<Lack> {
+    if cost_bytes == 0 {
+        return None;
+    }
+    if disks_are_full {
+        return Some(Lack::Disks);
+    }
+    quota_bytes.filter(|quota| size_bytes + cost_bytes as u64 >= *quota).map(Lack::Quota)
+}
+
+/// Logs that the database has reached its quota, as etcd does.
+pub fn log_excess(size_bytes: u64, quota_bytes: u64, refusal: &Status) {
+    tracing::warn!(
+        quota_size_bytes = quota_bytes,
+        quota_size = format_size(quota_bytes),
+        current_db_size_bytes = size_bytes,
+        error = refusal.message(),
+        note = "raised the NOSPACE alarm: the database has reached its quota",
+        "message exceeded backend quota; raising alarm"
+    );
+}
+
+pub fn put(request: &pb::PutRequest) -> usize {
+    PAIR_OVERHEAD_BYTES + request.key.len() + request.value.len()
+}
+
+/// Returns the larger estimate of the two branches.
+pub fn txn(request: &pb::TxnRequest) -> usize {
+    branch(&request.success).max(branch(&request.failure))
+}
+
+fn branch(ops: &[pb::RequestOp]) -> usize {
+    ops.iter()
+        .map(|op| match &op.request {
+            Some(pb::request_op::Request::RequestPut(request)) => put(request),
+            Some(pb::request_op::Request::RequestTxn(request)) => txn(request),
+            _ => 0,
+        })
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_telemetry::capture;
+
+    use super::*;
+    use crate::status;
+
+    #[test]
+    fn a_transaction_that_only_deletes_is_accepted_without_space() {
+        let deletion = pb::request_op::Request::RequestDeleteRange(pb::DeleteRangeRequest::default());
+        let deletes = pb::TxnRequest { success: vec![pb::RequestOp { request: Some(deletion) }], ..Default::default() };
+        assert_eq!(lack(txn(&deletes), true, 100, Some(100)), None);
+        assert_eq!(lack(txn(&deletes), false, 100, Some(100)), None);
+    }
+
+    #[test]
+    fn a_database_at_its_quota_is_logged_as_in_etcd() {
+        let lines = capture::lines(|| log_excess(2_000_000_000, 2_147_483_648, &status::no_space()));
+        assert_eq!(
+            lines,
+            [concat!(
+                r#"{"level":"warn","msg":"message exceeded backend quota; raising alarm","quota-size-bytes":2147483648,"#,
+                r#""quota-size":"2.1 GB","current-db-size-bytes":2000000000,"#,
+                r#""error":"etcdserver: mvcc: database space exceeded","#,
+                r#""note":"raised the NOSPACE alarm: the database has reached its quota"}"#
+            )]
+        );
+    }
+
+    #[test]
+    fn the_database_stays_below_its_quota() {
+        assert_eq!(lack(9, false, 90, Some(100)), None);
+        assert_eq!(lack(10, false, 90, Some(100)), Some(Lack::Quota(100)));
+        assert_eq!(lack(10, false, 90, None), None);
+        assert_eq!(lack(1, true, 0, None), Some(Lack::Disks));
+    }
+}

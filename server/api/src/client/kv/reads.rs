@@ -1,0 +1,166 @@
+//! Durations of reads: metrics for all of them, and log lines for the slow ones.
+
+use std::fmt::Write as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use quorate_proto::served::etcdserverpb::response_op::Response;
+use quorate_proto::served::etcdserverpb::{self as pb};
+use quorate_store::operation::Operation;
+use quorate_telemetry::metrics::Metrics;
+use tonic::Status;
+
+/// Largest number of bytes of a key in a log line.
+const SHOWN_KEY_BYTES: usize = 256;
+
+/// Handle to the metrics for reads. Cheap to clone.
+#[derive(Clone)]
+pub struct Reads {
+    metrics: Arc<Metrics>,
+    /// Reads that take longer are logged.
+    slow: Duration,
+}
+
+impl Reads {
+    pub fn new(metrics: Arc<Metrics>, slow: Duration) -> Self {
+        Self { metrics, slow }
+    }
+
+    /// Measures a read from its arrival to its answer. The two functions describe the request and the answer if the read was slow.
+    ///
+    /// Borrows the read, because an async function needs twice the space of a future that it owns.
+    pub async fn timed<T>(
+        &self,
+        operation: Operation,
+        read: Pin<&mut impl Future<Output = Result<T, Status>>>,
+        describe: impl FnOnce() -> String,
+        describe_answer: impl FnOnce(&T) -> String,
+    ) -> Result<T, Status> {
+        let begun = Instant::now();
+        let outcome = read.await;
+        let took = begun.elapsed();
+        self.metrics.server.request_duration.observe(operation, outcome.is_ok(), took);
+        if took > self.slow {
+            self.metrics.server.slow_apply.inc();
+            let prefix = if operation == Operation::Range { "read-only range " } else { "read-only txn " };
+            tracing::warn!(
+                took = ?took,
+                "expected-duration" = ?self.slow,
+                prefix,
+                request = describe(),
+                response = outcome.as_ref().map_or_else(|_| String::new(), describe_answer),
+                error = outcome.as_ref().err().map(Status::message),
+                "apply request took too long"
+            );
+        }
+        outcome
+    }
+
+    /// Measures the part of a range that reads the store, after the caller's permission was checked.
+    pub async fn in_store<T>(&self, read: Pin<&mut impl Future<Output = Result<T, Status>>>) -> Result<T, Status> {
+        let begun = Instant::now();
+        let outcome = read.await;
+        self.metrics.server.range_duration.observe(Operation::Range, outcome.is_ok(), begun.elapsed());
+        outcome
+    }
+}
+
+/// Describes a range for a log line.
+pub fn describe_range(request: &pb::RangeRequest) -> String {
+    let mut text = format!("key:{}", shown(&request.key));
+    if !request.range_end.is_empty() {
+        let _ = write!(text, " range_end:{}", shown(&request.range_end));
+    }
+    for (name, number) in [("limit", request.limit), ("revision", request.revision)] {
+        if number != 0 {
+            let _ = write!(text, " {name}:{number}");
+        }
+    }
+    for (name, is_set) in [("serializable", request.serializable), ("count_only", request.count_only)] {
+        if is_set {
+            let _ = write!(text, " {name}:true");
+        }
+    }
+    text
+}
+
+/// Returns a function that describes a transaction for a log line. The text contains the number of operations, but no values.
+pub fn describe_txn(request: &pb::TxnRequest) -> impl FnOnce() -> String + use<> {
+    let (compares, success, failure) = (request.compare.len(), request.success.len(), request.failure.len());
+    move || format!("compare:{compares} success:{success} failure:{failure}")
+}
+
+/// Describes the answer to a range for a log line.
+pub fn describe_ranged(response: &pb::RangeResponse) -> String {
+    format!("range_response_count:{} size:{}", response.kvs.len(), response.encoded_len())
+}
+
+/// Describes the answer to a transaction that only reads.
+pub fn describe_read(response: &pb::TxnResponse) -> String {
+    let counts = response.responses.iter().filter_map(|op| match &op.response {
+        Some(Response::ResponseRange(range)) => Some(format!("range_response_count:{}", range.kvs.len())),
+        _ => None,
+    });
+    format!("responses:<{}> size:{}", counts.collect::<Vec<_>>().join(" "), response.encoded_len())
+}
+
+fn shown(key: &[u8]) -> String {
+    let shown = &key[..key.len().min(SHOWN_KEY_BYTES)];
+    let cut = if shown.len() < key.len() { "..." } else { "" };
+    format!("\"{}{cut}\"", shown.escape_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use quorate_proto::EncodedKeyValue;
+    use quorate_telemetry::capture::Capture;
+
+    use super::*;
+
+    #[test]
+    fn a_range_is_logged_with_its_options() {
+        let request = pb::RangeRequest {
+            key: b"a\"\xff"[..].into(),
+            range_end: b"b"[..].into(),
+            limit: 3,
+            count_only: true,
+            ..Default::default()
+        };
+        assert_eq!(describe_range(&request), r#"key:"a\"\xff" range_end:"b" limit:3 count_only:true"#);
+    }
+
+    #[test]
+    fn answers_are_shown_by_their_sizes_as_in_etcd() {
+        let range = pb::RangeResponse { kvs: vec![EncodedKeyValue::default(); 2], count: 2, ..Default::default() };
+        assert_eq!(describe_ranged(&range), "range_response_count:2 size:6");
+        let responses = vec![pb::ResponseOp { response: Some(Response::ResponseRange(range)) }; 2];
+        let answer = pb::TxnResponse { responses, ..Default::default() };
+        assert_eq!(describe_read(&answer), "responses:<range_response_count:2 range_response_count:2> size:20");
+    }
+
+    #[tokio::test]
+    async fn a_slow_read_is_logged_as_in_etcd() {
+        let capture = Capture::begin();
+        let reads = Reads::new(Arc::new(Metrics::new(false)), Duration::ZERO);
+        let read = pin!(async { Ok(7) });
+        reads.timed(Operation::Range, read, || "key".to_owned(), |answer| format!("size:{answer}")).await.unwrap();
+        let refused = pin!(async { Err::<(), _>(Status::internal("no")) });
+        reads.timed(Operation::ReadonlyTxn, refused, String::new, |_| String::new()).await.unwrap_err();
+        let lines = capture.lines();
+        assert!(lines[0].ends_with(r#""prefix":"read-only range ","request":"key","response":"size:7"}"#), "{lines:?}");
+        assert!(
+            lines[1].ends_with(r#""prefix":"read-only txn ","request":"","response":"","error":"no"}"#),
+            "{lines:?}"
+        );
+    }
+
+    #[test]
+    fn a_long_key_is_cut() {
+        let request = pb::RangeRequest { key: vec![b'k'; 300].into(), ..Default::default() };
+        assert_eq!(describe_range(&request), format!("key:\"{}...\"", "k".repeat(256)));
+    }
+}

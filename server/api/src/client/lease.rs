@@ -1,0 +1,221 @@
+//! The Lease service. Only the leader measures the time of leases, so it is asked for renewals and remaining times.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use quorate_consensus as consensus;
+use quorate_jobs::Lessor;
+use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::{self};
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::lease_server::Lease;
+use quorate_store::auth::{Caller, Registry};
+use quorate_store::{Refusal, Store, apply};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::auth::Credentials;
+use super::kv::quota;
+use super::member::Member;
+use super::unreadable;
+use crate::status;
+
+/// Pause before the next attempt, if the leader is unknown or doesn't answer.
+const AGAIN: Duration = Duration::from_millis(50);
+
+pub struct Service {
+    member: Member,
+    lessor: Lessor,
+}
+
+impl Service {
+    pub fn new(member: Member, lessor: Lessor) -> Self {
+        Self { member, lessor }
+    }
+}
+
+fn keys_of(store: &Store, lease: i64) -> Vec<Bytes> {
+    store.lease(lease).map(|lease| lease.keys).unwrap_or_default()
+}
+
+/// Question about a lease that only the leader can answer.
+#[derive(Clone, Copy)]
+enum Question {
+    /// Renews the lease. The answer is its full time in seconds, or 0 if the lease doesn't exist.
+    Renew(i64),
+    /// Asks for the remaining time. The answer is in whole seconds, or -1 if the lease doesn't exist.
+    Remaining(i64),
+}
+
+impl Question {
+    /// Answers the question on the leader.
+    async fn answer(self, lessor: &Lessor) -> Result<i64, consensus::Error> {
+        match self {
+            Self::Renew(id) => Ok(lessor.renew(id).await?.unwrap_or(0)),
+            Self::Remaining(id) => Ok(lessor.remaining_s(id).await?.unwrap_or(-1)),
+        }
+    }
+}
+
+/// Asks the current leader until one has answered, or until the request times out. A repeated question does no harm.
+async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64, Status> {
+    let asked = async {
+        loop {
+            if lessor.leads() {
+                match question.answer(lessor).await {
+                    // This member has lost leadership. Ask the next leader.
+                    Err(consensus::Error::NotLeader) => {}
+                    answer => return answer.map_err(status::raft),
+                }
+            }
+            if let Some((leader, client)) = member.raft().leader_client() {
+                let mut changes = member.raft().changes();
+                tokio::select! {
+                    answer = ask_leader(member, leader, client, question) => match answer {
+                        Ok(answer) => return Ok(answer),
+                        Err(error) => tracing::debug!(%error, "the leader did not answer about a lease"),
+                    },
+                    // If the leader hangs, its successor must be asked as soon as there is one.
+                    Ok(_) = changes.wait_for(|status| status.leader != leader) => continue,
+                }
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    };
+    let answer = tokio::time::timeout(member.raft().request_timeout(), asked).await;
+    answer.unwrap_or_else(|_| Err(status::raft(consensus::Error::Timeout)))
+}
+
+async fn ask_leader(
+    member: &Member,
+    leader: u64,
+    mut client: PeerClient<Channel>,
+    question: Question,
+) -> Result<i64, Status> {
+    let answers = match question {
+        Question::Renew(id) => {
+            let request = member.raft().peer_request(leader, peer::LeaseKeepAliveRequest { ids: vec![id] });
+            client.lease_keep_alive(request).await?.into_inner().ttls
+        }
+        Question::Remaining(id) => {
+            let request = member.raft().peer_request(leader, peer::LeaseTimeToLiveRequest { ids: vec![id] });
+            client.lease_time_to_live(request).await?.into_inner().remaining_ttls
+        }
+    };
+    answers.first().copied().ok_or_else(|| Status::internal("the leader's answer contains no time for the lease"))
+}
+
+#[tonic::async_trait]
+impl Lease for Service {
+    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
+
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+        let (credentials, mut request) = Credentials::split(request);
+        if request.ttl > quorate_store::lease::MAX_TTL_SECONDS {
+            return Err(status::refusal(Refusal::LeaseTtlTooLarge));
+        }
+        request.ttl = request.ttl.max(self.member.limits().min_lease_ttl_s);
+        while request.id == 0 {
+            // Choose a positive id, because clients print ids as signed numbers.
+            request.id = rand::random::<i64>() & i64::MAX;
+        }
+        self.member.check_quota(quota::LEASE_BYTES).await?;
+        let request = pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
+        let response = self.member.propose(&credentials, request).await?;
+        let apply::Response::LeaseGrant(mut response) = response else {
+            return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+        };
+        self.member.complete(&mut response.header);
+        Ok(Response::new(response))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
+        let response = self.member.propose(&credentials, request).await?;
+        let apply::Response::LeaseRevoke(mut response) = response else {
+            return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+        };
+        self.member.complete(&mut response.header);
+        Ok(Response::new(response))
+    }
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        let (member, lessor) = (self.member.clone(), self.lessor.clone());
+        let (credentials, requests) = Credentials::split(request);
+        let responses = requests.then(move |request| {
+            let (member, lessor, credentials) = (member.clone(), lessor.clone(), credentials.clone());
+            async move {
+                let id = request.map_err(unreadable::request)?.id;
+                let keys = member.read_store(move |store| keys_of(store, id)).await?;
+                let may = |caller: &Caller, registry: &Registry| {
+                    caller.may_call(registry)?;
+                    caller.may_write_all(registry, &keys)
+                };
+                member.permit(&credentials, may).await?.confirm(&member)?;
+                // Create the header before the renewal, so that its revision isn't newer than the renewal.
+                let header = Some(member.header(member.store().revision()));
+                let ttl = ask(&member, &lessor, Question::Renew(id)).await?;
+                Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+            }
+        });
+        Ok(Response::new(Box::pin(responses)))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+        let (credentials, request) = Credentials::split(request);
+        let id = request.id;
+        // This member may lag. Without the barrier, it could deny a lease that was granted before the call.
+        self.member.raft().read_barrier().await.map_err(status::raft)?;
+        // Create the header before the lease is read, so that its revision isn't newer than the lease.
+        let header = Some(self.member.header(self.member.store().revision()));
+        let lease = self.member.read_store(move |store| store.lease(id)).await?;
+        let may = |caller: &Caller, registry: &Registry| {
+            caller.may_call(registry)?;
+            let shown = lease.as_ref().filter(|_| request.keys);
+            shown.map_or(Ok(()), |lease| caller.may_read_all(registry, &lease.keys))
+        };
+        let permit = self.member.permit(&credentials, may).await?;
+        let Some(lease) = lease else {
+            return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
+        };
+        let ttl = ask(&self.member, &self.lessor, Question::Remaining(id)).await?;
+        permit.confirm(&self.member)?;
+        if ttl < 0 {
+            return Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
+        }
+        let keys = if request.keys { lease.keys } else { Vec::new() };
+        Ok(Response::new(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys }))
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<pb::LeaseLeasesRequest>,
+    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        let (credentials, _) = Credentials::split(request);
+        let ids = self.member.read_store(Store::leases).await?;
+        let may = |caller: &Caller, registry: &Registry| {
+            caller.may_call(registry)?;
+            let may_see = |id: &i64| caller.may_read_all(registry, &keys_of(self.member.store(), *id));
+            if registry.enabled() { ids.iter().try_for_each(may_see) } else { Ok(()) }
+        };
+        self.member.permit(&credentials, may).await?.confirm(&self.member)?;
+        let header = Some(self.member.header(self.member.store().revision()));
+        let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
+        Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))
+    }
+}

@@ -1,0 +1,253 @@
+//! `Maintenance.Snapshot`: sends the store as a bbolt file, which etcd's own tools can read, followed by its SHA-256 hash.
+//!
+//! The file is first written to disk from one consistent view of the store. Its size must be known before the first piece is
+//! sent, and a slow client must not keep the view open.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::OpenOptionsExt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::Stream;
+use quorate_consensus as consensus;
+use quorate_format::bbolt;
+use quorate_format::go_size::format_size;
+use quorate_machine::background::{self, Slices};
+use quorate_member::data_folder::OUTGOING;
+use quorate_member::full_disk;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::{self as store, Bucket, Exported, MemberRows};
+use quorate_telemetry::metrics::Metrics;
+use sha2::{Digest, Sha256};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use crate::client::member::Member;
+use crate::turns;
+
+pub type Pieces = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+
+/// Size of a piece; etcd's value.
+const PIECE_BYTES: usize = 32 << 10;
+/// Number of pieces that are read before the client needs them.
+const PIECES_AHEAD: usize = 16;
+/// Number of bytes of the file after which the free space is checked again.
+const CHECK_BYTES: usize = 16 << 20;
+
+pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<Pieces, Status> {
+    let begun = Instant::now();
+    let exporting = member.clone();
+    let version = member.storage_version().unwrap_or_default();
+    let file = background::run("snapshot", move || export(&exporting))
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
+        .map_err(|error| {
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to write a database snapshot");
+            Status::internal(format!("etcdserver: failed to write the snapshot: {error}"))
+        })?;
+    let (pieces, stream) = tokio::sync::mpsc::channel(PIECES_AHEAD);
+    let metrics = metrics.clone();
+    let sending = move || match send(file, version, &pieces) {
+        Ok(()) => metrics.disk.backend_snapshot_duration.observe(begun.elapsed().as_secs_f64()),
+        Err(error) => {
+            // Ignore the error: the client may have disconnected.
+            let _ = pieces.blocking_send(Err(Status::internal(format!("failed to read the snapshot: {error}"))));
+        }
+    };
+    background::start("snapshot", sending).await.map_err(|error| Status::internal(error.to_string()))?;
+    Ok(Box::pin(turns::between(ReceiverStream::new(stream), PIECE_BYTES)))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error("the store can't be read")]
+    Store(#[from] store::Error),
+    #[error("the file can't be written")]
+    File(#[from] io::Error),
+    #[error("the database can't be written")]
+    Database(#[from] bbolt::Error),
+    #[error("the member's disk has no room for it")]
+    NoRoom,
+}
+
+/// Checks the free space while the file is written. The file is as large as the database, and without the check, the member's log
+/// and store could run out of space.
+struct Room<F> {
+    /// Returns true if the disk has room for this number of bytes without being full.
+    has_room: F,
+    unchecked_bytes: usize,
+}
+
+impl<F: Fn(u64) -> bool> Room<F> {
+    fn new(has_room: F) -> Self {
+        Self { has_room, unchecked_bytes: 0 }
+    }
+
+    /// Counts `bytes`. After at least [`CHECK_BYTES`], fails if there is no room for as many bytes again.
+    fn take(&mut self, bytes: usize) -> Result<(), ExportError> {
+        self.unchecked_bytes += bytes;
+        if self.unchecked_bytes < CHECK_BYTES {
+            return Ok(());
+        }
+        let counted = std::mem::take(&mut self.unchecked_bytes);
+        if (self.has_room)(counted as u64) { Ok(()) } else { Err(ExportError::NoRoom) }
+    }
+}
+
+/// Writes the store's buckets to a bbolt file. The file has no name, so it is deleted when the last reader closes it.
+fn export(member: &Member) -> Result<File, ExportError> {
+    let mut room = Room::new(|bytes: u64| full_disk::has_room(member.snapshot_dir(), bytes));
+    // The file will have about this size.
+    room.take(usize::try_from(member.store().size().in_use).unwrap_or_default())?;
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    let path = member.snapshot_dir().join(format!("{OUTGOING}{}-{number}.db", std::process::id()));
+    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    std::fs::remove_file(&path)?;
+    let mut database = bbolt::RowWriter::create(file)?;
+    let (mut begun, mut slices) = (0, Slices::begin());
+    let written = member.store().export(describe, |bucket, key, value| -> Result<(), ExportError> {
+        // Create empty buckets, too, because etcd's tools expect them.
+        while let Some(next) = Bucket::ALL.get(begun).filter(|next| **next <= bucket) {
+            database.begin(next.name())?;
+            begun += 1;
+        }
+        slices.part_done();
+        room.take(key.len() + value.len())?;
+        Ok(database.put(bucket.name(), key, value)?)
+    });
+    written?;
+    for bucket in &Bucket::ALL[begun..] {
+        database.begin(bucket.name())?;
+    }
+    Ok(database.finish()?.0)
+}
+
+/// Returns the rows about members in etcd's format. They are created from the membership that the store keeps for raft.
+fn describe(exported: &Exported) -> MemberRows {
+    let members = exported.membership.as_ref().map(|(_, data)| consensus::members_of(data));
+    let members = match members {
+        Some(Ok(members)) => members,
+        // Without a readable membership, there are no rows about members.
+        Some(Err(_)) | None => return MemberRows::default(),
+    };
+    let ids =
+        |learners: bool| members.iter().filter(move |member| member.is_learner == learners).map(|member| member.id);
+    let mut state = serde_json::json!({ "voters": ids(false).collect::<Vec<_>>(), "auto_leave": false });
+    let learners: Vec<u64> = ids(true).collect();
+    if !learners.is_empty() {
+        state["learners"] = learners.into();
+    }
+    let mut rows: Vec<(Bytes, Bytes)> = members
+        .iter()
+        .map(|member| {
+            let own = exported.attributes.iter().find(|(id, _)| *id == member.id).map(|(_, own)| own.clone());
+            let own = own.unwrap_or_default();
+            let mut row = serde_json::json!({ "id": member.id, "peerURLs": member.peer_urls });
+            if member.is_learner {
+                row["isLearner"] = true.into();
+            }
+            if !own.name.is_empty() {
+                row["name"] = own.name.into();
+            }
+            if !own.client_urls.is_empty() {
+                row["clientURLs"] = own.client_urls.into();
+            }
+            (Bytes::from(format!("{:x}", member.id)), Bytes::from(row.to_string()))
+        })
+        .collect();
+    rows.sort();
+    MemberRows { members: rows, conf_state: Some(Bytes::from(state.to_string())) }
+}
+
+fn send(
+    mut file: File,
+    version: String,
+    pieces: &tokio::sync::mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
+) -> io::Result<()> {
+    let (begun, total_bytes) = (Instant::now(), file.metadata()?.len());
+    let (size, storage_version) = (format_size(total_bytes), version.clone());
+    tracing::info!(total_bytes, size, storage_version, "sending database snapshot to client");
+    let mut remaining = total_bytes;
+    file.rewind()?;
+    let (mut hash, mut slices) = (Sha256::new(), Slices::begin());
+    while remaining > 0 {
+        let mut blob = vec![0; PIECE_BYTES.min(remaining as usize)];
+        file.read_exact(&mut blob)?;
+        hash.update(&blob);
+        slices.part_done();
+        remaining -= blob.len() as u64;
+        let piece = pb::SnapshotResponse {
+            header: None,
+            remaining_bytes: remaining,
+            blob: Bytes::from(blob),
+            version: version.clone(),
+        };
+        if pieces.blocking_send(Ok(piece)).is_err() {
+            tracing::warn!(remaining, "a client left before it had the whole snapshot");
+            return Ok(());
+        }
+    }
+    let digest = pb::SnapshotResponse {
+        header: None,
+        remaining_bytes: 0,
+        blob: Bytes::copy_from_slice(&hash.finalize()),
+        version,
+    };
+    // Ignore the error: a client that has disconnected has all data, but will report that the hash is missing.
+    let _ = pieces.blocking_send(Ok(digest));
+    tracing::info!(
+        total_bytes,
+        size,
+        took = ?begun.elapsed(),
+        storage_version,
+        "successfully sent database snapshot to client"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::io::Write;
+
+    use quorate_telemetry::capture;
+
+    use super::*;
+
+    #[test]
+    fn a_sent_snapshot_is_logged_as_in_etcd() {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(b"rows").unwrap();
+        let (pieces, _stream) = tokio::sync::mpsc::channel(2);
+        let lines = capture::lines(|| send(file, "3.7.0".to_owned(), &pieces).unwrap());
+        let size = r#""total-bytes":4,"size":"4 B","#;
+        assert_eq!(
+            lines[0],
+            format!(
+                r#"{{"level":"info","msg":"sending database snapshot to client",{size}"storage-version":"3.7.0"}}"#
+            )
+        );
+        let sent = format!(r#"{{"level":"info","msg":"successfully sent database snapshot to client",{size}"took":"#);
+        assert!(lines[1].starts_with(&sent), "{lines:?}");
+    }
+
+    #[test]
+    fn a_snapshot_ends_before_it_fills_the_disk() {
+        let with_free = |free_bytes: u64| Room::new(move |bytes: u64| bytes <= free_bytes);
+        assert!(with_free(0).take(1000).is_ok(), "a small file needs no check");
+        assert!(with_free(30 << 20).take(20 << 20).is_ok());
+        assert!(matches!(with_free(30 << 20).take(40 << 20), Err(ExportError::NoRoom)));
+
+        let free_bytes = Cell::new(100 << 20);
+        let mut room = Room::new(|bytes: u64| bytes <= free_bytes.get());
+        while room.take(1 << 20).is_ok() {
+            free_bytes.set(free_bytes.get() - (1 << 20));
+        }
+        assert!(free_bytes.get() > 0);
+    }
+}

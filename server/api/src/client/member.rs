@@ -1,0 +1,216 @@
+//! State and functions of the member that all client services need.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_config::Config;
+use quorate_consensus as consensus;
+use quorate_machine::threads;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::auth::{Caller, Refusal, Registry};
+use quorate_store::{self as store, Store, apply};
+use tonic::Status;
+
+use super::auth::{Authority, Credentials};
+use super::kv::long_reads::LongReads;
+use super::kv::quota::{self, Lack};
+use crate::status;
+
+/// Handle to the member, shared by the client services. Cheap to clone.
+#[derive(Clone)]
+pub struct Member(Arc<Parts>);
+
+struct Parts {
+    raft: consensus::Handle,
+    store: Store,
+    authority: Authority,
+    limits: Limits,
+    snapshot_dir: PathBuf,
+    long_reads: LongReads,
+}
+
+/// Limits for requests.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    pub max_txn_ops: usize,
+    /// Largest size of an encoded request in bytes.
+    pub max_request_bytes: usize,
+    /// Size of the database in bytes at which the NOSPACE alarm is raised; `None` for no limit.
+    pub quota_bytes: Option<u64>,
+    /// Shortest lease in seconds. Leases that a client requests with less time get this one.
+    pub min_lease_ttl_s: i64,
+    /// Reads are logged if they take longer from arrival to answer.
+    pub slow_read: Duration,
+    /// Unary calls are logged if they take longer.
+    pub slow_call: Duration,
+}
+
+impl Limits {
+    pub fn of(config: &Config) -> Self {
+        // A lease of less than one and a half election timeouts could end before a new leader has taken it over.
+        let min_lease_ttl_s = (config.election_timeout.as_secs_f64() * 1.5).ceil() as i64;
+        Self {
+            max_txn_ops: config.max_txn_ops,
+            max_request_bytes: config.max_request_bytes,
+            quota_bytes: config.quota_backend_bytes,
+            min_lease_ttl_s,
+            slow_read: config.warning_apply_duration,
+            slow_call: config.warning_unary_request_duration,
+        }
+    }
+}
+
+impl Member {
+    /// Creates the handle. Snapshots for clients are written to `snapshot_dir`.
+    pub fn new(
+        raft: consensus::Handle,
+        store: Store,
+        authority: Authority,
+        limits: Limits,
+        snapshot_dir: PathBuf,
+    ) -> Self {
+        let long_reads = LongReads::default();
+        Self(Arc::new(Parts { raft, store, authority, limits, snapshot_dir, long_reads }))
+    }
+
+    pub fn raft(&self) -> &consensus::Handle {
+        &self.0.raft
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.0.store
+    }
+
+    /// Reads the store. If a large write keeps it locked, `read` runs on another thread, so that other clients and members needn't wait.
+    pub async fn read_store<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        if self.0.store.is_free() {
+            return Ok(read(&self.0.store));
+        }
+        let store = self.0.store.clone();
+        threads::spawn_blocking(move || read(&store)).await.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    pub fn long_reads(&self) -> &LongReads {
+        &self.0.long_reads
+    }
+
+    pub fn authority(&self) -> &Authority {
+        &self.0.authority
+    }
+
+    pub fn snapshot_dir(&self) -> &Path {
+        &self.0.snapshot_dir
+    }
+
+    pub fn limits(&self) -> &Limits {
+        &self.0.limits
+    }
+
+    pub fn header(&self, revision: i64) -> pb::ResponseHeader {
+        let identity = self.0.raft.identity();
+        pb::ResponseHeader {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+            revision,
+            raft_term: self.0.raft.term(),
+        }
+    }
+
+    /// Returns the storage version of this member's snapshots. As in etcd, it is the cluster's version; `None` before the
+    /// cluster has agreed on one.
+    pub fn storage_version(&self) -> Option<String> {
+        self.0.store.cluster_version()
+    }
+
+    /// Completes the header of a reply from the store, which contains only the revision.
+    pub fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
+        let revision = header.as_ref().map(|header| header.revision).unwrap_or_default();
+        *header = Some(self.header(revision));
+    }
+
+    /// Identifies the caller of a request. The result is anonymous if authentication is disabled.
+    pub async fn identify(&self, credentials: &Credentials) -> Result<Caller, Status> {
+        self.0.authority.identify(credentials, &self.0.raft, &self.0.store).await
+    }
+
+    /// Checks whether the caller may make a request that needs no log entry. Call [`Permit::confirm`] after reading the data.
+    pub async fn permit(
+        &self,
+        credentials: &Credentials,
+        may: impl FnOnce(&Caller, &Registry) -> Result<(), Refusal>,
+    ) -> Result<Permit, Status> {
+        let caller = self.identify(credentials).await?;
+        may(&caller, &self.0.store.auth()).map_err(status::auth)?;
+        Ok(Permit { revision: caller.revision })
+    }
+
+    /// Proposes a client's request, and waits until it is applied. The caller's permission is checked at that time.
+    pub async fn propose(
+        &self,
+        credentials: &Credentials,
+        request: impl Into<Box<pb::InternalRaftRequest>>,
+    ) -> Result<apply::Response, Status> {
+        const ATTEMPTS: usize = 3;
+        let request: Box<pb::InternalRaftRequest> = request.into();
+        let mut attempt = 1;
+        loop {
+            let caller = self.identify(credentials).await?;
+            if caller.revision == 0 {
+                return self.0.raft.propose(request).await.map_err(status::raft);
+            }
+            let (username, auth_revision) = (caller.name, caller.revision);
+            let mut request = request.clone();
+            request.header = Some(pb::RequestHeader { id: 0, username, auth_revision });
+            match self.0.raft.propose(request).await {
+                // The request had no effect, because users or roles have changed. Identify the caller again.
+                Err(consensus::Error::Refused(store::Refusal::Auth(Refusal::OldRevision))) if attempt < ATTEMPTS => {
+                    attempt += 1;
+                }
+                outcome => return outcome.map_err(status::raft),
+            }
+        }
+    }
+
+    /// Refuses a request that adds `cost_bytes` if most disks are full, or if the database would reach the quota. In the second case,
+    /// it also raises the NOSPACE alarm.
+    pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
+        let size = self.0.store.size().total.max(0) as u64;
+        let quota_bytes = match quota::lack(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes) {
+            None => return Ok(()),
+            Some(Lack::Disks) => return Err(status::no_space()),
+            Some(Lack::Quota(quota_bytes)) => quota_bytes,
+        };
+        let alarm = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Activate as i32,
+            member_id: self.0.raft.identity().member_id,
+            alarm: pb::AlarmType::Nospace as i32,
+        };
+        let refusal = status::no_space();
+        quota::log_excess(size, quota_bytes, &refusal);
+        let request = Box::new(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
+        self.0.raft.propose(request).await.map_err(status::raft)?;
+        Err(refusal)
+    }
+}
+
+/// Permission to read data. It is valid until users or roles change.
+#[derive(Debug, Clone, Copy)]
+#[must_use = "call `confirm` before sending the data that was read"]
+pub struct Permit {
+    /// Auth revision at which the permission was checked; 0 if authentication is disabled.
+    revision: u64,
+}
+
+impl Permit {
+    /// Fails if users or roles have changed since the check. The data must then not be sent.
+    pub fn confirm(self, member: &Member) -> Result<(), Status> {
+        if self.revision != 0 && self.revision != member.store().auth().revision() {
+            return Err(status::auth(Refusal::OldRevision));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! The member's data for health checks, `/version` and `/debug/vars`.
+
+use quorate_proto::served::etcdserverpb as pb;
+use serde_json::json;
+
+use super::member::Member;
+use crate::admin;
+
+impl admin::Probe for Member {
+    fn damage(&self) -> Option<String> {
+        self.store().damage().found().map(|damage| format!("the store is damaged: {damage}"))
+    }
+
+    fn alarms(&self) -> Vec<admin::Alarm> {
+        let is_full = self.raft().refuses_growth() || self.raft().has_full_disk();
+        let alarms = self.store().alarms();
+        let raised = alarms.iter().filter_map(|alarm| match pb::AlarmType::try_from(alarm.alarm) {
+            Ok(pb::AlarmType::Nospace) => Some(admin::Alarm::NoSpace),
+            Ok(pb::AlarmType::Corrupt) => Some(admin::Alarm::Corrupt),
+            Ok(pb::AlarmType::None) | Err(_) => None,
+        });
+        raised.chain(is_full.then_some(admin::Alarm::NoSpace)).collect()
+    }
+
+    fn leader(&self) -> Option<u64> {
+        Some(self.raft().leader()).filter(|leader| *leader != 0)
+    }
+
+    fn is_learner(&self) -> bool {
+        self.raft().is_learner()
+    }
+
+    fn versions(&self) -> admin::Versions {
+        admin::Versions { cluster: self.store().cluster_version(), storage: self.storage_version() }
+    }
+
+    fn vars(&self) -> Vec<(&'static str, serde_json::Value)> {
+        let status = self.raft().status();
+        let raft = json!({
+            "id": format!("{:x}", self.raft().identity().member_id),
+            "term": status.term,
+            "commit": self.raft().committed(),
+            "applied": self.raft().applied(),
+            "lead": format!("{:x}", status.leader),
+        });
+        vec![("raft.status", raft)]
+    }
+
+    async fn serializable_read(&self) -> Result<(), String> {
+        one_key(self).await
+    }
+
+    async fn linearizable_read(&self) -> Result<(), String> {
+        self.raft().read_barrier().await.map_err(|error| crate::status::raft(error).message().to_owned())?;
+        one_key(self).await
+    }
+}
+
+async fn one_key(member: &Member) -> Result<(), String> {
+    let request = pb::RangeRequest { key: bytes::Bytes::from_static(b"\0"), limit: 1, ..Default::default() };
+    let read = member.read_store(move |store| store.range(&request).map(drop)).await;
+    read.map_err(|status| status.message().to_owned())?.map_err(|error| error.to_string())
+}

@@ -1,0 +1,225 @@
+//! The gRPC services of the client port, and the dispatch of requests to them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use futures::future::{BoxFuture, FutureExt as _};
+use http::{HeaderMap, Request, Response};
+use hyper::body::Incoming;
+use opentelemetry::context::FutureExt as _;
+use quorate_jobs::Lessor;
+use quorate_proto::health::health_server::HealthServer;
+use quorate_proto::served::etcdserverpb::auth_server::AuthServer;
+use quorate_proto::served::etcdserverpb::cluster_server::ClusterServer;
+use quorate_proto::served::etcdserverpb::kv_server::KvServer;
+use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
+use quorate_proto::served::etcdserverpb::maintenance_server::MaintenanceServer;
+use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
+use quorate_proto::served::v3electionpb::election_server::ElectionServer;
+use quorate_proto::served::v3lockpb::lock_server::LockServer;
+use quorate_telemetry::metrics::Metrics;
+use quorate_telemetry::traces::{Call, Traces};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codec::CompressionEncoding;
+use tower::Service;
+
+use super::counted::Counted;
+use super::kv::reads::Reads;
+use super::kv::{self, large};
+use super::member::Member;
+use super::{auth, cluster, concurrency, health, lease, maintenance, unreadable, watch};
+use crate::kind::is_grpc;
+use crate::{admin, status, timeout};
+
+/// Allowance on top of `--max-request-bytes`; etcd's value. Larger messages are refused before they are decoded.
+const OVERHEAD_BYTES: usize = 512 << 10;
+
+pub struct Parts {
+    pub member: Member,
+    pub lessor: Lessor,
+    pub watch: watch::Service,
+    pub metrics: Arc<Metrics>,
+    pub traces: Option<Traces>,
+    /// Whether the feature gate `StopGRPCServiceOnDefrag` is on.
+    pub rests_on_defrag: bool,
+}
+
+/// Services of the client port. gRPC requests are dispatched by the service name in their path, and other requests go to the
+/// HTTP router. Cheap to clone.
+#[derive(Clone)]
+pub struct Services {
+    member: Member,
+    metrics: Arc<Metrics>,
+    traces: Option<Traces>,
+    kv: KvServer<kv::Service>,
+    watch: WatchServer<watch::Service>,
+    lease: LeaseServer<lease::Service>,
+    cluster: ClusterServer<cluster::Service>,
+    maintenance: MaintenanceServer<maintenance::Service>,
+    auth: AuthServer<auth::Service>,
+    lock: LockServer<concurrency::LockService>,
+    election: ElectionServer<concurrency::ElectionService>,
+    health: HealthServer<health::Service>,
+    /// Router for all requests that aren't gRPC. `None` if there are separate listeners for HTTP.
+    http: Option<Router>,
+}
+
+/// Creates the services without an HTTP router. [`Services::with_http`] adds one.
+pub fn services(parts: Parts) -> Services {
+    let Parts { member, lessor, watch, metrics, traces, rests_on_defrag } = parts;
+    let reads = Reads::new(metrics.clone(), member.limits().slow_read);
+    let serving = health::Serving::default();
+    let limit = message_limit_bytes(&member);
+    macro_rules! bounded {
+        ($server:ident, $service:expr) => {
+            $server::new($service)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .max_decoding_message_size(limit)
+                .max_encoding_message_size(i32::MAX as usize)
+        };
+    }
+    let inner = Arc::new(concurrency::Inner {
+        kv: kv::Service::new(member.clone(), reads.clone()),
+        lease: lease::Service::new(member.clone(), lessor.clone()),
+        watch: watch.clone(),
+    });
+    Services {
+        metrics: metrics.clone(),
+        traces,
+        kv: bounded!(KvServer, kv::Service::new(member.clone(), reads)),
+        watch: bounded!(WatchServer, watch),
+        lease: bounded!(LeaseServer, lease::Service::new(member.clone(), lessor)),
+        cluster: bounded!(ClusterServer, cluster::Service::new(member.clone())),
+        maintenance: bounded!(
+            MaintenanceServer,
+            maintenance::Service::new(member.clone(), rests_on_defrag.then(|| serving.clone()), metrics)
+        ),
+        auth: bounded!(AuthServer, auth::Service::new(member.clone())),
+        lock: bounded!(LockServer, concurrency::LockService::new(inner.clone())),
+        election: bounded!(ElectionServer, concurrency::ElectionService::new(inner)),
+        health: bounded!(HealthServer, health::Service::new(serving)),
+        member,
+        http: None,
+    }
+}
+
+fn message_limit_bytes(member: &Member) -> usize {
+    member.limits().max_request_bytes.saturating_add(OVERHEAD_BYTES)
+}
+
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+impl Services {
+    pub fn with_http(self, http: Router) -> Self {
+        Self { http: Some(http), ..self }
+    }
+
+    /// Returns the size in bytes of the largest message that is decoded.
+    pub fn message_limit_bytes(&self) -> usize {
+        message_limit_bytes(&self.member)
+    }
+
+    /// Returns true if callers are identified by their client certificates.
+    pub fn takes_certificates(&self) -> bool {
+        self.member.authority().takes_certificates(self.member.store())
+    }
+
+    pub fn serve(&self, request: Request<Incoming>) -> Answer {
+        if is_grpc(&request) { self.call(request) } else { self.plain(request) }
+    }
+
+    /// Dispatches a gRPC request, which may come from the network or from within this process.
+    pub fn call<B>(&self, request: Request<B>) -> Answer
+    where
+        B: http_body::Body<Error: Into<tower::BoxError> + Send> + Send + 'static,
+    {
+        let is_inside = request.extensions().get::<large::Inside>().is_some();
+        let path = request.uri().path();
+        let rpc = self.metrics.rpcs.get(path);
+        // Create no span for an unknown method, because clients could invent any number of names.
+        let span = self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.call(path, request.headers()));
+        let context = span.as_ref().map(Call::context);
+        let counted = Counted::start(rpc, self.member.limits().slow_call, span);
+        let admitted = in_time(request.headers())
+            .and_then(|()| self.count_version(request.headers(), rpc.is_some_and(|rpc| rpc.streams)));
+        if let Err(refused) = admitted.and_then(|()| self.admit(path, request.headers())) {
+            counted.handled(refused.code());
+            return Box::pin(std::future::ready(Ok(refused.into_http())));
+        }
+        let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
+        let answer = match service {
+            Some("etcdserverpb.KV") => self.kv.clone().call(request),
+            Some("etcdserverpb.Watch") => self.watch.clone().call(request),
+            Some("etcdserverpb.Lease") => self.lease.clone().call(request),
+            Some("etcdserverpb.Cluster") => self.cluster.clone().call(request),
+            Some("etcdserverpb.Maintenance") => self.maintenance.clone().call(request),
+            Some("etcdserverpb.Auth") => self.auth.clone().call(request),
+            Some("v3lockpb.Lock") => self.lock.clone().call(request),
+            Some("v3electionpb.Election") => self.election.clone().call(request),
+            Some("grpc.health.v1.Health") => self.health.clone().call(request),
+            _ => {
+                let refused = Status::unimplemented(format!("unknown service {}", service.unwrap_or_default()));
+                return Box::pin(std::future::ready(Ok(refused.into_http())));
+            }
+        };
+        let answer = match context {
+            Some(context) => answer.with_context(context).boxed(),
+            None => answer,
+        };
+        Box::pin(async move {
+            let response = unreadable::response(answer.await?);
+            Ok(counted.answered(if is_inside { response } else { large::unfold(response) }))
+        })
+    }
+
+    fn count_version(&self, headers: &HeaderMap, streams: bool) -> Result<(), Status> {
+        let version = match headers.get("client-api-version").map(|version| std::str::from_utf8(version.as_bytes())) {
+            Some(Ok(version)) => Some(version),
+            Some(Err(_)) => return Err(Status::invalid_argument("etcdserver: invalid client api version")),
+            None => None,
+        };
+        self.metrics.server.client_versions.count(version, streams);
+        Ok(())
+    }
+
+    /// Checks the conditions that apply to all methods.
+    fn admit(&self, path: &str, headers: &HeaderMap) -> Result<(), Status> {
+        let raft = self.member.raft();
+        if headers.get("hasleader").is_some_and(|value| value == "true") && raft.leader() == 0 {
+            return Err(status::no_leader());
+        }
+        if raft.is_learner() && !open_to_learners(path) {
+            return Err(status::not_for_learner());
+        }
+        Ok(())
+    }
+
+    fn plain(&self, request: Request<Incoming>) -> Answer {
+        let Some(http) = self.http.clone() else {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = http::StatusCode::NOT_FOUND;
+            return Box::pin(std::future::ready(Ok(response)));
+        };
+        admin::serve(http, request)
+    }
+}
+
+/// Fails if the client's timeout is zero or malformed. Other timeouts need no attention: the client ends the stream when it
+/// stops waiting.
+fn in_time(headers: &HeaderMap) -> Result<(), Status> {
+    let Some(given) = headers.get(timeout::HEADER) else { return Ok(()) };
+    match timeout::parse(given) {
+        Some(Duration::ZERO) => Err(Status::deadline_exceeded("context deadline exceeded")),
+        Some(_) => Ok(()),
+        None => Err(Status::internal(format!("malformed grpc-timeout: {given:?}"))),
+    }
+}
+
+/// Returns true if learners serve this method: their own status, snapshots, and ranges. `range` then refuses ranges that aren't
+/// serializable.
+fn open_to_learners(path: &str) -> bool {
+    matches!(path, "/etcdserverpb.Maintenance/Status" | "/etcdserverpb.Maintenance/Snapshot" | "/etcdserverpb.KV/Range")
+}

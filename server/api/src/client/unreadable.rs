@@ -1,0 +1,43 @@
+//! Errors for requests that can't be decoded. They are converted from tonic's codes and texts to etcd's, which clients expect.
+
+use http::Response;
+use quorate_proto::go_status::too_large;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::status::{Invalid, invalid};
+
+/// Converts the response to a call that was refused immediately. Its status is in the headers.
+pub fn response(response: Response<Body>) -> Response<Body> {
+    let refused = Status::from_header_map(response.headers());
+    // For a truncated message, etcd's gRPC library returns the decoder's error with the code `Unknown`.
+    match refused.and_then(|status| as_etcd(&status, Code::Unknown)) {
+        Some(status) => status.into_http(),
+        None => response,
+    }
+}
+
+/// Converts the error that ends a stream because the next request can't be decoded.
+pub fn request(status: Status) -> Status {
+    as_etcd(&status, Code::Internal).unwrap_or(status)
+}
+
+/// Returns etcd's status for a decoding error, or `None` for any other status. `too_short` is the code for a truncated message.
+fn as_etcd(status: &Status, too_short: Code) -> Option<Status> {
+    let text = status.message();
+    if text == "Unexpected EOF decoding stream." {
+        return Some(Status::new(too_short, "unexpected EOF"));
+    }
+    // The transactions are nested too deeply for the decoder. etcd can decode them, but refuses them because of the number of
+    // operations.
+    if text.ends_with("recursion limit reached") && text.contains("TxnRequest") {
+        return Some(invalid(Invalid::TooManyOps));
+    }
+    if let Some(rest) = text.strip_prefix("Error decompressing: size limit, of ")
+        && let Some((limit, _)) = rest.split_once(' ')
+    {
+        let text = format!("grpc: received message after decompression larger than max {limit}");
+        return Some(Status::resource_exhausted(text));
+    }
+    too_large(status)
+}

@@ -1,0 +1,92 @@
+//! gRPC codec for messages whose type is known only at run time.
+
+use bytes::{Buf, Bytes};
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, MessageDescriptor};
+use tonic::Status;
+use tonic::codec::{DecodeBuf, EncodeBuf};
+
+use crate::client::Large;
+
+/// Reply that is still encoded.
+#[derive(Clone)]
+pub struct Encoded {
+    kind: MessageDescriptor,
+    message: Message,
+}
+
+#[derive(Clone)]
+enum Message {
+    Whole(Bytes),
+    Large(Large),
+}
+
+impl Encoded {
+    #[cfg(test)]
+    pub fn new(kind: MessageDescriptor, message: Bytes) -> Self {
+        Self { kind, message: Message::Whole(message) }
+    }
+
+    /// Replaces the message with `large`, if present. The services in this process return a large reply beside an empty
+    /// message.
+    pub fn or(self, large: Option<Large>) -> Self {
+        Self { message: large.map_or(self.message, Message::Large), ..self }
+    }
+
+    pub fn bytes(&self) -> usize {
+        match &self.message {
+            Message::Whole(message) => message.len(),
+            Message::Large(message) => message.bytes(),
+        }
+    }
+
+    /// Decodes the message. Its `bytes` fields share memory with the encoded form.
+    pub fn decode(self) -> Result<DynamicMessage, Status> {
+        let decoded = match self.message {
+            Message::Whole(message) => DynamicMessage::decode(self.kind, message),
+            Message::Large(message) => DynamicMessage::decode(self.kind, message.read()),
+        };
+        decoded.map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+/// Client-side codec for a method that returns messages of this type.
+pub struct Codec(pub MessageDescriptor);
+
+pub struct Encoder;
+
+pub struct Decoder(MessageDescriptor);
+
+impl tonic::codec::Codec for Codec {
+    type Encode = DynamicMessage;
+    type Decode = Encoded;
+    type Encoder = Encoder;
+    type Decoder = Decoder;
+
+    fn encoder(&mut self) -> Encoder {
+        Encoder
+    }
+
+    fn decoder(&mut self) -> Decoder {
+        Decoder(self.0.clone())
+    }
+}
+
+impl tonic::codec::Encoder for Encoder {
+    type Item = DynamicMessage;
+    type Error = Status;
+
+    fn encode(&mut self, message: DynamicMessage, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message.encode(to).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl tonic::codec::Decoder for Decoder {
+    type Item = Encoded;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Encoded>, Status> {
+        let message = Message::Whole(from.copy_to_bytes(from.remaining()));
+        Ok(Some(Encoded { kind: self.0.clone(), message }))
+    }
+}

@@ -1,0 +1,256 @@
+//! Calls over a WebSocket. The client's messages are the JSON body of the call, and each line of the response is one message.
+//! In a browser, this is the only way to stream requests.
+//!
+//! etcd serves WebSockets with grpc-websocket-proxy. A token can be passed in the same ways as there, because browsers can't
+//! set headers for a WebSocket.
+
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::stream::{SplitSink, SplitStream};
+use futures::{Sink, SinkExt, StreamExt};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
+use tokio_util::sync::CancellationToken;
+
+use super::call::AnswerBody;
+use super::objects::Chunks;
+use super::reply;
+use super::service::Gateway;
+use crate::admin;
+
+/// Name of the cookie that contains the token.
+const TOKEN_COOKIE: &str = "token";
+/// Word before the token in `Sec-WebSocket-Protocol`.
+const BEARER: &str = "Bearer";
+/// Version of the WebSocket protocol. There is no other.
+const VERSION: &str = "13";
+/// Number of received messages that can wait for the call to read them. The server reads no further messages until there is
+/// space.
+const WAITING_MESSAGES: usize = 1;
+/// Time that a client gets to read the last message when the server stops.
+const CLOSING: Duration = Duration::from_secs(1);
+
+type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+pub fn is_asked_for(headers: &HeaderMap) -> bool {
+    names(headers, header::CONNECTION, "upgrade") && names(headers, header::UPGRADE, "websocket")
+}
+
+/// Returns true if a header with a list of words contains `word`.
+fn names(headers: &HeaderMap, name: header::HeaderName, word: &str) -> bool {
+    let lists = headers.get_all(name);
+    lists
+        .iter()
+        .filter_map(|list| list.to_str().ok())
+        .any(|list| list.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(word)))
+}
+
+/// Accepts the upgrade to a WebSocket. The call is served after the upgrade.
+pub fn accept(gateway: Gateway, mut request: Request) -> Response {
+    if request.method() != Method::GET {
+        return refuse(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    }
+    let headers = request.headers();
+    let is_current = headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|version| version == VERSION);
+    let (Some(key), true) = (headers.get(header::SEC_WEBSOCKET_KEY), is_current) else {
+        return refuse(StatusCode::BAD_REQUEST, "Bad Request");
+    };
+    let mut answer = HeaderMap::new();
+    if let Ok(accepted) = HeaderValue::try_from(derive_accept_key(key.as_bytes())) {
+        answer.insert(header::SEC_WEBSOCKET_ACCEPT, accepted);
+    }
+    answer.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    answer.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    if protocol(headers).is_some_and(|protocol| protocol.starts_with(BEARER)) {
+        answer.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+    }
+    let upgrade = hyper::upgrade::on(&mut request);
+    let (request, _) = request.into_parts();
+    let tasks = gateway.upgraded().clone();
+    tasks.spawn(async move {
+        if let Err(error) = serve(gateway, upgrade, &request).await {
+            tracing::debug!(error = &error as &dyn std::error::Error, "a WebSocket ended with an error");
+        }
+    });
+    let mut response = Response::new(axum::body::Body::empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    *response.headers_mut() = answer;
+    response
+}
+
+fn refuse(code: StatusCode, text: &str) -> Response {
+    let mut response = admin::plain_error(code, text);
+    response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static(VERSION));
+    response
+}
+
+fn protocol(headers: &HeaderMap) -> Option<&str> {
+    headers.get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|protocol| protocol.to_str().ok())
+}
+
+/// Returns the token from the cookie, or from `Sec-WebSocket-Protocol`, which then has the form `Bearer, TOKEN`.
+pub fn token(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
+    let mut pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    let cookie = pairs.find(|(name, _)| *name == TOKEN_COOKIE).map(|(_, value)| value);
+    cookie.or_else(|| Some(protocol(headers)?.split_once("Bearer,")?.1.trim_matches(' ')))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("failed to upgrade the connection to a WebSocket")]
+    Upgrade(#[from] hyper::Error),
+    #[error("failed to send or receive a message")]
+    Message(#[from] tungstenite::Error),
+}
+
+/// Serves the call until it has ended, the client has disconnected, or the server stops.
+async fn serve(gateway: Gateway, upgrade: OnUpgrade, request: &Parts) -> Result<(), Error> {
+    let stream = TokioIo::new(upgrade.await?);
+    let limit = Some(gateway.object_limit_bytes());
+    let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
+    let (mut outgoing, incoming) = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await.split();
+
+    let mut headers = HeaderMap::new();
+    if let Some(token) =
+        token(&request.headers).and_then(|token| HeaderValue::try_from(format!("{BEARER} {token}")).ok())
+    {
+        headers.insert(header::AUTHORIZATION, token);
+    }
+    let (messages, body) = mpsc::channel(WAITING_MESSAGES);
+    let body: Chunks = Box::pin(ReceiverStream::new(body).map(Ok));
+    let call = async {
+        // The upgrade request is a GET, but calls are always a POST.
+        match gateway.answer(&Method::POST, request.uri.path(), &headers, body).await {
+            Ok(answer) => send(&mut outgoing, answer.body).await,
+            Err(status) => outgoing.send(text(reply::failure(&status))).await,
+        }
+    };
+    let why = tokio::select! {
+        sent = call => {
+            sent?;
+            CloseCode::Normal
+        }
+        received = receive(incoming, messages) => match received {
+            Ok(()) => return Ok(()),
+            Err(error) => fault(&error).ok_or(error)?,
+        },
+        () = gateway.stop().cancelled() => CloseCode::Away,
+    };
+    close(&mut outgoing, why, gateway.stop()).await
+}
+
+/// Sends the last message. A client that doesn't read it can't keep the server from stopping.
+async fn close(
+    outgoing: &mut (impl Sink<Message, Error = tungstenite::Error> + Unpin),
+    why: CloseCode,
+    stop: &CancellationToken,
+) -> Result<(), Error> {
+    let too_late = async {
+        stop.cancelled().await;
+        tokio::time::sleep(CLOSING).await;
+    };
+    tokio::select! {
+        sent = outgoing.send(Message::Close(Some(CloseFrame { code: why, reason: Utf8Bytes::default() }))) => Ok(sent?),
+        () = too_late => Ok(()),
+    }
+}
+
+/// Returns the close code for a client that has violated the protocol, or `None` if the connection has failed.
+fn fault(error: &tungstenite::Error) -> Option<CloseCode> {
+    match error {
+        tungstenite::Error::Protocol(_) => Some(CloseCode::Protocol),
+        tungstenite::Error::Capacity(_) => Some(CloseCode::Size),
+        tungstenite::Error::Utf8(_) => Some(CloseCode::Invalid),
+        _ => None,
+    }
+}
+
+/// Passes the client's messages to the call until the client disconnects. Reading continues after the call has stopped
+/// accepting messages, because this is how a disconnect is detected.
+async fn receive(mut incoming: SplitStream<Socket>, to: mpsc::Sender<Bytes>) -> Result<(), tungstenite::Error> {
+    while let Some(message) = incoming.next().await {
+        match message? {
+            Message::Text(text) => drop(to.send(text.into()).await),
+            Message::Binary(bytes) => drop(to.send(bytes).await),
+            Message::Close(_) => break,
+            Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => {}
+        }
+    }
+    Ok(())
+}
+
+async fn send(outgoing: &mut SplitSink<Socket, Message>, body: AnswerBody) -> Result<(), tungstenite::Error> {
+    match body {
+        AnswerBody::Message(message) => {
+            let message = message.whole().await.unwrap_or_else(|status| reply::failure(&status));
+            outgoing.send(text(message)).await
+        }
+        AnswerBody::Lines(mut lines) => {
+            while let Some(line) = lines.next().await {
+                outgoing.send(text(line.text.slice(..line.text.len() - 1))).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Returns a text message. Bytes that aren't UTF-8 become a binary message.
+fn text(json: Bytes) -> Message {
+    match Utf8Bytes::try_from(json.clone()) {
+        Ok(text) => Message::Text(text),
+        Err(_) => Message::Binary(json),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(pairs: &[(header::HeaderName, &str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect()
+    }
+
+    #[tokio::test]
+    async fn a_client_that_reads_nothing_does_not_keep_the_server_from_stopping() {
+        let (server, _client) = tokio::io::duplex(1);
+        let mut socket = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let closed = tokio::time::timeout(30 * CLOSING, close(&mut socket, CloseCode::Away, &stop)).await;
+        assert!(closed.unwrap().is_ok());
+    }
+
+    #[test]
+    fn an_upgrade_is_asked_for_by_two_headers() {
+        let asked = headers(&[(header::CONNECTION, "keep-alive, Upgrade"), (header::UPGRADE, "WebSocket")]);
+        assert!(is_asked_for(&asked));
+        assert!(!is_asked_for(&headers(&[(header::UPGRADE, "websocket")])));
+        assert!(!is_asked_for(&headers(&[(header::CONNECTION, "upgrade"), (header::UPGRADE, "h2c")])));
+    }
+
+    #[test]
+    fn a_token_comes_as_a_protocol_or_as_a_cookie() {
+        for (given, expected) in [
+            (vec![(header::SEC_WEBSOCKET_PROTOCOL, "Bearer, t.1")], Some("t.1")),
+            (vec![(header::SEC_WEBSOCKET_PROTOCOL, "Bearer,t.1")], Some("t.1")),
+            (vec![(header::SEC_WEBSOCKET_PROTOCOL, "chat")], None),
+            (vec![(header::COOKIE, "a=b; token=t.2"), (header::SEC_WEBSOCKET_PROTOCOL, "Bearer, t.1")], Some("t.2")),
+            (vec![], None),
+        ] {
+            assert_eq!(token(&headers(&given)), expected, "{given:?}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Delayed close of connections whose clients are still sending.
+//!
+//! If a socket is closed while it has unread bytes, the kernel resets the connection, and the client may lose an answer that it
+//! hasn't read yet. The server therefore first closes only its sending direction. It then reads and discards input until the
+//! client closes the connection, too, or a time limit has passed.
+
+use std::future::Future;
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+
+/// Time that a client gets to read the answer and close the connection.
+const MOST_TIME: Duration = Duration::from_millis(500);
+/// Size of the buffer for discarded input.
+const PIECE_BYTES: usize = 8 << 10;
+
+/// Connection whose shutdown waits until the client has closed its side.
+pub(crate) struct Lingering<S> {
+    stream: S,
+    /// Time limit for the client, set when the sending direction is closed.
+    time_left: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> Lingering<S> {
+    pub(crate) fn new(stream: S) -> Self {
+        Self { stream, time_left: None }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, time_left } = &mut *self;
+        let time_left = match time_left {
+            Some(time_left) => time_left,
+            None => {
+                ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
+                time_left.insert(Box::pin(tokio::time::sleep(MOST_TIME)))
+            }
+        };
+        while time_left.as_mut().poll(cx).is_pending() {
+            let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
+            let mut piece = ReadBuf::uninit(&mut piece);
+            match ready!(Pin::new(&mut *stream).poll_read(cx, &mut piece)) {
+                Ok(()) if !piece.filled().is_empty() => {}
+                // The client has closed the connection, or the connection has failed.
+                Ok(()) | Err(_) => break,
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_still_sends_gets_the_answer() {
+        let (client, server) = tokio::io::duplex(1 << 10);
+        let (mut reader, mut writer) = tokio::io::split(client);
+        let answered = async move {
+            let mut server = Lingering::new(server);
+            server.write_all(b"enough").await.unwrap();
+            server.shutdown().await.unwrap();
+        };
+        let sent = async move {
+            writer.write_all(&[0; 64 << 10]).await.unwrap();
+            writer.shutdown().await.unwrap();
+        };
+        let mut answer = String::new();
+        let (_, (), ()) = tokio::join!(reader.read_to_string(&mut answer), answered, sent);
+        assert_eq!(answer, "enough");
+    }
+
+    #[tokio::test]
+    async fn a_client_that_never_closes_is_left() {
+        let (_client, server) = tokio::io::duplex(1 << 10);
+        Lingering::new(server).shutdown().await.unwrap();
+    }
+}

@@ -1,0 +1,392 @@
+//! Listeners and their connections. HTTP/1.1 and HTTP/2 share a port and are distinguished by the first bytes.
+
+pub(crate) mod linger;
+pub(crate) mod names;
+pub(crate) mod opening;
+pub(crate) mod secured;
+pub(crate) mod socket;
+pub(crate) mod unread;
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use http::{Extensions, Request, Response};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use linger::Lingering;
+use opening::Opening;
+use quorate_config::Url;
+use quorate_telemetry::traffic::{Meter, Metered};
+pub use secured::{Endpoint, Secured};
+use socket::{Incoming, Io, Socket, is_tls};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
+
+/// Settings for the connections of a listener.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Largest number of concurrent HTTP/2 streams on a connection.
+    pub max_concurrent_streams: u32,
+    /// Idle time after which the server sends an HTTP/2 ping; `None` disables pings.
+    pub keepalive_interval: Option<Duration>,
+    /// Time to wait for the answer to a ping before the connection is closed.
+    pub keepalive_timeout: Duration,
+    pub reuse_port: bool,
+    /// Time that running calls get to finish when the server stops.
+    pub drain: Duration,
+}
+
+/// Largest total size of a request's headers over HTTP/2; etcd's value. Most clients themselves refuse a call with larger
+/// headers.
+const HEADER_LIST_BYTES: u32 = 16 << 20;
+/// Size limit of the HTTP/1.1 buffers. They must hold a request's headers: 1 MiB as in etcd, and a margin.
+const HTTP1_BUFFER_BYTES: usize = 5 << 18;
+/// Time limit for the headers of a connection's first request, or for the start of HTTP/2. It is the limit of gRPC in Go.
+const OPENING_TIME: Duration = Duration::from_secs(120);
+/// HTTP/2 flow-control windows. With small windows, a client would have to pause while it sends a large value.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Largest number of calls on a connection that were cancelled before the server accepted them. It is larger than the number of
+/// calls that the server reads at once, so only a flood exceeds it. The server then closes the connection, which ends every
+/// watch on it.
+const CANCELLED_UNSEEN: usize = 50_000;
+/// Largest number of stream resets that a client may cause during a connection's life by sending frames for finished calls. The
+/// resets stay in memory until the client reads them.
+const ANSWERED_BY_RESET: usize = 10_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot listen on {url}: another process uses the port")]
+    InUse { url: String, source: io::Error },
+    #[error("cannot listen on {url}")]
+    Bind { url: String, source: io::Error },
+    #[error("cannot resolve the host of {url}")]
+    Resolve { url: String, source: io::Error },
+    #[error("cannot listen on {0}: no certificate is configured for it")]
+    NoCertificate(String),
+}
+
+/// Answers requests. Gets the meter of their connection too.
+pub trait Service<M>:
+    Fn(Request<hyper::body::Incoming>, &M) -> BoxFuture<'static, Result<Response<Body>, Infallible>>
+    + Clone
+    + Send
+    + Sync
+    + 'static
+{
+}
+
+impl<M, S> Service<M> for S where
+    S: Fn(Request<hyper::body::Incoming>, &M) -> BoxFuture<'static, Result<Response<Body>, Infallible>>
+        + Clone
+        + Send
+        + Sync
+        + 'static
+{
+}
+
+/// Bound socket. It accepts no connections before [`Listener::serve`] is called.
+pub struct Listener {
+    socket: Socket,
+    /// TLS settings; `None` if clients connect in plain text.
+    secured: Option<Secured>,
+    /// Whether clients may also connect in plain text. True if the address is configured with both schemes.
+    also_plain: bool,
+    options: Options,
+}
+
+impl Listener {
+    /// Binds every address once. An address that is configured with and without TLS serves both on one socket.
+    pub async fn bind_all(urls: &[Url], secured: Option<&Secured>, options: &Options) -> Result<Vec<Self>, Error> {
+        let mut listeners = Vec::with_capacity(urls.len());
+        // Wildcards come last, so that the others get their addresses.
+        let mut urls: Vec<&Url> = urls.iter().collect();
+        urls.sort_by_key(|url| url.is_wildcard());
+        for (place, url) in urls.iter().enumerate() {
+            if urls[..place].iter().any(|other| share_socket(other, url)) {
+                continue;
+            }
+            let others = urls[place + 1..].iter().filter(|other| share_socket(other, url));
+            let schemes: Vec<bool> = others.chain([url]).map(|url| url.is_tls()).collect();
+            let (is_tls, also_plain) = (schemes.contains(&true), schemes.contains(&true) && schemes.contains(&false));
+            let secured = match (is_tls, secured) {
+                (true, None) => return Err(Error::NoCertificate(url.to_string())),
+                (true, secured) => secured.cloned(),
+                (false, _) => None,
+            };
+            let socket = Socket::bind(url, options.reuse_port).await?;
+            listeners.push(Self { socket, secured, also_plain, options: options.clone() });
+        }
+        Ok(listeners)
+    }
+
+    /// Accepts connections until `stop` is cancelled. Open connections may then finish their requests, but are closed after
+    /// [`Options::drain`]. `meter` creates a meter for each connection, which `service` receives with every request.
+    pub async fn serve<S, M>(
+        self,
+        service: S,
+        connections: Arc<Semaphore>,
+        meter: impl Fn() -> Arc<M>,
+        stop: CancellationToken,
+    ) where
+        M: Meter + 'static,
+        S: Service<M>,
+    {
+        let open = self.accept(service, connections, meter, stop).await;
+        let Self { socket, options, .. } = self;
+        drop(socket);
+        open.end(options.drain).await;
+    }
+
+    /// Serves as [`Listener::serve`] does, but keeps the socket for another service.
+    pub async fn serve_for_now<S, M>(
+        &self,
+        service: S,
+        connections: Arc<Semaphore>,
+        meter: impl Fn() -> Arc<M>,
+        stop: CancellationToken,
+    ) where
+        M: Meter + 'static,
+        S: Service<M>,
+    {
+        self.accept(service, connections, meter, stop).await.end(self.options.drain).await;
+    }
+
+    /// Accepts connections until `stop` is cancelled. Returns those that are still open.
+    async fn accept<S, M>(
+        &self,
+        service: S,
+        connections: Arc<Semaphore>,
+        meter: impl Fn() -> Arc<M>,
+        stop: CancellationToken,
+    ) -> Open
+    where
+        M: Meter + 'static,
+        S: Service<M>,
+    {
+        let tasks = TaskTracker::new();
+        let cut = CancellationToken::new();
+        loop {
+            let place = stop.run_until_cancelled(connections.clone().acquire_owned());
+            let Some(Ok(place)) = place.await else { break };
+            let (stream, remote) = tokio::select! {
+                accepted = self.socket.accept() => match accepted {
+                    Ok(accepted) => accepted,
+                    Err(error) => {
+                        // The process has no free file descriptor, or the client has already disconnected. Pause and continue.
+                        tracing::warn!(%error, "failed to accept a connection");
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                        continue;
+                    }
+                },
+                () = stop.cancelled() => break,
+            };
+            let server =
+                Server { options: self.options.clone(), service: service.clone(), meter: meter(), stop: stop.clone() };
+            let secured = self.secured.clone();
+            let also_plain = self.also_plain;
+            let cut = cut.clone();
+            tasks.spawn(async move {
+                let connection = async {
+                    match (stream, secured) {
+                        (Incoming::Tcp(stream), None) => server.serve(stream, Extensions::new()).await,
+                        (Incoming::Tcp(stream), Some(_)) if also_plain && !is_tls(&stream).await => {
+                            server.serve(stream, Extensions::new()).await;
+                        }
+                        (stream, Some(secured)) => {
+                            if let Some((stream, extensions)) = secured.accept(stream, remote).await {
+                                server.serve(stream, extensions).await;
+                            }
+                        }
+                        (Incoming::Unix(stream), None) => {
+                            server.serve(Box::new(stream) as Box<dyn Io>, Extensions::new()).await;
+                        }
+                    }
+                };
+                tokio::select! {
+                    () = connection => {}
+                    () = cut.cancelled() => {}
+                }
+                drop(place);
+            });
+        }
+        Open { tasks, cut }
+    }
+}
+
+/// Returns whether one TCP socket serves both URLs.
+pub(crate) fn share_socket(one: &Url, other: &Url) -> bool {
+    let are_same_wildcard = one.is_wildcard() && other.is_wildcard() && one.port() == other.port();
+    // The path of a Unix socket may look like a host with its port.
+    !one.is_socket() && !other.is_socket() && (one.address() == other.address() || are_same_wildcard)
+}
+
+/// The open connections of a listener that accepts no more.
+struct Open {
+    tasks: TaskTracker,
+    /// Closes the connections.
+    cut: CancellationToken,
+}
+
+impl Open {
+    /// Waits until the connections have ended. Closes those that remain after `drain`.
+    async fn end(self, drain: Duration) {
+        let Self { tasks, cut } = self;
+        tasks.close();
+        if tokio::time::timeout(drain, tasks.wait()).await.is_err() {
+            cut.cancel();
+            tasks.wait().await;
+        }
+    }
+}
+
+/// Serves a connection in plain text until it ends. For simulations, whose connections come from no [`Listener`].
+pub async fn serve_connection<S, M>(stream: impl Io, options: Options, service: S, meter: Arc<M>)
+where
+    M: Meter + 'static,
+    S: Service<M>,
+{
+    Server { options, service, meter, stop: CancellationToken::new() }.serve(stream, Extensions::new()).await;
+}
+
+/// Everything that is needed to serve one connection.
+struct Server<S, M> {
+    options: Options,
+    service: S,
+    meter: Arc<M>,
+    stop: CancellationToken,
+}
+
+impl<S, M> Server<S, M>
+where
+    M: Meter + 'static,
+    S: Service<M>,
+{
+    /// Serves the connection until it ends. Each request gets the extensions. After `stop` is cancelled, running requests may finish.
+    async fn serve(self, stream: impl Io, extensions: Extensions) {
+        let Self { options, service, meter, stop } = self;
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        // Write header names in Go's title case, because scripts match on them.
+        builder
+            .http1()
+            // This limit would also end idle connections. `Opening` has one for the first request.
+            .header_read_timeout(None)
+            .max_buf_size(HTTP1_BUFFER_BYTES)
+            .title_case_headers(true);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(options.max_concurrent_streams)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_header_list_size(HEADER_LIST_BYTES)
+            .max_pending_accept_reset_streams(CANCELLED_UNSEEN)
+            .max_local_error_reset_streams(ANSWERED_BY_RESET)
+            .keep_alive_interval(options.keepalive_interval)
+            .keep_alive_timeout(options.keepalive_timeout);
+        let io = TokioIo::new(Metered::new(Lingering::new(Opening::new(stream, OPENING_TIME)), meter.clone()));
+        let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
+            request.extensions_mut().extend(extensions.clone());
+            service(request, &meter)
+        });
+        let connection = builder.serve_connection_with_upgrades(io, service);
+        tokio::pin!(connection);
+        let ended = tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = stop.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = ended {
+            tracing::debug!(error = &*error, "a connection ended with an error");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body::Frame;
+    use http_body_util::BodyExt;
+    use hyper::client::conn::http2;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use quorate_config::Url;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::{Listener, share_socket};
+    use crate::testing::{DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, frames, options, release, request};
+
+    /// Without the right order, the first address would take the port of the second one.
+    #[tokio::test]
+    async fn all_addresses_of_ipv4_can_be_listed_beside_one_of_ipv6() {
+        let Ok(free) = TcpListener::bind("[::1]:0").await else { return };
+        let port = free.local_addr().unwrap().port();
+        drop(free);
+        let urls = [format!("http://0.0.0.0:{port}"), format!("http://[::1]:{port}")];
+        let urls = urls.map(|url| Url::parse(&url).unwrap());
+        assert_eq!(Listener::bind_all(&urls, None, &options()).await.unwrap().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_watch_continues_when_a_thousand_calls_on_its_connection_are_cancelled() {
+        const CALLS: usize = 1000;
+        let folder = tempfile::tempdir().unwrap();
+        let (from_server, mut to_server) = connect(folder.path()).await.into_split();
+        let (client, held) = tokio::io::duplex(1 << 20);
+        let (mut from_client, to_client) = tokio::io::split(held);
+        release(from_server, to_client);
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await.unwrap();
+        tokio::spawn(connection);
+        let mut preface = [0; PREFACE.len()];
+        from_client.read_exact(&mut preface).await.unwrap();
+        to_server.write_all(&preface).await.unwrap();
+
+        let (events, watch) = request(WATCH);
+        let watching = tokio::spawn(sender.send_request(watch));
+        events.send(Ok(Frame::data("before".into()))).await.unwrap();
+        to_server.write_all(&frames(&mut from_client, DATA, 1).await).await.unwrap();
+        let mut watched = watching.await.unwrap().unwrap().into_body();
+        assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "before");
+
+        // Start and cancel the calls before the server has received any of them.
+        let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(SLOW).1)).collect();
+        let mut cancelled = frames(&mut from_client, HEADERS, CALLS).await;
+        drop(calls);
+        cancelled.extend(frames(&mut from_client, RESET, CALLS).await);
+        to_server.write_all(&cancelled).await.unwrap();
+
+        release(from_client, to_server);
+        events.send(Ok(Frame::data("after".into()))).await.unwrap();
+        assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "after");
+    }
+
+    #[tokio::test]
+    async fn all_addresses_of_ipv4_and_all_of_ipv6_are_served_by_one_socket() {
+        let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = free.local_addr().unwrap().port();
+        drop(free);
+        let urls = [format!("http://0.0.0.0:{port}"), format!("http://[::]:{port}")];
+        let urls = urls.map(|url| Url::parse(&url).unwrap());
+        assert_eq!(Listener::bind_all(&urls, None, &options()).await.unwrap().len(), 1);
+    }
+
+    #[test]
+    fn urls_share_a_socket_if_only_their_schemes_differ() {
+        for (one, other, expected) in [
+            ("http://localhost:1", "https://localhost:1", true),
+            ("http://localhost:1", "http://localhost:2", false),
+            ("http://0.0.0.0:1", "http://127.0.0.1:1", false),
+            ("http://localhost:1", "unix:localhost:1", false),
+        ] {
+            let [first, second] = [one, other].map(|url| Url::parse(url).unwrap());
+            assert_eq!([share_socket(&first, &second), share_socket(&second, &first)], [expected; 2], "{one} {other}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Time limit for the first request of a connection. A client that connects and sends nothing would otherwise take a place from
+//! other clients for ever.
+//!
+//! A client that has begun may be idle for as long as it likes, as with etcd.
+
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+
+/// Connection whose reads fail if the client hasn't begun in time. It has begun when it has sent an empty line: the headers of an
+/// HTTP/1.1 request end with one, and so does the preface of HTTP/2.
+pub(crate) struct Opening<S> {
+    stream: S,
+    /// `None` after the client has begun.
+    time_left: Option<Pin<Box<Sleep>>>,
+    /// Whether the client has sent nothing since the last end of a line.
+    is_at_line_start: bool,
+}
+
+impl<S> Opening<S> {
+    pub(crate) fn new(stream: S, limit: Duration) -> Self {
+        Self { stream, time_left: Some(Box::pin(tokio::time::sleep(limit))), is_at_line_start: false }
+    }
+
+    /// Returns true if these bytes complete an empty line.
+    fn complete_empty_line(&mut self, bytes: &[u8]) -> bool {
+        bytes.iter().any(|byte| match byte {
+            b'\n' => std::mem::replace(&mut self.is_at_line_start, true),
+            b'\r' => false,
+            _ => {
+                self.is_at_line_start = false;
+                false
+            }
+        })
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Opening<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let Some(time_left) = &mut self.time_left else { return read };
+        if read.is_pending() {
+            return time_left.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()));
+        }
+        if self.complete_empty_line(&buf.filled()[before..]) {
+            self.time_left = None;
+        }
+        read
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Opening<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_millis(50);
+
+    /// Returns true if a connection ends within three times the limit when the client has sent this and waits.
+    async fn ends(sent: &str) -> bool {
+        let (mut client, server) = tokio::io::duplex(1 << 10);
+        let mut server = Opening::new(server, LIMIT);
+        client.write_all(sent.as_bytes()).await.unwrap();
+        let mut received = vec![0; sent.len()];
+        server.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, sent.as_bytes());
+        match tokio::time::timeout(3 * LIMIT, server.read_u8()).await {
+            Ok(read) => read.unwrap_err().kind() == io::ErrorKind::TimedOut,
+            Err(_) => false,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_without_a_complete_request_ends() {
+        for sent in ["", "GET", "GET / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: a\r\n"] {
+            assert!(ends(sent).await, "{sent:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_had_a_request_may_be_idle() {
+        for sent in ["GET / HTTP/1.1\r\nHost: a\r\n\r\n", "GET / HTTP/1.1\n\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
+            assert!(!ends(sent).await, "{sent:?}");
+        }
+    }
+}

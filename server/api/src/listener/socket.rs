@@ -1,0 +1,195 @@
+//! Listening sockets: TCP and Unix domain sockets.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::{fs, io};
+
+use quorate_config::Url;
+use quorate_tls::net::{keepalive, listen};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+
+use super::Error;
+
+/// First byte of a TLS handshake. No HTTP request begins with it.
+const HANDSHAKE: u8 = 0x16;
+const FIRST_BYTE_TIME: Duration = Duration::from_secs(10);
+
+/// Byte stream of a connection: TCP, a Unix domain socket, or TLS over either.
+pub trait Io: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Io for T {}
+
+pub enum Socket {
+    Tcp(TcpListener),
+    /// The file goes first. After the socket, it could be that of a process that has taken the path over.
+    Unix {
+        _file: SocketFile,
+        socket: UnixListener,
+    },
+}
+
+/// Path of a Unix domain socket. Dropping it deletes the file.
+pub struct SocketFile(PathBuf);
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        // The file may already have been deleted.
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+pub enum Incoming {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+impl Socket {
+    pub async fn bind(url: &Url, reuse_port: bool) -> Result<Self, Error> {
+        let failed = |source: io::Error| match source.kind() {
+            io::ErrorKind::AddrInUse => Error::InUse { url: url.to_string(), source },
+            _ => Error::Bind { url: url.to_string(), source },
+        };
+        if url.is_socket() {
+            let path = PathBuf::from(url.host());
+            if is_answered(&path).await {
+                return Err(failed(rustix::io::Errno::ADDRINUSE.into()));
+            }
+            // As in etcd, a socket file that an earlier process has left is deleted.
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+                _ => {}
+            }
+            let socket = UnixListener::bind(&path).map_err(failed)?;
+            return Ok(Self::Unix { _file: SocketFile(path), socket });
+        }
+        listen::bind(resolve(url).await?, reuse_port).map(Self::Tcp).map_err(failed)
+    }
+
+    /// Accepts a connection. The address is `None` for a Unix domain socket.
+    pub async fn accept(&self) -> io::Result<(Incoming, Option<SocketAddr>)> {
+        match self {
+            Self::Tcp(socket) => {
+                let (stream, remote) = listen::accept(socket).await?;
+                // Disable Nagle's algorithm: a small answer must not wait until the client has acknowledged the previous one.
+                if let Err(error) = stream.set_nodelay(true) {
+                    tracing::debug!(%error, "failed to set TCP_NODELAY");
+                }
+                keepalive::from_client(&stream);
+                Ok((Incoming::Tcp(stream), Some(remote)))
+            }
+            Self::Unix { socket, .. } => Ok((Incoming::Unix(socket.accept().await?.0), None)),
+        }
+    }
+}
+
+/// Returns whether a process listens at the path of a Unix domain socket. The file alone stays when a process is killed.
+async fn is_answered(path: &Path) -> bool {
+    match UnixStream::connect(path).await {
+        Ok(_) => true,
+        // The process has accepted no connection for a while, and its queue is full.
+        Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+    }
+}
+
+/// Returns true if the connection begins with a TLS handshake. The first byte remains readable.
+pub async fn is_tls(stream: &TcpStream) -> bool {
+    let mut first = [0];
+    let looked = tokio::time::timeout(FIRST_BYTE_TIME, stream.peek(&mut first)).await;
+    matches!(looked, Ok(Ok(1))) && first[0] == HANDSHAKE
+}
+
+async fn resolve(url: &Url) -> Result<SocketAddr, Error> {
+    // As in Go, a port alone stands for all addresses of this machine.
+    if url.host().is_empty() {
+        return Ok((Ipv4Addr::UNSPECIFIED, url.port()).into());
+    }
+    let failed = |source| Error::Resolve { url: url.to_string(), source };
+    let addresses = quorate_tls::lookup(url.host(), url.port()).await.map_err(failed)?;
+    addresses.into_iter().next().ok_or_else(|| failed(io::Error::from(io::ErrorKind::NotFound)))
+}
+
+impl AsyncRead for Incoming {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Unix(stream) => Pin::new(stream).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Incoming {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Unix(stream) => Pin::new(stream).poll_write(cx, buf),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Unix(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::net::sockopt;
+
+    use super::*;
+
+    /// Otherwise, its place among the connections and its watches would remain until the server stops.
+    #[tokio::test]
+    async fn a_connection_ends_when_the_client_has_vanished() {
+        let socket = Socket::bind(&Url::parse("http://127.0.0.1:0").unwrap(), false).await.unwrap();
+        let Socket::Tcp(listener) = &socket else { panic!() };
+        let address = listener.local_addr().unwrap();
+        let (client, accepted) = tokio::join!(TcpStream::connect(address), socket.accept());
+        let (Ok(_client), Ok((Incoming::Tcp(stream), _))) = (client, accepted) else { panic!() };
+        assert!(sockopt::socket_keepalive(&stream).unwrap());
+        assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), Duration::from_secs(15));
+    }
+
+    #[tokio::test]
+    async fn a_client_has_its_own_address_whatever_the_socket_accepts() {
+        for host in ["0.0.0.0", ""] {
+            let socket = Socket::bind(&Url::parse(&format!("http://{host}:0")).unwrap(), false).await.unwrap();
+            let Socket::Tcp(listener) = &socket else { panic!() };
+            let address = (Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port());
+            let (client, accepted) = tokio::join!(TcpStream::connect(address), socket.accept());
+            assert_eq!(accepted.unwrap().1.unwrap(), client.unwrap().local_addr().unwrap(), "{host:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_socket_of_the_file_system_is_taken_over_only_from_a_process_that_has_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("member.sock");
+        let url = Url::parse(&format!("unix://{}", path.display())).unwrap();
+        // A killed process leaves its file.
+        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+        assert!(path.exists());
+        let running = Socket::bind(&url, false).await.unwrap();
+        let refused = Socket::bind(&url, false).await.err().unwrap();
+        assert!(
+            matches!(&refused, Error::InUse { source, .. } if source.kind() == io::ErrorKind::AddrInUse),
+            "{refused}"
+        );
+        let _client = UnixStream::connect(&path).await.unwrap();
+        running.accept().await.unwrap();
+        drop(running);
+        assert!(!path.exists());
+    }
+}

@@ -1,0 +1,31 @@
+//! Log entries and heartbeats from the leader.
+
+use std::pin::Pin;
+
+use futures::{Stream, StreamExt};
+use quorate_consensus::{ACKNOWLEDGED_HEADER, Acknowledged, Handle};
+use quorate_proto::peer;
+use tonic::metadata::MetadataMap;
+use tonic::{Status, Streaming};
+
+use super::forward::status;
+
+pub type Responses = Pin<Box<dyn Stream<Item = Result<peer::AppendResponse, Status>> + Send>>;
+
+pub fn stream(raft: &Handle, requests: Streaming<peer::AppendRequest>) -> Responses {
+    // A read error ends the stream, and the leader opens a new one.
+    let requests =
+        requests.take_while(|request| futures::future::ready(request.is_ok())).filter_map(async |request| request.ok());
+    Box::pin(raft.append_stream(Box::pin(requests)).map(|response| response.map_err(status)))
+}
+
+/// Checks this member's log against what the caller remembers: the last entry that this member has acknowledged, or a term that
+/// it has led. If the log contains less, this member has lost data that counted for a quorum, and the call is refused.
+pub fn check_acknowledged(raft: &Handle, metadata: &MetadataMap) -> Result<(), Status> {
+    let said = metadata.get(ACKNOWLEDGED_HEADER).and_then(|value| Acknowledged::from_header(value.to_str().ok()?));
+    said.map_or(Ok(()), |said| raft.check_acknowledged(said).map_err(status))
+}
+
+pub async fn once(raft: &Handle, request: peer::AppendRequest) -> Result<peer::AppendResponse, Status> {
+    raft.append_once(request).await.map_err(status)
+}

@@ -1,0 +1,130 @@
+//! The gRPC service of the peer port. It checks the caller's identity, and passes the call to the module for its topic.
+
+use std::path::PathBuf;
+use std::pin::Pin;
+
+use futures::Stream;
+use quorate_consensus::Handle;
+use quorate_jobs::Lessor;
+use quorate_proto::peer;
+use quorate_proto::peer::member_change::Change;
+use quorate_proto::peer::peer_server::Peer;
+use quorate_store::Store;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{append, forward, hash, identity, lease, snapshot, vote};
+
+pub struct Service {
+    pub raft: Handle,
+    pub store: Store,
+    pub lessor: Lessor,
+    /// Folder for received snapshots. It must be on the same file system as the store.
+    pub snapshot_dir: PathBuf,
+}
+
+impl Service {
+    /// Checks that a call comes from a present member of this cluster and is meant for this member. Returns the caller's id.
+    fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
+        // Comes first, as in etcd: a removed member may not know which member listens here now.
+        if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {
+            self.raft.check_member(from).map_err(forward::status)?;
+        }
+        identity::check(headers, self.raft.identity())
+    }
+}
+
+#[tonic::async_trait]
+impl Peer for Service {
+    type InstallSnapshotStream = snapshot::Answers;
+    type AppendStream = Pin<Box<dyn Stream<Item = Result<peer::AppendResponse, Status>> + Send>>;
+
+    async fn append(
+        &self,
+        request: Request<Streaming<peer::AppendRequest>>,
+    ) -> Result<Response<Self::AppendStream>, Status> {
+        self.admit(request.metadata())?;
+        append::check_acknowledged(&self.raft, request.metadata())?;
+        Ok(Response::new(append::stream(&self.raft, request.into_inner())))
+    }
+
+    async fn append_once(
+        &self,
+        request: Request<peer::AppendRequest>,
+    ) -> Result<Response<peer::AppendResponse>, Status> {
+        self.admit(request.metadata())?;
+        append::once(&self.raft, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
+        let from = self.admit(request.metadata())?;
+        vote::vote(&self.raft, from, request).await.map(Response::new)
+    }
+
+    async fn pre_vote(&self, request: Request<peer::VoteRequest>) -> Result<Response<peer::VoteResponse>, Status> {
+        let from = self.admit(request.metadata())?;
+        vote::pre_vote(&self.raft, from, request).await.map(Response::new)
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<peer::TransferLeaderRequest>,
+    ) -> Result<Response<peer::TransferLeaderResponse>, Status> {
+        self.admit(request.metadata())?;
+        vote::take_leadership(&self.raft, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<peer::SnapshotChunk>>,
+    ) -> Result<Response<snapshot::Answers>, Status> {
+        let from = self.admit(request.metadata())?;
+        snapshot::install(self.raft.clone(), from, &self.snapshot_dir, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn hash_kv(&self, request: Request<peer::HashKvRequest>) -> Result<Response<peer::HashKvResponse>, Status> {
+        self.admit(request.metadata())?;
+        hash::hash_kv(&self.raft, &self.store, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn propose(&self, request: Request<peer::ProposeRequest>) -> Result<Response<peer::ProposeResponse>, Status> {
+        self.admit(request.metadata())?;
+        forward::propose(&self.raft, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<peer::ReadIndexRequest>,
+    ) -> Result<Response<peer::ReadIndexResponse>, Status> {
+        self.admit(request.metadata())?;
+        forward::read_index(&self.raft).await.map(Response::new)
+    }
+
+    async fn change_member(
+        &self,
+        request: Request<peer::MemberChange>,
+    ) -> Result<Response<peer::MemberChanged>, Status> {
+        let from = identity::check(request.metadata(), self.raft.identity())?;
+        // A member repeats the request for its own replacement if the answer was lost. By then, it may be removed.
+        if !matches!(&request.get_ref().change, Some(Change::Replace(replacement)) if replacement.former_id == from) {
+            self.admit(request.metadata())?;
+        }
+        forward::change_member(&self.raft, request).await.map(Response::new)
+    }
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<peer::LeaseKeepAliveRequest>,
+    ) -> Result<Response<peer::LeaseKeepAliveResponse>, Status> {
+        self.admit(request.metadata())?;
+        lease::keep_alive(&self.lessor, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<peer::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<peer::LeaseTimeToLiveResponse>, Status> {
+        self.admit(request.metadata())?;
+        lease::time_to_live(&self.lessor, request.into_inner()).await.map(Response::new)
+    }
+}

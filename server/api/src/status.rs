@@ -1,0 +1,254 @@
+//! The only table from our errors to gRPC codes and etcd's texts. Clients match on the exact text.
+//!
+//! Codes and texts come from etcd's `rpctypes` (API 3.7). No `match` has a wildcard arm, so the compiler reports every error
+//! that is missing here.
+
+use quorate_consensus::{self as consensus, ChangeRefusal, StrictRefusal};
+use quorate_store::{self as store, Refusal};
+use tonic::{Code, Status};
+
+use crate::gateway::JsonError;
+
+/// Reasons to refuse a request because of its content, before any state is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Invalid {
+    EmptyKey,
+    ValueProvided,
+    LeaseProvided,
+    TooManyOps,
+    DuplicateKey,
+    SortOption,
+    /// Operation without content in a transaction. etcd's text for it is that of a missing key.
+    EmptyOp,
+}
+
+pub fn invalid(reason: Invalid) -> Status {
+    let text = match reason {
+        Invalid::EmptyKey => "etcdserver: key is not provided",
+        Invalid::ValueProvided => "etcdserver: value is provided",
+        Invalid::LeaseProvided => "etcdserver: lease is provided",
+        Invalid::TooManyOps => "etcdserver: too many operations in txn request",
+        Invalid::DuplicateKey => "etcdserver: duplicate key given in txn request",
+        Invalid::SortOption => "etcdserver: invalid sort option",
+        Invalid::EmptyOp => "etcdserver: key not found",
+    };
+    Status::new(Code::InvalidArgument, text)
+}
+
+/// Reasons to refuse a request about a downgrade of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DowngradeRefusal {
+    Format,
+    Target,
+    VersionUnknown,
+    InProgress,
+    NoneInFlight,
+}
+
+pub fn downgrade(reason: DowngradeRefusal) -> Status {
+    let (code, text) = match reason {
+        DowngradeRefusal::Format => (Code::InvalidArgument, "etcdserver: wrong downgrade target version format"),
+        DowngradeRefusal::Target => (Code::InvalidArgument, "etcdserver: invalid downgrade target version"),
+        DowngradeRefusal::VersionUnknown => {
+            (Code::FailedPrecondition, "etcdserver: cluster version not found during downgrade")
+        }
+        DowngradeRefusal::InProgress => {
+            (Code::FailedPrecondition, "etcdserver: cluster has a downgrade job in progress")
+        }
+        DowngradeRefusal::NoneInFlight => (Code::FailedPrecondition, "etcdserver: no inflight downgrade job"),
+    };
+    Status::new(code, text)
+}
+
+/// Returns the status for an unknown action in a downgrade request. etcd doesn't give it a specific code either.
+pub fn unknown_method() -> Status {
+    Status::new(Code::Unknown, "etcdserver: unknown method")
+}
+
+pub fn refusal(refusal: Refusal) -> Status {
+    let (code, text) = match refusal {
+        Refusal::KeyNotFound => (Code::InvalidArgument, "etcdserver: key not found"),
+        Refusal::Compacted => (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+        Refusal::FutureRevision => (Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
+        Refusal::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
+        Refusal::LeaseExists => (Code::FailedPrecondition, "etcdserver: lease already exists"),
+        Refusal::LeaseTtlTooLarge => (Code::OutOfRange, "etcdserver: too large lease TTL"),
+        Refusal::NoSpace => return no_space(),
+        Refusal::Corrupt => (Code::DataLoss, "etcdserver: corrupt cluster"),
+        Refusal::Auth(reason) => return auth(reason),
+        Refusal::NotSupported(what) => {
+            return Status::new(Code::Unimplemented, format!("etcdserver: {what} is not supported"));
+        }
+    };
+    Status::new(code, text)
+}
+
+pub fn auth(reason: store::auth::Refusal) -> Status {
+    use store::auth::Refusal;
+    let (code, text) = match reason {
+        Refusal::NotEnabled => (Code::FailedPrecondition, "etcdserver: authentication is not enabled"),
+        Refusal::RootUserMissing => (Code::FailedPrecondition, "etcdserver: root user does not exist"),
+        Refusal::RootRoleMissing => (Code::FailedPrecondition, "etcdserver: root user does not have root role"),
+        Refusal::UserEmpty => (Code::InvalidArgument, "etcdserver: user name is empty"),
+        Refusal::UserExists => (Code::FailedPrecondition, "etcdserver: user name already exists"),
+        Refusal::UserNotFound => (Code::FailedPrecondition, "etcdserver: user name not found"),
+        Refusal::NameTooLong => (Code::InvalidArgument, "etcdserver: name is too long, 32768 bytes are allowed"),
+        Refusal::RoleEmpty => (Code::InvalidArgument, "etcdserver: role name is empty"),
+        Refusal::RoleExists => (Code::FailedPrecondition, "etcdserver: role name already exists"),
+        Refusal::RoleNotFound => (Code::FailedPrecondition, "etcdserver: role name not found"),
+        Refusal::RoleNotGranted => (Code::FailedPrecondition, "etcdserver: role is not granted to the user"),
+        Refusal::PermissionNotGiven => (Code::InvalidArgument, "etcdserver: permission not given"),
+        Refusal::PermissionNotGranted => {
+            (Code::FailedPrecondition, "etcdserver: permission is not granted to the role")
+        }
+        Refusal::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
+        Refusal::Failed => (Code::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password"),
+        Refusal::NoPasswordUser => {
+            (Code::Unknown, "auth: authentication failed, password was given for no password user")
+        }
+        Refusal::InvalidToken => (Code::Unauthenticated, "etcdserver: invalid auth token"),
+        Refusal::InvalidManagement => (Code::InvalidArgument, "etcdserver: invalid auth management"),
+        Refusal::OldRevision => (Code::InvalidArgument, "etcdserver: revision of auth store is old"),
+    };
+    Status::new(code, text)
+}
+
+/// Returns the status for a login on a member that can't sign tokens, because it has only the public key.
+pub fn verify_only() -> Status {
+    Status::new(Code::Unknown, "auth: token signing attempted with verify-only key")
+}
+
+pub fn no_space() -> Status {
+    Status::new(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
+}
+
+pub fn store(error: store::Error) -> Status {
+    match error {
+        store::Error::Refused(reason) => refusal(reason),
+        store::Error::Database(_)
+        | store::Error::File { .. }
+        | store::Error::Damaged(_)
+        | store::Error::OutOfOrder { .. }
+        | store::Error::OtherHistory
+        | store::Error::Folder(_) => {
+            tracing::error!(error = &error as &dyn std::error::Error, "the store failed to answer");
+            Status::new(Code::Internal, "etcdserver: the store failed, see the server's log")
+        }
+    }
+}
+
+pub fn raft(error: consensus::Error) -> Status {
+    let (code, text) = match error {
+        consensus::Error::Refused(reason) => return refusal(reason),
+        consensus::Error::Timeout => (Code::Unavailable, "etcdserver: request timed out"),
+        consensus::Error::NoLeader | consensus::Error::LeaderFailed => {
+            (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")
+        }
+        consensus::Error::ApplyTooSlow => {
+            (Code::Unavailable, "etcdserver: request timed out, waiting for the applied index took too long")
+        }
+        // `etcdctl` recognises "this member", and then tries only others.
+        consensus::Error::DiskFull => (Code::Unavailable, "etcdserver: no space left on the disk of this member"),
+        // With `Unavailable`, clients would try again many times.
+        consensus::Error::MostDisksFull => (
+            Code::ResourceExhausted,
+            "etcdserver: no space left on the disk: free some first, because even deletes and compactions need a little",
+        ),
+        consensus::Error::TooLarge { .. } => (Code::InvalidArgument, "etcdserver: request is too large"),
+        consensus::Error::Overloaded => (Code::ResourceExhausted, "etcdserver: too many requests"),
+        consensus::Error::NotLeader => (Code::FailedPrecondition, "etcdserver: not leader"),
+        consensus::Error::BadTransferee(_) => (Code::FailedPrecondition, "etcdserver: bad leader transferee"),
+        consensus::Error::Change(reason) => return change_refusal(reason),
+        consensus::Error::Leader(status) => return *status,
+        consensus::Error::Stopped => return stopped(),
+    };
+    Status::new(code, text)
+}
+
+fn change_refusal(refusal: ChangeRefusal) -> Status {
+    let text = match refusal {
+        ChangeRefusal::IdExists => "etcdserver: member ID already exist",
+        ChangeRefusal::PeerUrlExists => "etcdserver: Peer URLs already exists",
+        ChangeRefusal::NotFound | ChangeRefusal::IdRemoved => return Status::not_found("etcdserver: member not found"),
+        ChangeRefusal::NotLearner => "etcdserver: can only promote a learner member",
+        ChangeRefusal::LearnerNotReady => "etcdserver: can only promote a learner member which is in sync with leader",
+        ChangeRefusal::TooManyLearners => "etcdserver: too many learner members in cluster",
+        // In these two cases, etcd's server returns an error of its client library. It has no gRPC code, so clients get
+        // `Unknown`.
+        ChangeRefusal::LastVoter | ChangeRefusal::Strict(StrictRefusal::NotEnoughStarted) => {
+            return Status::unknown("etcdserver: re-configuration failed due to not enough started members");
+        }
+        ChangeRefusal::Strict(StrictRefusal::Unhealthy) => return Status::unavailable("etcdserver: unhealthy cluster"),
+        // Only a member that asks for its own replacement can get these refusals.
+        ChangeRefusal::Elsewhere => return Status::unavailable(refusal.to_string()),
+        ChangeRefusal::Running => return Status::already_exists("the member is running"),
+        ChangeRefusal::CommittedMissing { .. } => return Status::data_loss(refusal.to_string()),
+    };
+    Status::failed_precondition(text)
+}
+
+pub fn bad_member_urls() -> Status {
+    Status::invalid_argument("etcdserver: given member URLs are invalid")
+}
+
+pub fn stopped() -> Status {
+    Status::new(Code::Unavailable, "etcdserver: server stopped")
+}
+
+pub fn no_leader() -> Status {
+    Status::new(Code::Unavailable, "etcdserver: no leader")
+}
+
+pub fn not_for_learner() -> Status {
+    Status::new(Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
+}
+
+/// Replaces the code of a status with `Unknown` and keeps the text. etcd's Lock and Election services do this with the errors
+/// of the services that they call.
+pub fn of_inner_call(status: Status) -> Status {
+    Status::new(Code::Unknown, status.message())
+}
+
+pub fn session_expired() -> Status {
+    Status::new(Code::Unknown, "mutex: session is expired")
+}
+
+pub fn no_leader_elected() -> Status {
+    Status::new(Code::Unknown, "election: no leader")
+}
+
+pub fn not_elected() -> Status {
+    Status::new(Code::Unknown, "election: not leader")
+}
+
+pub fn leader_not_given() -> Status {
+    Status::new(Code::Unknown, "\"leader\" field must be provided")
+}
+
+/// Returns the status for a JSON request that can't be decoded.
+pub fn json(error: JsonError) -> Status {
+    match error {
+        JsonError::TooLarge(_) => Status::resource_exhausted(error.to_string()),
+        JsonError::Incomplete | JsonError::NoObject(_) | JsonError::NoMessage(_) | JsonError::Body(_) => {
+            Status::invalid_argument(error.to_string())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_find_etcds_texts() {
+        for (status, code, text) in [
+            (refusal(Refusal::Compacted), Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+            (refusal(Refusal::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found"),
+            (refusal(Refusal::NoSpace), Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+            (raft(consensus::Error::NotLeader), Code::FailedPrecondition, "etcdserver: not leader"),
+            (invalid(Invalid::EmptyKey), Code::InvalidArgument, "etcdserver: key is not provided"),
+        ] {
+            assert_eq!((status.code(), status.message()), (code, text));
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Answers clients, probes and other members while a member can't start yet: it has lost data, or it has the data directory of etcd.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::StatusCode;
+use futures::future::{BoxFuture, join_all};
+use http::{Request, Response};
+use hyper::body::Incoming;
+use quorate_member::process_id::ProcessId;
+use quorate_telemetry::traffic::Totals;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::admin::{self, Admin};
+use super::kind::is_grpc;
+use super::listener::{Listener, unread};
+use super::peer;
+
+/// Most connections at a time. Each request is answered at once.
+const CONNECTIONS: usize = 1000;
+
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+/// What a member waits for. `/livez` succeeds, because a restart wouldn't help. `/readyz` names the reason.
+pub enum Waiting {
+    /// The others replace this member. `reason` says what it has lost.
+    Replacement { reason: String },
+    /// This member applies its whole log to an empty store.
+    Rebuild,
+    /// This member imports the data directory of etcd when a quorum of the members runs Quorate.
+    Import,
+}
+
+impl Waiting {
+    /// Returns the answer to clients. They don't get the reason, because it contains names of files. `etcdctl` recognises "this member", and
+    /// then tries only others.
+    fn refusal(&self) -> &'static str {
+        match self {
+            Self::Replacement { .. } => {
+                "etcdserver: this member waits until the others have replaced it, because it has lost data"
+            }
+            Self::Rebuild => "etcdserver: this member rebuilds its store from its log",
+            Self::Import => "etcdserver: this member waits until a quorum of the members runs Quorate",
+        }
+    }
+}
+
+impl admin::Probe for Waiting {
+    fn alarms(&self) -> Vec<admin::Alarm> {
+        Vec::new()
+    }
+
+    fn damage(&self) -> Option<String> {
+        Some(match self {
+            Self::Replacement { reason } => {
+                format!("the member waits until the others have replaced it, because it has lost data: {reason}")
+            }
+            Self::Rebuild => "the member rebuilds its store from its log".to_owned(),
+            Self::Import => "the member waits until a quorum of the members runs Quorate".to_owned(),
+        })
+    }
+
+    fn leader(&self) -> Option<u64> {
+        None
+    }
+
+    fn is_learner(&self) -> bool {
+        false
+    }
+
+    fn versions(&self) -> admin::Versions {
+        admin::Versions::default()
+    }
+
+    fn vars(&self) -> Vec<(&'static str, serde_json::Value)> {
+        Vec::new()
+    }
+
+    async fn serializable_read(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn linearizable_read(&self) -> Result<(), String> {
+        Err("etcdserver: no leader".to_owned())
+    }
+}
+
+/// Answers on the listeners until `work` is done, and returns its output. Afterwards, the member can use the listeners.
+pub async fn answer_during<'a, T>(
+    work: impl Future<Output = T>,
+    listeners: impl Iterator<Item = &'a Listener>,
+    admin: &Admin<Waiting>,
+    access: admin::Access,
+) -> T {
+    let access = axum::middleware::from_fn_with_state(access, admin::check_access);
+    let refusal = admin.probe.refusal();
+    // For calls in JSON, and other paths.
+    let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
+    let router = admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access);
+    serve_during(work, listeners, move |request, _: &Totals| answer(request, &router, refusal)).await
+}
+
+/// Returns the handler for the peer port. It answers with `process_id`, and refuses all else.
+pub fn answer_peers(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync {
+    const REFUSAL: &str = "this member takes no part in its cluster yet";
+    let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
+    let router = peer::process_route(process_id).fallback(refuse);
+    move |request, _| answer(request, &router, REFUSAL)
+}
+
+/// Passes the requests on the listeners to `serve` until `work` is done, and returns its output.
+pub async fn serve_during<'a, T>(
+    work: impl Future<Output = T>,
+    listeners: impl Iterator<Item = &'a Listener>,
+    serve: impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync + 'static,
+) -> T {
+    let stop = CancellationToken::new();
+    let connections = Arc::new(Semaphore::new(CONNECTIONS));
+    let served = listeners
+        .map(|listener| listener.serve_for_now(serve.clone(), connections.clone(), Arc::default, stop.clone()));
+    let working = async {
+        let output = work.await;
+        stop.cancel();
+        output
+    };
+    let (output, _) = futures::join!(working, join_all(served));
+    output
+}
+
+fn answer(request: Request<Incoming>, router: &Router, refusal: &str) -> Answer {
+    if is_grpc(&request) {
+        // Reads the rest of the request. Otherwise, HTTP/2 could reset the stream before the client has the answer.
+        drop(unread::Read::new(request.into_body()));
+        return Box::pin(std::future::ready(Ok(Status::unavailable(refusal).into_http())));
+    }
+    admin::serve(router.clone(), request)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use quorate_telemetry::metrics::Metrics;
+
+    use super::*;
+    use crate::testing::{ask, listen_in};
+
+    #[tokio::test]
+    async fn probes_and_clients_are_answered_and_the_listener_stays_usable() {
+        let folder = tempfile::tempdir().unwrap();
+        let (socket, listeners) = listen_in(folder.path()).await;
+        let admin = Admin {
+            probe: Arc::new(Waiting::Replacement { reason: "the disk has lost the last writes".to_owned() }),
+            metrics: Arc::new(Metrics::new(false)),
+            request_timeout: Duration::from_secs(1),
+            debugged: None,
+        };
+        for _ in 0..2 {
+            for (path, kind, status, expected) in [
+                ("/livez", "text/plain", " 200 ", "ok"),
+                ("/readyz", "text/plain", " 503 ", "the disk has lost the last writes"),
+                ("/health", "text/plain", " 503 ", "RAFT NO LEADER"),
+                ("/metrics", "text/plain", " 200 ", "etcd_"),
+                ("/v3/kv/range", "application/json", " 503 ", "this member waits"),
+                ("/etcdserverpb.KV/Range", "application/grpc", " 200 ", "this%20member%20waits"),
+            ] {
+                let access = admin::Access { origins: Vec::new(), hosts: Vec::new() };
+                let asked = answer_during(ask(&socket, path, kind), listeners.iter(), &admin, access);
+                let answer = tokio::time::timeout(Duration::from_secs(30), asked).await.unwrap();
+                assert!(answer.contains(status) && answer.contains(expected), "{path}: {answer}");
+            }
+        }
+    }
+}

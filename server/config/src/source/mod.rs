@@ -1,0 +1,7 @@
+//! The sources of settings: the command line, environment variables and the configuration file.
+
+pub(crate) mod args;
+pub(crate) mod env;
+pub(crate) mod file;
+pub(crate) mod given;
+pub(crate) mod yaml;

@@ -1,0 +1,8 @@
+//! Who leads: campaigns, heartbeats and leadership transfers.
+
+pub(crate) mod candidacy;
+pub(crate) mod contact;
+pub(crate) mod heartbeat;
+pub(crate) mod other_logs;
+pub(crate) mod rules;
+pub(crate) mod transfer;

@@ -1,0 +1,378 @@
+//! The interface to Raft for the rest of the server.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver;
+use quorate_format::position::Position;
+use quorate_member::identity::Identity;
+use quorate_member::process_id::ProcessId;
+use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::auth::ROOT;
+use quorate_store::{self as store, Store, apply};
+use quorate_telemetry::traces;
+use quorate_wal::Wal;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+use super::election::other_logs::OtherLogs;
+use super::election::transfer::{Handover, Heir, choose_successor};
+use super::integrity::beats::Beats;
+use super::membership::reconfigure::{self, Members};
+use super::membership::{convert, promotion};
+use super::observer::Observer;
+use super::request::propose::Proposals;
+use super::request::quorum::Questions;
+use super::request::read::Reads;
+use super::status::{Member, Status};
+use super::storage::state_machine::StateMachine;
+use super::transport::{Traffic, Transport};
+use super::types::{self, TypeConfig};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("no leader was known in time")]
+    NoLeader,
+    #[error("the request timed out")]
+    Timeout,
+    #[error("the leader was lost before the request was completed")]
+    LeaderFailed,
+    #[error("the local store did not catch up in time")]
+    ApplyTooSlow,
+    /// The log or the store can't continue before there is space. Another member may carry the request out.
+    #[error("no space left on the disk of this member")]
+    DiskFull,
+    /// No other member could help.
+    #[error("no space left on the disks of most members")]
+    MostDisksFull,
+    #[error("the request has {size} bytes, more than the {limit} of --max-request-bytes")]
+    TooLarge { size: usize, limit: usize },
+    #[error("too many requests wait to be applied")]
+    Overloaded,
+    #[error("this member does not lead")]
+    NotLeader,
+    #[error("member {0:x} is not a voting member of the cluster")]
+    BadTransferee(u64),
+    #[error("the change of the members is refused: {0}")]
+    Change(#[from] reconfigure::Refusal),
+    /// The leader's error for a call that was made for a client. It has the code and message that the client gets.
+    #[error("the leader answers: {}", .0.message())]
+    Leader(Box<tonic::Status>),
+    #[error("the server is stopping")]
+    Stopped,
+    /// The entry was committed, but the store's rules refuse the request.
+    #[error(transparent)]
+    Refused(#[from] store::Refusal),
+}
+
+/// Reason why a member must stop using its data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FatalReason {
+    pub reason: String,
+    pub remedy: Remedy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Remedy {
+    /// The other members have the lost data. A new member replaces this one.
+    Replacement,
+    /// The next start repairs the data.
+    Restart,
+    /// An administrator has to decide.
+    Decision,
+}
+
+/// Handle to Raft. Clones are cheap. It lives as long as the member runs.
+#[derive(Clone)]
+pub struct Handle(pub(crate) Arc<Inner>);
+
+/// The parts of Raft on this member. The functions of each file use only the parts that they need.
+pub(crate) struct Inner {
+    pub core: Arc<Core>,
+    pub proposals: Proposals,
+    pub reads: Reads,
+    pub members: Arc<Members>,
+    pub health: Health,
+}
+
+/// openraft, and everything that it is connected to. The other parts need it.
+pub(crate) struct Core {
+    pub raft: Raft<TypeConfig, StateMachine>,
+    pub identity: Identity,
+    pub transport: Transport,
+    pub status: watch::Receiver<Status>,
+    /// Time of the last call from a leader.
+    pub heard: Arc<parking_lot::Mutex<Instant>>,
+    pub other_logs: watch::Sender<OtherLogs>,
+    pub handover: parking_lot::Mutex<Option<Handover>>,
+    pub questions: Questions,
+    pub was_forced: bool,
+    pub applied: watch::Receiver<Position>,
+    pub store: Store,
+    pub wal: Wal,
+    pub observer: Arc<dyn Observer>,
+    /// Longest time from a request's arrival to its answer.
+    pub request_timeout: Duration,
+}
+
+/// Whether this member can continue, and whether it has space.
+pub(crate) struct Health {
+    pub beats: Arc<Beats>,
+    pub fatal: watch::Sender<Option<FatalReason>>,
+    /// Whether the log or the store can't continue, because the disk is full.
+    pub is_stuck: watch::Sender<bool>,
+}
+
+impl Health {
+    pub fn new(beats: Arc<Beats>) -> Self {
+        Self { beats, fatal: watch::Sender::new(None), is_stuck: watch::Sender::new(false) }
+    }
+}
+
+impl Handle {
+    /// Proposes a request. Returns the result of applying it on this member.
+    ///
+    /// A request that was passed to a leader is never proposed again. So after any error other than `Refused`, `TooLarge` and
+    /// `Overloaded`, the request may or may not have taken effect.
+    ///
+    /// Frequent callers pass a box. A request has a field for every kind of request, and each future on its way would hold a copy.
+    pub async fn propose(&self, request: impl Into<Box<pb::InternalRaftRequest>>) -> Result<apply::Response, Error> {
+        let _span = traces::within("propose", Vec::new);
+        let mut is_stuck = self.0.health.is_stuck.subscribe();
+        if *is_stuck.borrow() {
+            return Err(self.lack_of_space());
+        }
+        tokio::select! {
+            biased;
+            outcome = self.0.proposals.propose(request.into()) => outcome,
+            // The request may still take effect.
+            _ = is_stuck.wait_for(|is_stuck| *is_stuck) => Err(Error::DiskFull),
+        }
+    }
+
+    /// Returns the error for a request without effect.
+    fn lack_of_space(&self) -> Error {
+        if self.refuses_growth() { Error::MostDisksFull } else { Error::DiskFull }
+    }
+
+    /// Proposes a request of the cluster itself, with the permissions of `root`. Does so even if this member is stuck, because the
+    /// others carry the request out: a compaction gives them space.
+    pub async fn propose_as_root(&self, mut request: pb::InternalRaftRequest) -> Result<apply::Response, Error> {
+        let registry = self.0.core.store.auth();
+        if registry.enabled() {
+            let header = request.header.get_or_insert_default();
+            header.username = ROOT.to_owned();
+            header.auth_revision = registry.revision();
+        }
+        self.0.proposals.propose(Box::new(request)).await
+    }
+
+    /// Waits until the local store has every write that any member acknowledged before this call.
+    pub async fn read_barrier(&self) -> Result<(), Error> {
+        let _span = traces::within("read_barrier", Vec::new);
+        let barrier = tokio::time::timeout(self.0.core.request_timeout, self.0.reads.barrier()).await;
+        if barrier.is_err() {
+            self.0.core.observer.read_barrier_failed(true);
+        }
+        match barrier.map_err(|_| Error::Timeout)? {
+            Err(Error::DiskFull) => Err(self.lack_of_space()),
+            answer => answer,
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        self.0.core.status.borrow().clone()
+    }
+
+    /// Returns the members as of the last applied entry. [`status`](Self::status) also has changes that aren't committed, and a new leader may
+    /// discard those. Before a new cluster has applied anything, returns its first members.
+    pub fn agreed_members(&self) -> Vec<Member> {
+        let applied = self.0.core.store.membership().and_then(|(_, data)| convert::members(&data).ok());
+        applied.unwrap_or_else(|| self.status().members)
+    }
+
+    pub fn changes(&self) -> watch::Receiver<Status> {
+        self.0.core.status.clone()
+    }
+
+    /// Returns the longest time from a request's arrival to its answer.
+    pub fn request_timeout(&self) -> Duration {
+        self.0.core.request_timeout
+    }
+
+    /// Returns the Raft term, which never decreases.
+    pub fn term(&self) -> u64 {
+        self.0.core.status.borrow().term
+    }
+
+    pub fn identity(&self) -> Identity {
+        self.0.core.identity
+    }
+
+    pub fn process_id(&self) -> ProcessId {
+        self.0.core.transport.process_id()
+    }
+
+    /// Returns the time limit for a request to another member on a new connection.
+    pub fn fetch_timeout(&self) -> Duration {
+        self.0.core.transport.timing().fetch
+    }
+
+    /// Returns the members that were added as voters and don't have their vote yet.
+    pub fn waiting_voters(&self) -> Vec<u64> {
+        promotion::waiting_voters(self.0.core.membership().membership()).collect()
+    }
+
+    /// Returns the leader's member id, or 0 if no leader is known.
+    pub fn leader(&self) -> u64 {
+        self.0.core.status.borrow().leader
+    }
+
+    /// Returns whether this member is a learner.
+    pub fn is_learner(&self) -> bool {
+        self.0.core.status.borrow().is_learner
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.0.core.status.borrow().leader == self.0.core.identity.member_id
+    }
+
+    /// Returns the index of the newest entry that this member knows to be committed.
+    pub fn committed(&self) -> u64 {
+        let metrics = self.0.core.raft.metrics();
+        let committed = metrics.borrow_watched().local_committed;
+        types::position_or_start(committed.as_ref()).index
+    }
+
+    pub fn applied(&self) -> u64 {
+        self.0.core.applied.borrow().index
+    }
+
+    /// Returns the leader's member id and a client for its peer protocol. Returns `None` if this member leads or no leader is
+    /// known.
+    pub fn leader_client(&self) -> Option<(u64, PeerClient<Channel>)> {
+        let leader = self.0.core.status.borrow().leader;
+        if leader == 0 || leader == self.0.core.identity.member_id {
+            return None;
+        }
+        Some((leader, self.0.core.transport.client(leader, Traffic::Forward).ok()?))
+    }
+
+    /// Adds the headers that the peer protocol requires to a message.
+    pub fn peer_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        self.0.core.transport.request(target, message)
+    }
+
+    /// Returns how many requests wait to be decided.
+    pub fn pending(&self) -> u64 {
+        self.0.proposals.counts.pending.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many requests weren't decided in time.
+    pub fn failed_proposals(&self) -> u64 {
+        self.0.proposals.counts.failed.load(Ordering::Relaxed)
+    }
+
+    /// Returns how often this member has seen a new leader.
+    pub fn leader_changes(&self) -> u64 {
+        self.0.members.leader_changes.load(Ordering::Relaxed)
+    }
+
+    /// Records whether this member's disk is full. The leader learns it from the next heartbeat.
+    pub fn note_full_disk(&self, is_full: bool) {
+        self.0.health.beats.note_full(is_full);
+    }
+
+    /// Records whether the log or the store of this member is stuck, because its disk is full. Then requests that need them to continue fail
+    /// at once, so that clients use other members.
+    pub fn note_stuck(&self, is_stuck: bool) {
+        self.0.health.is_stuck.send_replace(is_stuck);
+    }
+
+    pub fn has_full_disk(&self) -> bool {
+        self.0.health.beats.is_full(self.0.core.identity.member_id)
+    }
+
+    /// Returns whether writes that grow the data are refused, because most members' disks are full.
+    pub fn refuses_growth(&self) -> bool {
+        self.0.health.beats.refuses_growth()
+    }
+
+    /// Returns a counter that changes when this member, or one that follows it, is found to have written different data.
+    pub fn differences(&self) -> watch::Receiver<u64> {
+        self.0.health.beats.differences()
+    }
+
+    /// Deletes all log entries that the store has on disk. Members that lag get a snapshot instead.
+    pub async fn shorten_log(&self) {
+        let mut metrics = self.0.core.raft.metrics();
+        let applied = metrics.borrow_watched().last_applied;
+        let Some(last) = applied.as_ref().map(|last| last.index) else { return };
+        // Fails only if Raft has ended.
+        let _ = self.0.core.raft.trigger().snapshot().await;
+        let taken =
+            async { while metrics.borrow_and_update().snapshot < applied && metrics.changed().await.is_ok() {} };
+        if tokio::time::timeout(self.0.core.request_timeout, taken).await.is_ok() {
+            let _ = self.0.core.raft.trigger().purge_log(last).await;
+        }
+    }
+
+    /// Returns the member that can take over best, or `None` if no other member can.
+    pub fn successor(&self) -> Option<u64> {
+        let metrics = self.0.core.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let voters: std::collections::BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        let others = metrics.replication.as_ref()?.iter().filter(|(id, _)| **id != self.0.core.identity.member_id);
+        choose_successor(others.map(|(id, matched)| Heir {
+            id: *id,
+            is_voter: voters.contains(id),
+            answers: self.0.core.transport.answers(*id),
+            has_full_disk: self.0.health.beats.is_full(*id),
+            matched: *matched,
+        }))
+    }
+
+    /// Waits until the other members have removed this one.
+    pub async fn removed(&self) {
+        let mut removed = self.0.core.transport.removed();
+        // Can't fail, because this handle keeps the transport, and the transport keeps the sender.
+        let _ = removed.wait_for(|removed| *removed).await;
+    }
+
+    /// Returns a counter that changes when another member couldn't read a snapshot from this one.
+    pub fn doubts(&self) -> watch::Receiver<u64> {
+        self.0.core.transport.doubts()
+    }
+
+    /// Waits until this member must stop using its data.
+    pub async fn fatal_reason(&self) -> FatalReason {
+        let mut fatal = self.0.health.fatal.subscribe();
+        // Can't fail, because this handle keeps the sender.
+        match fatal.wait_for(Option::is_some).await.map(|fatal| fatal.clone()) {
+            Ok(Some(fatal)) => fatal,
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Waits until Raft has ended by itself, because of a storage failure or a bug. Then the member must stop.
+    pub async fn failed(&self) -> String {
+        let mut metrics = self.0.core.raft.metrics();
+        loop {
+            if let Err(fatal) = &metrics.borrow_and_update().running_state {
+                return fatal.to_string();
+            }
+            if metrics.changed().await.is_err() {
+                return "raft has ended".to_owned();
+            }
+        }
+    }
+
+    pub async fn shutdown(&self) {
+        if let Err(error) = self.0.core.raft.shutdown().await {
+            tracing::warn!(%error, "raft did not end cleanly");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Detects that a member has lost a part of its log, by what it acknowledged to other members earlier.
+//!
+//! Within a term, only the leader changes a follower's log, and it never deletes entries that the follower has acknowledged to it. And before a
+//! member leads a term, it has that term on its disk. So if a member's log or term is older than that, its data is lost: its data folder was
+//! replaced by an older copy, or its disk lost synced writes.
+
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+use quorate_format::position::Position;
+
+/// The last entry that a member acknowledged, and the leader's term at that time. If `index` is 0, it is a term that the member has led.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Acknowledged {
+    pub term: u64,
+    pub index: u64,
+}
+
+impl Acknowledged {
+    pub fn note(&mut self, term: u64, index: u64) {
+        if term > self.term {
+            *self = Self { term, index };
+        } else if term == self.term {
+            self.index = self.index.max(index);
+        }
+    }
+
+    pub fn to_header(self) -> String {
+        Position::new(self.term, self.index).to_string()
+    }
+
+    pub fn from_header(text: &str) -> Option<Self> {
+        let Position { term, index } = text.parse().ok()?;
+        Some(Self { term, index })
+    }
+
+    /// Says what a member has lost, or returns `None` if it may have everything. Its log ends at index `last`, and `term` is the newest term that
+    /// it knows.
+    pub fn loss(self, term: u64, last: u64) -> Option<String> {
+        let Self { term: remembered, index } = self;
+        if term < remembered && index == 0 {
+            Some(format!("this member has led term {remembered}, but its data folder has only term {term}"))
+        } else if term < remembered {
+            Some(format!(
+                "this member's data folder has only term {term}, but it has acknowledged entry {index} in term {remembered}"
+            ))
+        } else if term == remembered && last < index {
+            Some(format!("the log of this member ends at entry {last}, but it has acknowledged entry {index}"))
+        } else {
+            None
+        }
+    }
+}
+
+/// The last entry that each of the other members has acknowledged to this one, in an append or in a snapshot.
+#[derive(Debug, Default)]
+pub struct Acknowledgements(Mutex<HashMap<u64, Acknowledged>>);
+
+impl Acknowledgements {
+    pub fn note(&self, member: u64, term: u64, index: u64) {
+        self.0.lock().entry(member).or_default().note(term, index);
+    }
+
+    pub fn of(&self, member: u64) -> Acknowledged {
+        self.0.lock().get(&member).copied().unwrap_or_default()
+    }
+}
+
+/// The newest term that each of the other members has led, as far as this member knows.
+#[derive(Debug, Default)]
+pub struct Led(Mutex<HashMap<u64, u64>>);
+
+impl Led {
+    pub fn note(&self, leader: u64, term: u64) {
+        let mut led = self.0.lock();
+        let newest = led.entry(leader).or_default();
+        *newest = term.max(*newest);
+    }
+
+    pub fn newest(&self, member: u64) -> Option<Acknowledged> {
+        self.0.lock().get(&member).map(|term| Acknowledged { term: *term, index: 0 })
+    }
+
+    /// Returns the term that a candidate has led and forgotten. This is so if the candidate requests votes for that term or an earlier one.
+    pub fn forgotten_by(&self, candidate: u64, term: u64) -> Option<Acknowledged> {
+        self.newest(candidate).filter(|led| term <= led.term)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_acknowledged_entry_of_the_newest_term_is_remembered() {
+        let mut acknowledged = Acknowledged::default();
+        acknowledged.note(4, 10);
+        acknowledged.note(4, 8);
+        acknowledged.note(3, 50);
+        assert_eq!(acknowledged, Acknowledged { term: 4, index: 10 });
+        assert_eq!(Acknowledged::from_header(&acknowledged.to_header()), Some(acknowledged));
+    }
+}

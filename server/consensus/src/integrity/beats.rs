@@ -1,0 +1,289 @@
+//! Information that members exchange with each heartbeat: whether their disks are full, how far they have applied the log, and a checksum
+//! of everything that they have written.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_proto::peer;
+use quorate_store::{Store, Sum};
+use tokio::sync::watch;
+
+use crate::status::Status;
+
+/// How long a leader asks about the same entry, so that its followers have time to apply it.
+const ROUND: Duration = Duration::from_millis(250);
+
+pub struct Beats {
+    own_id: u64,
+    store: Store,
+    /// Returns the index of the last entry in this member's log.
+    last: Box<dyn Fn() -> u64 + Send + Sync>,
+    said: Mutex<Reports>,
+    /// Counts how often a member, including this one, was found to have written different data.
+    differences: watch::Sender<u64>,
+}
+
+/// What the members said with their last heartbeats. Decides what follows from it, and uses no clock or store.
+#[derive(Default)]
+pub struct Reports {
+    own_id: u64,
+    leader: u64,
+    voters: Vec<u64>,
+    /// Members that last reported a full disk, including this one.
+    full: HashSet<u64>,
+    /// Whether the leader said that writes which grow the data are refused, because most disks are full.
+    leader_refuses_growth: bool,
+    /// The sum that the leader asks its followers to compare, and the time when it began to ask.
+    asked: Option<(Instant, Sum)>,
+    /// Members whose sum differed from the leader's.
+    differing: HashSet<u64>,
+    /// Members that have applied entries after the end of the leader's log.
+    ahead: HashSet<u64>,
+}
+
+/// What a leader learns from the answer to a heartbeat and didn't know before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Difference {
+    /// The member has applied entries that this leader lacks. So most members have lost committed entries.
+    pub is_ahead: bool,
+    /// The member has written different data.
+    pub differs: bool,
+}
+
+impl Reports {
+    pub fn new(own_id: u64) -> Self {
+        Self { own_id, ..Self::default() }
+    }
+
+    fn note_full(&mut self, member: u64, is_full: bool) {
+        if is_full {
+            self.full.insert(member);
+        } else {
+            self.full.remove(&member);
+        }
+    }
+
+    fn follow(&mut self, status: &Status) {
+        if self.leader != status.leader {
+            // Earlier results compare with the previous leader's log, so they don't apply to this one's.
+            let full = std::mem::take(&mut self.full);
+            *self = Self { leader: status.leader, full, ..Self::new(self.own_id) };
+        }
+        self.voters = status.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
+        self.full.retain(|id| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
+    }
+
+    /// Returns whether the cluster refuses writes that grow its data, because fewer voters than a quorum have space for them.
+    fn refuses_growth(&self) -> bool {
+        if self.leader != self.own_id {
+            return self.leader_refuses_growth;
+        }
+        let full = self.voters.iter().filter(|voter| self.full.contains(voter)).count();
+        full > 0 && (self.voters.len() - full) * 2 <= self.voters.len()
+    }
+
+    /// Processes a follower's answer. `last` is the last entry in this leader's log.
+    pub fn hear(&mut self, from: u64, answer: &peer::BeatAnswer, last: u64) -> Difference {
+        self.note_full(from, answer.disk_is_full);
+        // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries that were committed
+        // before its term.
+        let is_ahead = answer.applied > last && self.ahead.insert(from);
+        // Ignores an answer to an earlier question.
+        let differs = if let (Some(theirs), Some((_, own))) = (answer.sum.as_ref().map(from_wire), self.asked)
+            && (theirs.index, theirs.lineage) == (own.index, own.lineage)
+        {
+            self.note_difference(from, theirs != own)
+        } else {
+            false
+        };
+        Difference { is_ahead, differs }
+    }
+
+    /// Returns whether the member is newly found to differ.
+    fn note_difference(&mut self, member: u64, differs: bool) -> bool {
+        if !differs {
+            self.differing.remove(&member);
+            return false;
+        }
+        self.differing.insert(member)
+    }
+}
+
+impl Beats {
+    pub fn new(own_id: u64, store: Store, last: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        let said = Mutex::new(Reports::new(own_id));
+        Self { own_id, store, last: Box::new(last), said, differences: watch::Sender::new(0) }
+    }
+
+    /// Records whether this member's own disk is full.
+    pub fn note_full(&self, is_full: bool) {
+        self.said.lock().note_full(self.own_id, is_full);
+    }
+
+    pub fn is_full(&self, member: u64) -> bool {
+        self.said.lock().full.contains(&member)
+    }
+
+    pub fn follow(&self, status: &Status) {
+        self.said.lock().follow(status);
+    }
+
+    /// Returns whether the cluster refuses writes that grow its data.
+    pub fn refuses_growth(&self) -> bool {
+        self.said.lock().refuses_growth()
+    }
+
+    /// Returns what this leader sends to the follower `target` with a heartbeat.
+    pub fn call(&self, target: u64) -> peer::Beat {
+        let mut said = self.said.lock();
+        let is_over = |(since, _): &(Instant, Sum)| since.elapsed() > ROUND;
+        if said.asked.as_ref().is_none_or(is_over) {
+            if self.store.sum().is_none() {
+                self.store.begin_sums(rand::random());
+            }
+            said.asked = self.store.sum().map(|sum| (Instant::now(), sum));
+        }
+        peer::Beat {
+            refuses_growth: said.refuses_growth(),
+            sum: said.asked.map(|(_, sum)| to_wire(sum)),
+            differs: said.differing.contains(&target),
+            lacks_committed: said.ahead.contains(&target),
+        }
+    }
+
+    /// Returns this follower's answer to its leader's heartbeat.
+    pub fn answer(&self, call: &peer::Beat) -> peer::BeatAnswer {
+        let own = call.sum.as_ref().and_then(|sum| self.store.sum_beside(from_wire(sum)));
+        let mut said = self.said.lock();
+        said.leader_refuses_growth = call.refuses_growth;
+        if said.note_difference(self.own_id, call.differs) {
+            self.count_difference();
+        }
+        peer::BeatAnswer {
+            disk_is_full: said.full.contains(&self.own_id),
+            sum: own.map(to_wire),
+            applied: self.store.applied().index,
+        }
+    }
+
+    pub fn hear(&self, from: u64, answer: &peer::BeatAnswer) {
+        let mut said = self.said.lock();
+        let last = (self.last)();
+        let Difference { is_ahead, differs } = said.hear(from, answer, last);
+        if is_ahead {
+            tracing::error!(
+                remote_peer_id = format!("{from:x}"),
+                applied = answer.applied,
+                last,
+                "a member has applied entries that this leader lacks: most members have lost committed entries"
+            );
+        }
+        if differs {
+            self.count_difference();
+        }
+    }
+
+    fn count_difference(&self) {
+        self.differences.send_modify(|differences| *differences += 1);
+    }
+
+    pub fn differences(&self) -> watch::Receiver<u64> {
+        self.differences.subscribe()
+    }
+}
+
+fn to_wire(Sum { index, lineage, sum }: Sum) -> peer::RowSum {
+    peer::RowSum { index, lineage, sum }
+}
+
+fn from_wire(&peer::RowSum { index, lineage, sum }: &peer::RowSum) -> Sum {
+    Sum { index, lineage, sum }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_format::position::Position;
+    use quorate_store::backend::Memory;
+    use quorate_store::{Options, Writer, apply};
+
+    use super::*;
+    use crate::Member;
+
+    const LEADER: u64 = 1;
+
+    /// Creates one member of a cluster that has this many voters and one learner.
+    fn member(id: u64, voters: u64) -> (Beats, Writer) {
+        let (store, writer) = Store::open_on(Arc::new(Memory::default()), Options::default()).unwrap();
+        let beats = Beats::new(id, store, || 1);
+        let member = |id| Member { id, peer_urls: Vec::new(), is_learner: id > voters };
+        beats.follow(&Status { leader: LEADER, members: (1..=voters + 1).map(member).collect(), ..Status::default() });
+        (beats, writer)
+    }
+
+    fn put(writer: &mut Writer, index: u64, value: &str) {
+        use quorate_proto::served::etcdserverpb as pb;
+        let put = pb::PutRequest { key: "key".into(), value: value.to_owned().into(), ..Default::default() };
+        let request = pb::InternalRaftRequest { put: Some(put), ..Default::default() };
+        let payload = apply::Payload::Request(Box::new(request));
+        writer.apply(vec![apply::Entry { position: Position::new(1, index), payload }]).unwrap();
+    }
+
+    /// Sends one heartbeat and processes its answer.
+    fn beat(leader: &Beats, follower: &Beats) {
+        leader.hear(follower.own_id, &follower.answer(&leader.call(follower.own_id)));
+    }
+
+    #[test]
+    fn growth_is_refused_by_all_when_no_quorum_has_room() {
+        let ((leader, _), (second, _), (third, _), (learner, _)) =
+            (member(LEADER, 3), member(2, 3), member(3, 3), member(4, 3));
+        learner.note_full(true);
+        for (full, refuses) in
+            [(vec![], false), (vec![&leader], false), (vec![&second, &third], true), (vec![&leader, &third], true)]
+        {
+            for member in [&leader, &second, &third] {
+                member.note_full(full.iter().any(|full| full.own_id == member.own_id));
+            }
+            for _ in 0..2 {
+                for follower in [&second, &third, &learner] {
+                    beat(&leader, follower);
+                }
+            }
+            assert_eq!((leader.refuses_growth(), second.refuses_growth()), (refuses, refuses), "{}", full.len());
+        }
+        let (alone, _) = member(LEADER, 1);
+        alone.note_full(true);
+        assert!(alone.refuses_growth());
+    }
+
+    #[test]
+    fn a_member_learns_that_its_leader_lacks_applied_entries() {
+        let ((leader, _), (follower, mut writer)) = (member(LEADER, 3), member(2, 3));
+        put(&mut writer, 1, "a");
+        beat(&leader, &follower);
+        assert!(!leader.call(2).lacks_committed);
+        put(&mut writer, 2, "b");
+        beat(&leader, &follower);
+        assert!(leader.call(2).lacks_committed && !leader.call(3).lacks_committed);
+        leader.follow(&Status::default());
+        assert!(!leader.call(2).lacks_committed);
+    }
+
+    #[test]
+    fn a_member_that_wrote_different_data_is_found_by_itself_and_the_leader() {
+        let ((leader, mut by_leader), (same, mut by_same), (other, mut by_other)) =
+            (member(LEADER, 3), member(2, 3), member(3, 3));
+        put(&mut by_leader, 1, "a");
+        put(&mut by_same, 1, "a");
+        put(&mut by_other, 1, "b");
+        for _ in 0..2 {
+            beat(&leader, &same);
+            beat(&leader, &other);
+        }
+        let found = [&leader, &same, &other].map(|member| *member.differences().borrow());
+        assert_eq!(found, [1, 0, 1]);
+    }
+}

@@ -1,0 +1,138 @@
+//! Detects that two logs have different entries at the same position.
+//!
+//! Raft takes two entries with the same term and index for equal, and all entries before them too. That is wrong if a member has forgotten its
+//! vote, because its folder was replaced by an older copy: it can then help to elect a second leader of the same term. If both leaders have
+//! committed writes, the history has forked. A member that continued with the other log would mix the two.
+//!
+//! So a leader sends the checksum of an entry that the follower may have already, and the follower compares it before Raft sees the request.
+//! Only requests are compared. They have random ids, while blank entries and memberships can be equal in both histories.
+
+use openraft::EntryPayload;
+use quorate_format::position::Position;
+use quorate_proto::peer::log_entry::Payload;
+use quorate_proto::peer::{self};
+use quorate_wal::{HardState, Wal};
+
+use crate::storage::log_store::LogStore;
+use crate::types::{self, Entry, Proposal};
+
+/// Returns the checksum of an entry. `None` if the log lacks the entry, or if that isn't a request.
+pub async fn sum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
+    let Position { term, index } = position;
+    if wal.term_of(index) != Some(term) || index < wal.first_index() {
+        return None;
+    }
+    // The log reports its damage by itself. Other errors mean that the entry was purged meanwhile.
+    let entry = LogStore::new(wal.clone()).read_aside(index, index + 1, usize::MAX).await.ok()?.pop()?;
+    match entry {
+        Entry { log_id, payload: EntryPayload::Normal(Proposal(data)) } if types::position(&log_id) == position => {
+            Some(sum(term, index, &data))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the checksum of the last entry, if that is in memory: a heartbeat must not wait for the disk.
+pub async fn last_sum(wal: &Wal) -> Option<peer::EntrySum> {
+    let last = wal.last();
+    if wal.is_recent(last.index) { sum_at(wal, last).await } else { None }
+}
+
+/// Returns the term of a request, if this member has followed another leader in that term. Raft would refuse such requests for ever, so they
+/// might never have an entry to compare.
+pub fn second_leader(state: HardState, own_id: u64, request: &peer::AppendRequest) -> Option<u64> {
+    let Some(peer::Vote { term, node_id: Some(leader), committed: true }) = request.vote else { return None };
+    let has_followed_another = state.vote_committed && state.vote != leader && state.vote != own_id;
+    (state.term == term && has_followed_another).then_some(term)
+}
+
+/// Returns a position at which this log has another entry than the log of the request's sender.
+pub async fn find(wal: &Wal, request: &peer::AppendRequest) -> Option<Position> {
+    let theirs = last_shared(request, wal.last().index, |index| wal.term_of(index))?;
+    let position = Position::new(theirs.term, theirs.index);
+    (sum_at(wal, position).await? != theirs).then_some(position)
+}
+
+/// Chooses the entry to compare: the last request at a position that both logs have. `last` and `term_of` describe the receiver's log.
+fn last_shared(
+    request: &peer::AppendRequest,
+    last: u64,
+    term_of: impl Fn(u64) -> Option<u64>,
+) -> Option<peer::EntrySum> {
+    // Mostly, all entries are new.
+    let known = &request.entries[..request.entries.partition_point(|entry| entry.index <= last)];
+    let repeated = known.iter().rev().find_map(|entry| match &entry.payload {
+        Some(Payload::Request(data)) if term_of(entry.index) == Some(entry.term) => {
+            Some(sum(entry.term, entry.index, data))
+        }
+        _ => None,
+    });
+    repeated.or(request.sum)
+}
+
+fn sum(term: u64, index: u64, data: &[u8]) -> peer::EntrySum {
+    peer::EntrySum { term, index, crc32c: crc32c::crc32c(data) }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wal::{self as wal, EntryKind, receipt};
+
+    use super::*;
+
+    /// Creates a log with an entry of term 2 for each text.
+    async fn log(folder: &std::path::Path, texts: &[&'static str]) -> Wal {
+        let wal = Wal::create(folder, wal::Metadata { node_id: 1, cluster_id: 1 }, wal::Options::default()).unwrap();
+        let entry = |(index, text): (u64, &&'static str)| wal::Entry {
+            kind: EntryKind::Normal,
+            position: Position::new(2, index),
+            data: (*text).into(),
+        };
+        let (done, appended) = receipt();
+        wal.append((1..).zip(texts).map(entry).collect(), done).await.unwrap();
+        appended.await.unwrap();
+        wal
+    }
+
+    #[tokio::test]
+    async fn a_checksum_differs_only_for_another_request_at_the_same_position() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = log(&folder.path().join("own"), &["a", "b", ""]).await;
+        let other = log(&folder.path().join("other"), &["a", "x", "y", "z"]).await;
+        for (index, differs) in [(1, false), (2, true), (3, false), (4, false)] {
+            let position = Position::new(2, index);
+            let request = peer::AppendRequest { sum: sum_at(&other, position).await, ..Default::default() };
+            assert_eq!(find(&own, &request).await, differs.then_some(position), "{index}");
+        }
+        let of_later_term = peer::AppendRequest { sum: Some(sum(3, 2, b"x")), ..Default::default() };
+        assert_eq!(find(&own, &of_later_term).await, None, "Raft decides between different terms");
+    }
+
+    #[test]
+    fn only_two_winners_of_one_term_prove_a_fork() {
+        let vote = Some(peer::Vote { term: 3, node_id: Some(2), committed: true });
+        let request = peer::AppendRequest { vote, ..Default::default() };
+        for (term, vote, vote_committed, expected) in
+            [(3, 3, true, Some(3)), (3, 2, true, None), (3, 3, false, None), (2, 3, true, None)]
+        {
+            let state = HardState { term, vote, vote_committed, commit: 0 };
+            assert_eq!(second_leader(state, 1, &request), expected, "{state:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn entries_that_are_sent_again_are_compared() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = log(&folder.path().join("own"), &["a", "b"]).await;
+        let append = |texts: [&'static str; 3]| {
+            let entry = |(index, text): (u64, &'static str)| peer::LogEntry {
+                term: 2,
+                index,
+                payload: Some(Payload::Request(text.into())),
+            };
+            peer::AppendRequest { entries: (1..).zip(texts).map(entry).collect(), ..Default::default() }
+        };
+        assert_eq!(find(&own, &append(["a", "b", "c"])).await, None);
+        assert_eq!(find(&own, &append(["a", "x", "c"])).await, Some(Position::new(2, 2)));
+    }
+}

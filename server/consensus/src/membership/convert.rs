@@ -1,0 +1,108 @@
+//! Converts between openraft's memberships and those in the log. A membership is a whole configuration: one set of voters, or two during a
+//! joint change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_proto::{peer, raftpb};
+
+use crate::types::{Membership, Peer};
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("a membership entry of the log can't be decoded")]
+    Decode(#[from] prost::DecodeError),
+    #[error("a membership entry of the log has no configuration in its context: it was not written by this server")]
+    Foreign,
+    #[error("a membership entry of the log is not a valid configuration: {0}")]
+    Invalid(String),
+}
+
+/// Encodes a membership as [`peer::Membership::to_entry`] does.
+pub fn encode(membership: &Membership) -> Bytes {
+    to_peer(membership).to_entry()
+}
+
+pub fn decode(data: &[u8]) -> Result<Membership, Error> {
+    let change = raftpb::ConfChangeV2::decode(data)?;
+    let context = change.context.filter(|context| !context.is_empty()).ok_or(Error::Foreign)?;
+    from_peer(peer::Membership::decode(context)?)
+}
+
+/// Encodes the first membership of a restored cluster. Each member has an id, peer URLs, and a flag that says whether
+/// it is a learner.
+pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
+    let voters: BTreeSet<u64> = members.iter().filter(|(_, _, learner)| !learner).map(|(id, _, _)| *id).collect();
+    let nodes: BTreeMap<u64, Peer> =
+        members.into_iter().map(|(id, peer_urls, learner)| (id, Peer { peer_urls, wants_vote: !learner })).collect();
+    let membership = Membership::new(vec![voters], nodes).map_err(|error| Error::Invalid(error.to_string()))?;
+    Ok(encode(&membership))
+}
+
+/// Returns the members of an encoded membership.
+pub fn members(data: &[u8]) -> Result<Vec<crate::Member>, Error> {
+    Ok(list(&decode(data)?))
+}
+
+/// Returns the members as clients see them, ordered by id.
+pub fn list(membership: &Membership) -> Vec<crate::Member> {
+    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    let members = membership.nodes().map(|(id, node)| crate::Member {
+        id: *id,
+        peer_urls: node.peer_urls.clone(),
+        is_learner: !voters.contains(id) && !node.wants_vote,
+    });
+    members.collect()
+}
+
+fn to_peer(membership: &Membership) -> peer::Membership {
+    peer::Membership {
+        configs: membership
+            .get_joint_config()
+            .iter()
+            .map(|voters| peer::VoterSet { ids: voters.iter().copied().collect() })
+            .collect(),
+        members: membership
+            .nodes()
+            .map(|(id, node)| peer::Member { id: *id, peer_urls: node.peer_urls.clone(), wants_vote: node.wants_vote })
+            .collect(),
+    }
+}
+
+fn from_peer(stored: peer::Membership) -> Result<Membership, Error> {
+    let configs: Vec<BTreeSet<u64>> = stored.configs.into_iter().map(|set| set.ids.into_iter().collect()).collect();
+    let nodes: BTreeMap<u64, Peer> = stored
+        .members
+        .into_iter()
+        .map(|member| (member.id, Peer { peer_urls: member.peer_urls, wants_vote: member.wants_vote }))
+        .collect();
+    if configs.is_empty() && nodes.is_empty() {
+        return Ok(Membership::default());
+    }
+    Membership::new(configs, nodes).map_err(|error| Error::Invalid(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(ids: &[u64]) -> BTreeMap<u64, Peer> {
+        ids.iter()
+            .map(|id| (*id, Peer { peer_urls: vec![format!("http://127.0.0.1:{id}")], wants_vote: false }))
+            .collect()
+    }
+
+    #[test]
+    fn a_joint_configuration_with_a_learner_survives_the_log() {
+        let membership =
+            Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes(&[1, 2, 3, 4])).unwrap();
+        assert_eq!(decode(&encode(&membership)).unwrap(), membership);
+    }
+
+    #[test]
+    fn a_conf_change_of_another_program_is_refused() {
+        let foreign = raftpb::ConfChangeV2::default().encode_to_vec();
+        assert!(matches!(decode(&foreign), Err(Error::Foreign)));
+    }
+}

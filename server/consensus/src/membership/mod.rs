@@ -1,0 +1,9 @@
+//! Changes of the members: their checks, their order and their log entries.
+
+pub(crate) mod announce;
+pub(crate) mod convert;
+pub(crate) mod promotion;
+pub(crate) mod reconfigure;
+pub(crate) mod rejoin;
+pub(crate) mod removal;
+pub(crate) mod strict;

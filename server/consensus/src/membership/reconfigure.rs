@@ -1,0 +1,595 @@
+//! Changes the members of a running cluster. The leader checks the changes and makes one at a time.
+//!
+//! A voter is added in two steps. First it joins without a vote, which the present quorum can commit at once. When it has caught up, it
+//! gets its vote (see [`super::promotion`]). Clients see it as a voter from the start, as in etcd. But if it never starts, the other
+//! members still have their quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use openraft::ChangeMembers;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::Precondition;
+use quorate_config::Url;
+use quorate_format::position::Position;
+use quorate_member::process_id::ProcessId;
+use tonic::Status as GrpcStatus;
+
+use super::announce;
+use super::strict::{self, View};
+use crate::handle::{Core, Error, Handle, Inner};
+use crate::transport::inquiry;
+use crate::types::{self, Peer, StoredMembership, TypeConfig};
+
+/// Pause before looking for the leader again.
+const AGAIN: Duration = Duration::from_millis(20);
+/// Percentage of the leader's log that a learner must have before it may vote, as in etcd.
+const READY_PERCENT: u64 = 90;
+
+/// A change of the membership.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    Add { id: u64, peer_urls: Vec<String>, learner: bool },
+    Remove(u64),
+    Update { id: u64, peer_urls: Vec<String> },
+    Promote(u64),
+    Replace(Replacement),
+}
+
+/// The replacement of a member that has lost a part of its state.
+///
+/// The former member may have forgotten entries that it acknowledged and votes that it gave, so it must never return. The new member votes
+/// when it has caught up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replacement {
+    pub former_id: u64,
+    pub id: u64,
+    /// The last entry that the former member knew to be committed.
+    pub committed: Position,
+    /// Whether the former member is running. It takes part until it learns that it was replaced.
+    pub is_running: bool,
+    /// The nonce of the process that has asked. The leader sets it. `None` if the process is of release 90d04af5, which has no nonce.
+    pub requester: Option<u64>,
+}
+
+/// Reason why a change is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("a member with this id exists")]
+    IdExists,
+    #[error("a member with this id was removed, and its id can't be used again")]
+    IdRemoved,
+    #[error("a member with one of these peer URLs exists")]
+    PeerUrlExists,
+    #[error("no member has this id")]
+    NotFound,
+    #[error("the member votes already")]
+    NotLearner,
+    #[error("the learner has not caught up yet")]
+    LearnerNotReady,
+    #[error("the cluster has as many learners as --max-learners allows")]
+    TooManyLearners,
+    #[error("the last voting member can't be removed")]
+    LastVoter,
+    /// Another process runs as this member. One of them has a copy of the other's data folder.
+    #[error("the member is running")]
+    Running,
+    /// The process that asks may have a copy of the member's data directory.
+    #[error("the process that asks for the replacement doesn't answer at the member's peer URLs")]
+    Elsewhere,
+    #[error("the leader lacks entries that the member knows to be committed: its log ends at entry {last}")]
+    CommittedMissing { last: u64 },
+    #[error(transparent)]
+    Strict(#[from] strict::Refusal),
+}
+
+/// Limits on changes, from the configuration.
+#[derive(Debug, Clone, Copy)]
+pub struct Rules {
+    pub strict: bool,
+    pub max_learners: usize,
+}
+
+/// The members of the cluster, as their leader changes them.
+pub(crate) struct Members {
+    pub core: Arc<Core>,
+    rules: Rules,
+    /// Locked while the membership changes.
+    pub reconfiguring: tokio::sync::Mutex<()>,
+    /// Counts how often this member has seen a new leader.
+    pub leader_changes: Arc<AtomicU64>,
+}
+
+/// What a leader does about a change that it is asked for.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing, because the change was made already.
+    Done,
+    /// Transfer the leadership, so that the next leader removes this one. The leader could remove itself, but would have to lead until the
+    /// others know it.
+    HandOver,
+    Write(ChangeMembers<u64, Peer>),
+}
+
+/// A leader's knowledge that decides whether a change is allowed.
+pub struct Facts<'a> {
+    pub rules: Rules,
+    pub membership: &'a StoredMembership,
+    /// Whether a member with the new member's id was removed.
+    pub is_id_removed: bool,
+    /// Whether the member to promote has nearly all of the log. Under the strict rules, it must have confirmed that just now.
+    pub has_caught_up: bool,
+    /// Whether the member to replace answers or is this one.
+    pub is_answering: bool,
+    /// Whether the process that asks for a replacement answers at the peer URLs of the member to replace.
+    pub is_own_request: bool,
+    /// Whether a quorum of the members that vote after the change has answered just now. Members that wait for their vote don't count.
+    pub keeps_quorum: bool,
+    /// Whether this leader has the last entry that the member to replace knows to be committed.
+    pub has_committed: bool,
+    /// Index of the last entry in this leader's log.
+    pub last: u64,
+    pub view: View,
+}
+
+impl Handle {
+    /// Changes the members, no matter which member leads. After an error other than a refusal, the change may or may not have taken effect.
+    pub async fn change_members(&self, change: Change) -> Result<(), Error> {
+        tokio::time::timeout(self.0.core.request_timeout, self.change_until_decided(change))
+            .await
+            .map_err(|_| Error::Timeout)?
+    }
+
+    async fn change_until_decided(&self, change: Change) -> Result<(), Error> {
+        let before = self.0.core.membership();
+        let mut is_repeated = false;
+        loop {
+            let decided = match self.leader_client() {
+                None if self.is_leader() => self.change_members_here(change.clone()).await,
+                None => Err(Error::NotLeader),
+                Some((leader, mut client)) => {
+                    match client.change_member(self.0.core.transport.change_request(leader, change.clone())).await {
+                        Ok(_) => Ok(()),
+                        Err(status) => Err(leaders_error(status)),
+                    }
+                }
+            };
+            match decided {
+                Err(Error::NotLeader) => {}
+                Err(Error::Leader(status)) if is_not_leader(&status) => {}
+                Err(refusal) if is_repeated && change.is_refused_as_made(&refusal, &before) => return Ok(()),
+                decided => return decided,
+            }
+            // A leader that was replaced may have written the first of two entries. Then the next leader writes the second one by itself.
+            is_repeated = true;
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Changes the members. Works only on the leader.
+    pub(crate) async fn change_members_here(&self, change: Change) -> Result<(), Error> {
+        let promotes = matches!(change, Change::Promote(_));
+        // On the heap, because its futures are nested too deeply for the compiler otherwise.
+        let changed = Box::pin(self.carry_out(change)).await;
+        if promotes {
+            let refusal = changed.as_ref().err().map(ToString::to_string);
+            self.0.core.observer.promoted(refusal.as_deref());
+        }
+        changed
+    }
+
+    async fn carry_out(&self, change: Change) -> Result<(), Error> {
+        let Inner { core, members, health, .. } = &*self.0;
+        let _one_at_a_time = members.reconfiguring.lock().await;
+        // A leader may not know the current members if another one has replaced it, or if it hasn't committed an entry in its term yet.
+        core.catch_up_as_leader(health.is_stuck.subscribe()).await?;
+        members.finish_joint_change().await?;
+        let membership = core.membership();
+        match change.next_step(core.identity.member_id, &membership) {
+            Step::Done => Ok(()),
+            Step::HandOver => {
+                members.check_patiently(&change, &membership).await?;
+                let successor = self.successor().ok_or(Error::NotLeader)?;
+                self.move_leader(successor, core.request_timeout).await?;
+                Err(Error::NotLeader)
+            }
+            Step::Write(step) => {
+                members.check_patiently(&change, &membership).await?;
+                members.write(step, &membership).await
+            }
+        }
+    }
+}
+
+/// Returns the leader's refusal, or an error if the leader couldn't be reached.
+fn leaders_error(status: GrpcStatus) -> Error {
+    let Some(mut cause) = std::error::Error::source(&status) else { return Error::Leader(Box::new(status)) };
+    loop {
+        let io = cause.downcast_ref::<std::io::Error>();
+        if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
+            // The leader never got the request, because there was no connection.
+            return Error::NotLeader;
+        }
+        match cause.source() {
+            Some(deeper) => cause = deeper,
+            None => return Error::LeaderFailed,
+        }
+    }
+}
+
+fn is_not_leader(status: &GrpcStatus) -> bool {
+    status.code() == tonic::Code::FailedPrecondition && status.message() == "etcdserver: not leader"
+}
+
+impl Change {
+    /// Decides what the leader `own_id` has to do for this change.
+    pub fn next_step(&self, own_id: u64, membership: &StoredMembership) -> Step {
+        if self.is_done(membership) {
+            Step::Done
+        } else if *self == Change::Remove(own_id) && membership.voter_ids().count() > 1 {
+            Step::HandOver
+        } else {
+            Step::Write(self.clone().on(membership))
+        }
+    }
+
+    /// Returns whether the change was made already. A member asks for its replacement again if the answer was lost.
+    fn is_done(&self, membership: &StoredMembership) -> bool {
+        let has = |wanted: u64| membership.nodes().any(|(id, _)| *id == wanted);
+        matches!(self, Change::Replace(Replacement { former_id, id, .. }) if has(*id) && !has(*former_id))
+    }
+
+    /// Returns whether a refusal says that the change was made, because it wasn't made yet in the membership `before`.
+    fn is_refused_as_made(&self, refusal: &Error, before: &StoredMembership) -> bool {
+        let says = |reason: Refusal, text: &str| match refusal {
+            Error::Change(refusal) => *refusal == reason,
+            Error::Leader(status) => status.message() == text,
+            _ => false,
+        };
+        let node = |id: &u64| before.membership().get_node(id);
+        match self {
+            Change::Remove(id) => node(id).is_some() && says(Refusal::NotFound, "etcdserver: member not found"),
+            Change::Promote(id) => {
+                let was_learner =
+                    node(id).is_some_and(|node| !node.wants_vote) && before.voter_ids().all(|voter| voter != *id);
+                was_learner && says(Refusal::NotLearner, "etcdserver: can only promote a learner member")
+            }
+            Change::Add { .. } | Change::Update { .. } | Change::Replace(_) => false,
+        }
+    }
+
+    /// Returns the members that vote after the change. `None` if they are the same as before.
+    pub fn voters_after(&self, membership: &StoredMembership) -> Option<BTreeSet<u64>> {
+        let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let is_changed = match self {
+            Change::Remove(id) | Change::Replace(Replacement { former_id: id, .. }) => voters.remove(id),
+            Change::Promote(id) => voters.insert(*id),
+            Change::Add { .. } | Change::Update { .. } => false,
+        };
+        is_changed.then_some(voters)
+    }
+
+    fn on(self, membership: &StoredMembership) -> ChangeMembers<u64, Peer> {
+        match self {
+            Change::Add { id, peer_urls, learner } => {
+                ChangeMembers::AddNodes(BTreeMap::from([(id, Peer { peer_urls, wants_vote: !learner })]))
+            }
+            Change::Remove(id) if membership.voter_ids().any(|voter| voter == id) => {
+                ChangeMembers::RemoveVoters(BTreeSet::from([id]))
+            }
+            Change::Remove(id) => ChangeMembers::RemoveNodes(BTreeSet::from([id])),
+            Change::Update { id, peer_urls } => {
+                let wants_vote = membership.membership().get_node(&id).is_some_and(|node| node.wants_vote);
+                ChangeMembers::SetNodes(BTreeMap::from([(id, Peer { peer_urls, wants_vote })]))
+            }
+            Change::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            Change::Replace(Replacement { former_id, id, .. }) => {
+                let former = membership.membership().get_node(&former_id).cloned().unwrap_or_default();
+                let votes = membership.voter_ids().any(|voter| voter == former_id);
+                let removed = BTreeSet::from([former_id]);
+                ChangeMembers::Batch(vec![
+                    if votes { ChangeMembers::RemoveVoters(removed) } else { ChangeMembers::RemoveNodes(removed) },
+                    ChangeMembers::AddNodes(BTreeMap::from([(
+                        id,
+                        Peer { wants_vote: votes || former.wants_vote, ..former },
+                    )])),
+                ])
+            }
+        }
+    }
+}
+
+impl Core {
+    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
+        self.raft.server_metrics().borrow_watched().membership_config.clone()
+    }
+}
+
+impl Members {
+    pub fn new(core: Arc<Core>, rules: Rules, leader_changes: Arc<AtomicU64>) -> Self {
+        Self { core, rules, reconfiguring: tokio::sync::Mutex::default(), leader_changes }
+    }
+
+    /// Completes a joint change that was interrupted between its two entries, so that there is only one set of voters again.
+    pub(crate) async fn finish_joint_change(&self) -> Result<(), Error> {
+        let membership = self.core.membership();
+        match membership.membership().get_joint_config().as_slice() {
+            [_, .., target] => {
+                tracing::info!(voters = ?target, "completing an interrupted change of the members");
+                self.write(ChangeMembers::ReplaceAllVoters(target.clone()), &membership).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Proposes a change. It fails if the membership isn't exactly `membership` any more.
+    pub(crate) async fn write(
+        &self,
+        change: ChangeMembers<u64, Peer>,
+        membership: &StoredMembership,
+    ) -> Result<(), Error> {
+        let unchanged: Precondition<TypeConfig> =
+            Precondition::LastMembershipLogId { last_membership_log_id: *membership.log_id() };
+        match self.core.raft.change_membership_if(change, false, [unchanged]).await {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Error::NotLeader),
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::EmptyMembership(_),
+            ))) => Err(Error::Change(Refusal::LastVoter)),
+            Err(RaftError::APIError(error)) => {
+                tracing::warn!(%error, "failed to change the members");
+                Err(Error::LeaderFailed)
+            }
+            Err(RaftError::Fatal(_)) => Err(Error::Stopped),
+        }
+    }
+
+    /// Checks a change. If a new leader hasn't heard from enough members yet, waits for them.
+    async fn check_patiently(&self, change: &Change, membership: &StoredMembership) -> Result<(), Refusal> {
+        loop {
+            let checked = self.facts(change, membership).await.check(change);
+            match checked {
+                Err(Refusal::Strict(strict::Refusal::Unhealthy)) if self.leads_newly() => {
+                    tokio::time::sleep(AGAIN).await;
+                }
+                checked => {
+                    return checked.inspect_err(|refusal| announce::refused(self.core.identity, change, *refusal));
+                }
+            }
+        }
+    }
+
+    /// Returns whether this member took over from another leader so recently that no member can have answered it for the time that the
+    /// rules require.
+    fn leads_newly(&self) -> bool {
+        let leader_since = self.core.status.borrow().leader_since;
+        let has_known_leaders = self.leader_changes.load(Ordering::Relaxed) > 1;
+        has_known_leaders && leader_since.is_some_and(|since| since.elapsed() < strict::STEADY)
+    }
+}
+
+impl Facts<'_> {
+    pub fn check(&self, change: &Change) -> Result<(), Refusal> {
+        let check_strictly = || match self.rules.strict {
+            true => self.check_strictly(change).map_err(Refusal::from),
+            false => Ok(()),
+        };
+        // The order of the checks is etcd's: it checks a member's id before the cluster's health, but for a new member after it.
+        match change {
+            Change::Add { .. } => check_strictly().and_then(|()| self.check_members(change)),
+            _ => self.check_members(change).and_then(|()| check_strictly()),
+        }
+    }
+
+    fn check_members(&self, change: &Change) -> Result<(), Refusal> {
+        let membership = self.membership;
+        let nodes = || membership.nodes();
+        let find = |wanted: u64| nodes().find(|(id, _)| **id == wanted).map(|(_, node)| node);
+        let is_voter = |wanted: u64| membership.voter_ids().any(|voter| voter == wanted);
+        let is_learner = |wanted: u64, node: &Peer| !is_voter(wanted) && !node.wants_vote;
+        let taken = |urls: &[String], except: Option<u64>| {
+            let is_taken = |url: &String| urls.iter().any(|wanted| is_same(url, wanted));
+            nodes().any(|(id, node)| Some(*id) != except && node.peer_urls.iter().any(is_taken))
+        };
+        match change {
+            Change::Add { id, .. } if find(*id).is_some() => Err(Refusal::IdExists),
+            Change::Add { .. } if self.is_id_removed => Err(Refusal::IdRemoved),
+            Change::Add { peer_urls, .. } if taken(peer_urls, None) => Err(Refusal::PeerUrlExists),
+            Change::Add { learner: true, .. }
+                if nodes().filter(|(id, node)| is_learner(**id, node)).count() >= self.rules.max_learners =>
+            {
+                Err(Refusal::TooManyLearners)
+            }
+            Change::Add { .. } => Ok(()),
+            Change::Remove(id) | Change::Update { id, .. } | Change::Promote(id) if find(*id).is_none() => {
+                Err(Refusal::NotFound)
+            }
+            Change::Remove(id) if is_voter(*id) && membership.voter_ids().count() == 1 => Err(Refusal::LastVoter),
+            Change::Remove(_) => Ok(()),
+            Change::Update { id, peer_urls } if taken(peer_urls, Some(*id)) => Err(Refusal::PeerUrlExists),
+            Change::Update { .. } => Ok(()),
+            Change::Promote(id) if !find(*id).is_some_and(|node| is_learner(*id, node)) => Err(Refusal::NotLearner),
+            Change::Promote(_) if !self.has_caught_up => Err(Refusal::LearnerNotReady),
+            Change::Promote(_) => Ok(()),
+            Change::Replace(replacement) => self.check_replacement(replacement),
+        }
+    }
+
+    fn check_replacement(&self, replacement: &Replacement) -> Result<(), Refusal> {
+        let &Replacement { former_id, id, is_running, .. } = replacement;
+        let has = |wanted: u64| self.membership.nodes().any(|(id, _)| *id == wanted);
+        if !has(former_id) {
+            return Err(Refusal::NotFound);
+        }
+        if has(id) {
+            return Err(Refusal::IdExists);
+        }
+        if self.is_id_removed {
+            return Err(Refusal::IdRemoved);
+        }
+        if self.membership.voter_ids().eq([former_id]) {
+            return Err(Refusal::LastVoter);
+        }
+        if is_running {
+            // The other members must have a quorum without the former one.
+            self.view.check_remove_voter(former_id)?;
+        } else if self.is_answering {
+            return Err(Refusal::Running);
+        }
+        if !self.is_own_request {
+            return Err(Refusal::Elsewhere);
+        }
+        // No administrator has asked for this change, so the check doesn't depend on `--strict-reconfig-check`.
+        self.check_quorum()?;
+        if self.has_committed { Ok(()) } else { Err(Refusal::CommittedMissing { last: self.last }) }
+    }
+
+    fn check_strictly(&self, change: &Change) -> Result<(), strict::Refusal> {
+        let view = &self.view;
+        match change {
+            Change::Add { learner: true, .. } => view.check_healthy(),
+            Change::Add { .. } => view.check_add_voter().and_then(|()| view.check_healthy()),
+            Change::Remove(id) if view.voters.contains(id) => view.check_remove_voter(*id).and(self.check_quorum()),
+            Change::Remove(_) | Change::Update { .. } => Ok(()),
+            Change::Promote(id) => view.check_promote(*id).and(self.check_quorum()),
+            // A replacement needs no larger quorum than before, and removes a member that endangers the data.
+            Change::Replace(_) => Ok(()),
+        }
+    }
+
+    /// Refuses a change that couldn't be committed. etcd's rules aren't enough, because they count members that wait for their vote.
+    fn check_quorum(&self) -> Result<(), strict::Refusal> {
+        if self.keeps_quorum { Ok(()) } else { Err(strict::Refusal::Unhealthy) }
+    }
+}
+
+impl Members {
+    async fn facts<'a>(&self, change: &Change, membership: &'a StoredMembership) -> Facts<'a> {
+        let mut facts = Facts {
+            rules: self.rules,
+            membership,
+            is_id_removed: false,
+            has_caught_up: false,
+            is_answering: false,
+            is_own_request: false,
+            keeps_quorum: false,
+            has_committed: false,
+            last: self.core.wal.last().index,
+            view: self.view(membership),
+        };
+        match change {
+            Change::Add { id, .. } => facts.is_id_removed = self.core.store.is_removed_member(*id),
+            Change::Promote(id) => {
+                facts.has_caught_up = self.has_caught_up(*id)
+                    && (!self.rules.strict || inquiry::has_kept_entries(&self.core.transport, *id).await);
+            }
+            Change::Replace(Replacement { former_id, id, committed, requester, .. }) => {
+                facts.is_own_request = self.is_own_request(*former_id, *requester).await;
+                facts.is_id_removed = self.core.store.is_removed_member(*id);
+                facts.is_answering =
+                    *former_id == self.core.identity.member_id || self.core.transport.answers(*former_id);
+                facts.has_committed = self.has_committed(*committed);
+            }
+            Change::Remove(_) | Change::Update { .. } => {}
+        }
+        // Comes last, so that the answers are as fresh as possible.
+        if self.rules.strict || matches!(change, Change::Replace(_)) {
+            facts.keeps_quorum = self.keeps_quorum(change, membership).await;
+        }
+        facts
+    }
+
+    /// Asks the members that vote after a change whether they follow this leader. Returns whether a quorum of them does.
+    pub(crate) async fn keeps_quorum(&self, change: &Change, membership: &StoredMembership) -> bool {
+        let Some(voters) = change.voters_after(membership) else { return true };
+        let Ok((vote, _)) = self.core.own_vote().await else { return false };
+        // Only a leader may send its vote in a heartbeat.
+        types::elected(&vote) == Some(self.core.identity.member_id)
+            && self.core.is_followed_by_quorum(vote, &[voters]).await
+    }
+
+    /// Returns whether the process with the nonce `requester` is the one that this leader reaches as the member.
+    async fn is_own_request(&self, member_id: u64, requester: Option<u64>) -> bool {
+        let (transport, Some(nonce)) = (&self.core.transport, requester) else { return true };
+        let found = ProcessId::at(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;
+        found.iter().any(|process| process.nonce == nonce)
+    }
+
+    /// Returns whether this member has an entry that another member knows to be committed.
+    fn has_committed(&self, committed: Position) -> bool {
+        if committed.index <= self.core.wal.purged().index {
+            self.core.store.term_of(committed.index).is_none_or(|term| term == committed.term)
+        } else {
+            self.core.wal.term_of(committed.index) == Some(committed.term)
+        }
+    }
+
+    fn view(&self, membership: &StoredMembership) -> View {
+        let started = self.core.store.member_attributes().into_iter().filter(|(_, own)| !own.name.is_empty());
+        let mut view = View::new(self.core.identity.member_id, membership, started.map(|(id, _)| id).collect());
+        let leads_newly = self.leads_newly();
+        for (id, since) in self.core.transport.active_since() {
+            view.note_answering(id, since.elapsed(), leads_newly);
+        }
+        view
+    }
+
+    /// Returns whether a member without a vote has nearly all of the log. Works only on the leader.
+    pub(crate) fn has_caught_up(&self, id: u64) -> bool {
+        let metrics = self.core.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = metrics.replication.as_ref().and_then(|replication| replication.get(&id).copied().flatten());
+        let (Some(matched), Some(last)) = (matched, metrics.last_log_index) else { return false };
+        has_nearly_all(matched.index, last)
+    }
+}
+
+/// Returns whether two peer URLs are the same. A host name may be in upper case in the data of an earlier version or of etcd.
+fn is_same(one: &str, other: &str) -> bool {
+    one == other || Url::parse(one).is_ok_and(|one| Url::parse(other).is_ok_and(|other| one == other))
+}
+
+/// Returns whether a learner that has the log up to the entry `matched` is ready to vote. `last` is the leader's last entry.
+pub fn has_nearly_all(matched: u64, last: u64) -> bool {
+    matched.saturating_mul(100) >= last.saturating_mul(READY_PERCENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Membership;
+
+    #[test]
+    fn only_the_case_of_host_names_makes_no_difference_in_peer_urls() {
+        for (one, other, expected) in [
+            ("http://M1.Example.com:2380", "http://m1.example.com:2380", true),
+            ("http://m1:2380", "https://m1:2380", false),
+            ("unix:///run/M1", "unix:///run/m1", false),
+            ("http://m1", "http://m1", true),
+        ] {
+            assert_eq!(is_same(one, other), expected, "{one} {other}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_change_that_a_replaced_leader_had_begun_is_not_refused() {
+        let nodes = [1, 2, 3, 4].map(|id| (id, Peer { peer_urls: Vec::new(), wants_vote: id < 4 }));
+        let members = Membership::new(vec![BTreeSet::from([1, 2, 3])], BTreeMap::from(nodes)).unwrap();
+        let before = StoredMembership::new(None, members);
+        let leaders = |text: &str| Error::Leader(Box::new(GrpcStatus::unknown(text)));
+        for (change, refusal, is_made) in [
+            (Change::Remove(3), Error::Change(Refusal::NotFound), true),
+            (Change::Remove(4), leaders("etcdserver: member not found"), true),
+            (Change::Remove(3), Error::Change(Refusal::LastVoter), false),
+            (Change::Remove(9), Error::Change(Refusal::NotFound), false),
+            (Change::Promote(4), Error::Change(Refusal::NotLearner), true),
+            (Change::Promote(4), leaders("etcdserver: can only promote a learner member"), true),
+            (Change::Promote(3), Error::Change(Refusal::NotLearner), false),
+        ] {
+            assert_eq!(change.is_refused_as_made(&refusal, &before), is_made, "{change:?} {refusal}");
+        }
+    }
+}

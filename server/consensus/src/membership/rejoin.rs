@@ -1,0 +1,75 @@
+//! Asks the other members to replace this member by a new one, after it has lost a part of its state.
+
+use std::sync::Arc;
+
+use quorate_member::identity::Identity;
+use quorate_member::process_id::ProcessId;
+use quorate_tls::net::dial::Dial;
+use tonic::{Code, Status};
+
+use super::reconfigure::{Change, Replacement};
+use crate::observer::Unobserved;
+use crate::timing::Timing;
+use crate::transport::{Traffic, Transport};
+
+/// Reason why the other members refuse the replacement.
+#[derive(Debug, thiserror::Error)]
+pub enum Refused {
+    /// An administrator has removed the member.
+    #[error("the member has been permanently removed from the cluster")]
+    Removed,
+    #[error("the member is running")]
+    Running,
+    /// The other members lack committed entries that this one has, so their loss is greater.
+    #[error("{0}")]
+    CommittedMissing(String),
+    #[error("{0}")]
+    NotNow(String),
+}
+
+/// Error with the index of the last entry that this member knows to be committed and the others lack.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data folder: it may be the only \
+     complete copy. docs/recovery.md says how to make a new cluster of it"
+)]
+pub struct CommittedLost(pub u64);
+
+/// A request for a replacement. It is sent to one member after the other, until one of them leads.
+pub struct Asking {
+    transport: Transport,
+    replacement: Replacement,
+}
+
+impl Asking {
+    /// `process_id` is what this process answers at the member's peer URLs while it asks.
+    pub fn new(process_id: ProcessId, replacement: Replacement, timing: Timing, dial: Dial) -> Self {
+        let identity = Identity { cluster_id: process_id.cluster_id, member_id: replacement.former_id };
+        let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
+        Self { transport: transport.with_process_id(process_id), replacement }
+    }
+
+    /// Sends the request to a member. After `Ok`, the new member belongs to the cluster.
+    pub async fn ask(&self, member_id: u64, peer_urls: &[String]) -> Result<(), Refused> {
+        let not_now = |reason: &dyn std::fmt::Display| Refused::NotNow(format!("{member_id:x}: {reason}"));
+        let mut client =
+            self.transport.client_at(member_id, peer_urls, Traffic::Forward).map_err(|error| not_now(&error))?;
+        let request = self.transport.change_request(member_id, Change::Replace(self.replacement));
+        // A quorum has to commit the change, so this waits as long as for a client's change.
+        let limit = 10 * self.transport.timing().call;
+        match tokio::time::timeout(limit, client.change_member(request)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(status)) => Err(refused(&status).unwrap_or_else(|| not_now(&status.message()))),
+            Err(_) => Err(not_now(&"no answer in time")),
+        }
+    }
+}
+
+fn refused(status: &Status) -> Option<Refused> {
+    match status.code() {
+        Code::NotFound => Some(Refused::Removed),
+        Code::AlreadyExists => Some(Refused::Running),
+        Code::DataLoss => Some(Refused::CommittedMissing(status.message().to_owned())),
+        _ => None,
+    }
+}

@@ -1,0 +1,117 @@
+//! `--strict-reconfig-check`: refuses changes of the members that could cost the cluster its quorum. The rules are
+//! etcd's.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::types::StoredMembership;
+
+/// Time for which a member must have answered to count as healthy.
+pub const STEADY: Duration = Duration::from_secs(5);
+
+/// Input of the rules. Members that wait for their vote count as voters.
+#[derive(Debug, Default)]
+pub struct View {
+    pub voters: BTreeSet<u64>,
+    /// Members that have started at least once.
+    pub started: BTreeSet<u64>,
+    /// Members that have answered for at least [`STEADY`]. After a change of leader, all members that answer. Includes
+    /// this member.
+    pub steady: BTreeSet<u64>,
+    /// Members that answer at present, no matter for how long. Includes this member.
+    pub connected: BTreeSet<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("re-configuration failed due to not enough started members")]
+    NotEnoughStarted,
+    #[error("unhealthy cluster")]
+    Unhealthy,
+}
+
+fn quorum(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+impl View {
+    /// Creates the view of the leader `own_id`, to which no other member has answered yet.
+    pub fn new(own_id: u64, membership: &StoredMembership, started: BTreeSet<u64>) -> Self {
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let voters = membership.nodes().filter(|(id, node)| voters.contains(id) || node.wants_vote);
+        Self {
+            voters: voters.map(|(id, _)| *id).collect(),
+            started,
+            steady: BTreeSet::from([own_id]),
+            connected: BTreeSet::from([own_id]),
+        }
+    }
+
+    /// Adds a member that has answered for this long. If this leader is new, all members that answer count as healthy.
+    pub fn note_answering(&mut self, id: u64, answering: Duration, leads_newly: bool) {
+        self.connected.insert(id);
+        if leads_newly || answering >= STEADY {
+            self.steady.insert(id);
+        }
+    }
+
+    fn started_voters(&self) -> usize {
+        self.voters.intersection(&self.started).count()
+    }
+
+    /// Checks that enough members are healthy to add another one.
+    pub fn check_healthy(&self) -> Result<(), Refusal> {
+        let healthy = self.voters.intersection(&self.steady).count();
+        if self.voters.len() > 1 && healthy < quorum(self.voters.len() + 1) {
+            return Err(Refusal::Unhealthy);
+        }
+        Ok(())
+    }
+
+    pub fn check_add_voter(&self) -> Result<(), Refusal> {
+        let (voters, started) = (self.voters.len(), self.started_voters());
+        // With two voters, the quorum needs both. But without this exception, a cluster of one could never grow.
+        if voters == 1 && started == 1 {
+            return Ok(());
+        }
+        if started < quorum(voters + 1) {
+            return Err(Refusal::NotEnoughStarted);
+        }
+        Ok(())
+    }
+
+    pub fn check_promote(&self, id: u64) -> Result<(), Refusal> {
+        let started = self.started_voters() + usize::from(self.started.contains(&id));
+        if started < quorum(self.voters.len() + 1) {
+            return Err(Refusal::NotEnoughStarted);
+        }
+        Ok(())
+    }
+
+    pub fn check_remove_voter(&self, id: u64) -> Result<(), Refusal> {
+        let left: BTreeSet<u64> = self.voters.iter().copied().filter(|voter| *voter != id).collect();
+        if left.intersection(&self.started).count() < quorum(left.len()) {
+            return Err(Refusal::NotEnoughStarted);
+        }
+        // Removing a member that is offline doesn't reduce the number of members that answer.
+        if !self.connected.contains(&id) {
+            return Ok(());
+        }
+        if left.intersection(&self.steady).count() < quorum(left.len()) {
+            return Err(Refusal::Unhealthy);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_only_started_member_is_not_removed() {
+        let own = BTreeSet::from([1]);
+        let view = View { voters: BTreeSet::from([1, 2]), started: own.clone(), steady: own.clone(), connected: own };
+        assert_eq!(view.check_remove_voter(1), Err(Refusal::NotEnoughStarted));
+    }
+}

@@ -1,0 +1,125 @@
+//! Forwards requests to the leader, many in one call.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_proto::peer::{ProposeOutcome, ProposeRequest};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+
+use crate::status::Status;
+use crate::transport::{Traffic, Transport};
+
+/// Most requests that may wait for a call.
+const QUEUE: usize = 16 << 10;
+/// Limits of one call, in requests and in bytes.
+const BATCH: usize = 1024;
+const BATCH_BYTES: usize = 1 << 20;
+/// Most calls at the same time. Each lasts until its requests are applied.
+const CALLS: usize = 64;
+
+pub struct Forwarder {
+    queue: mpsc::Sender<Waiting>,
+}
+
+struct Waiting {
+    leader: u64,
+    data: Bytes,
+    /// Dropped without a result if the call failed and the outcome is unknown.
+    decided: oneshot::Sender<ProposeOutcome>,
+}
+
+impl Forwarder {
+    /// Starts to forward requests. `status` says which member leads.
+    pub fn start(transport: Transport, status: watch::Receiver<Status>) -> Self {
+        let (queue, waiting) = mpsc::channel(QUEUE);
+        tokio::spawn(run(transport, status, waiting));
+        Self { queue }
+    }
+
+    /// Returns `None` if the call failed. The request may then have been appended or not.
+    pub async fn send(&self, leader: u64, data: Bytes) -> Option<ProposeOutcome> {
+        let (decided, decision) = oneshot::channel();
+        if self.queue.send(Waiting { leader, data, decided }).await.is_err() {
+            return None;
+        }
+        decision.await.ok()
+    }
+}
+
+async fn run(transport: Transport, status: watch::Receiver<Status>, mut waiting: mpsc::Receiver<Waiting>) {
+    let calls = Arc::new(Semaphore::new(CALLS));
+    let mut held = None;
+    loop {
+        let Some(first) = (match held.take() {
+            Some(held) => Some(held),
+            None => waiting.recv().await,
+        }) else {
+            return;
+        };
+        let Ok(call) = calls.clone().acquire_owned().await else { return };
+        let leader = first.leader;
+        let mut bytes = first.data.len();
+        let mut batch = vec![first];
+        while batch.len() < BATCH && bytes < BATCH_BYTES {
+            match waiting.try_recv() {
+                Ok(next) if next.leader == leader => {
+                    bytes += next.data.len();
+                    batch.push(next);
+                }
+                Ok(next) => {
+                    held = Some(next);
+                    break;
+                }
+                Err(_) => break,
+            }
+        }
+        let (transport, status) = (transport.clone(), status.clone());
+        tokio::spawn(async move {
+            call_leader(&transport, status, leader, batch).await;
+            drop(call);
+        });
+    }
+}
+
+async fn call_leader(transport: &Transport, mut status: watch::Receiver<Status>, leader: u64, batch: Vec<Waiting>) {
+    let (data, decided): (Vec<_>, Vec<_>) = batch.into_iter().map(|waiting| (waiting.data, waiting.decided)).unzip();
+    let is_successor = |member: u64| member != 0 && member != leader;
+    let is_replaced = is_successor(status.borrow().leader);
+    let client = match transport.client(leader, Traffic::Forward) {
+        Ok(client) => (!is_replaced).then_some(client),
+        Err(error) => {
+            // The leader was removed, or this member doesn't know it yet. That is usual while a new member gets its snapshot.
+            tracing::debug!(leader = format!("{leader:x}"), %error, "failed to reach the leader");
+            None
+        }
+    };
+    let Some(mut client) = client else {
+        for decided in decided {
+            // The requester may have stopped waiting.
+            let _ = decided.send(ProposeOutcome::NotLeader);
+        }
+        return;
+    };
+    // A replaced leader answers soon, unless it hangs. Then its calls have to end, because they are limited and its successor needs them.
+    let overdue = async {
+        // Fails only if Raft has ended.
+        let _ = status.wait_for(|status| is_successor(status.leader)).await;
+        tokio::time::sleep(transport.timing().call).await;
+    };
+    let answer = tokio::select! {
+        answer = client.propose(transport.request(leader, ProposeRequest { requests: data })) => answer,
+        () = overdue => Err(tonic::Status::deadline_exceeded("a replaced leader does not answer")),
+    };
+    match answer {
+        Ok(response) => {
+            let response = response.into_inner();
+            for (decided, outcome) in decided.into_iter().zip(response.outcomes()) {
+                let _ = decided.send(outcome);
+            }
+        }
+        Err(status) => {
+            // Drops the senders, which reports that the outcome is unknown.
+            tracing::debug!(leader = format!("{leader:x}"), %status, "a forwarded batch got no answer");
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! Proposes writes. If this member leads, it appends them to its log, otherwise it forwards them to the leader. In both cases,
+//! the result comes from applying the entry on this member.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, Fatal};
+use openraft::impls::OneshotResponder;
+use openraft::raft::ClientWriteResult;
+use openraft::vote::leader_id_std::CommittedLeaderId;
+use prost::Message;
+use quorate_format::position::Position;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::apply;
+use quorate_store::auth::ROOT;
+use quorate_store::operation::Operation;
+use tokio::sync::oneshot;
+
+use super::forward::Forwarder;
+use super::id::RequestIds;
+use crate::handle::{Core, Error, Handle};
+use crate::storage::state_machine::Forwarded;
+use crate::types::{self, Proposal, Reply, TypeConfig};
+
+/// Most committed entries that may wait to be applied. Above this limit, new requests are refused. etcd has the same
+/// protection against overload.
+const UNAPPLIED_LIMIT: u64 = 5000;
+
+/// Outcome of a request that was passed to openraft.
+pub(crate) enum Decision {
+    Applied(Reply),
+    /// The request never entered the log.
+    NotLeader,
+    /// The request entered the log of a leader that was then replaced.
+    Unknown,
+}
+
+impl Decision {
+    fn of(result: ClientWriteResult<TypeConfig>) -> Self {
+        match result {
+            Ok(response) => Self::Applied(response.data),
+            Err(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
+            Err(ClientWriteError::LogEntryDiscarded(_)) => Self::Unknown,
+            // Normal entries don't cause membership or precondition errors.
+            Err(ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => Self::Unknown,
+        }
+    }
+}
+
+impl Handle {
+    /// Appends a request of the cluster itself to this member's log, if it leads in `term`. The request is neither forwarded
+    /// nor tried again: a leader's decision that depends on its clock must not take effect under the next leader.
+    ///
+    /// After `NotLeader`, `Overloaded`, `TooLarge` and `Refused`, the request has no effect. After any other error, it may or
+    /// may not have taken effect.
+    pub async fn propose_in_term(
+        &self,
+        term: u64,
+        mut request: pb::InternalRaftRequest,
+    ) -> Result<apply::Response, Error> {
+        let registry = self.0.core.store.auth();
+        if registry.enabled() {
+            let header = request.header.get_or_insert_default();
+            header.username = ROOT.to_owned();
+            header.auth_revision = registry.revision();
+        }
+        let Prepared { operation, data, .. } = self.0.proposals.prepare(&mut request)?;
+        self.0.proposals.timed(operation, pin!(self.0.proposals.append_in_term(term, data))).await
+    }
+
+    /// Confirms with a quorum that this member leads, and waits until its store has every write that was acknowledged before
+    /// this call. The returned position has the term in which this member leads.
+    pub async fn confirm_leadership(&self) -> Result<Position, Error> {
+        let confirmed = self.0.core.confirm_leadership().await?;
+        self.wait_applied(confirmed.index).await?;
+        Ok(confirmed)
+    }
+
+    /// Waits until each entry that this member's log has at this moment is either applied or replaced by another leader.
+    pub async fn apply_log(&self) -> Result<(), Error> {
+        let last = self.0.core.raft.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1);
+        self.wait_applied(last).await
+    }
+
+    async fn wait_applied(&self, index: u64) -> Result<(), Error> {
+        let mut applied = self.0.core.applied.clone();
+        let reached = applied.wait_for(|applied| applied.index >= index);
+        match tokio::time::timeout(self.0.core.request_timeout, reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Error::Stopped),
+            Err(_) => Err(Error::ApplyTooSlow),
+        }
+    }
+}
+
+/// Requests of this member's clients.
+pub(crate) struct Proposals {
+    core: Arc<Core>,
+    forwarded: Arc<Forwarded>,
+    forwarder: Forwarder,
+    request_ids: RequestIds,
+    pub counts: Counts,
+    /// Most bytes that an encoded request may have.
+    max_request_bytes: usize,
+}
+
+/// Counters of requests, for the metrics.
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub pending: AtomicU64,
+    pub failed: AtomicU64,
+}
+
+impl Counts {
+    pub fn pending_proposal(&self) -> PendingProposal<'_> {
+        self.pending.fetch_add(1, Ordering::Relaxed);
+        PendingProposal { counts: self, is_decided: false }
+    }
+}
+
+/// A proposal that isn't decided yet. If it is dropped before that, it counts as failed, because its caller ran out of time.
+pub(crate) struct PendingProposal<'a> {
+    counts: &'a Counts,
+    is_decided: bool,
+}
+
+impl PendingProposal<'_> {
+    pub fn decided(mut self) {
+        self.is_decided = true;
+    }
+}
+
+impl Drop for PendingProposal<'_> {
+    fn drop(&mut self) {
+        self.counts.pending.fetch_sub(1, Ordering::Relaxed);
+        if !self.is_decided {
+            self.counts.failed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// A request as it is written to the log.
+struct Prepared {
+    id: u64,
+    operation: Operation,
+    data: Bytes,
+}
+
+impl Proposals {
+    /// Starts to forward requests.
+    pub fn start(core: &Arc<Core>, forwarded: Arc<Forwarded>, max_request_bytes: usize) -> Self {
+        Self {
+            core: core.clone(),
+            forwarded,
+            forwarder: Forwarder::start(core.transport.clone(), core.status.clone()),
+            request_ids: RequestIds::new(core.identity.member_id),
+            counts: Counts::default(),
+            max_request_bytes,
+        }
+    }
+
+    pub(crate) async fn propose(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
+        let Prepared { id, operation, data } = self.prepare(&mut request)?;
+        // Its values would otherwise stay in memory twice until the decision.
+        drop(request);
+        self.timed(operation, pin!(self.decide(id, data))).await
+    }
+
+    fn check_load(&self) -> Result<(), Error> {
+        let metrics = self.core.raft.metrics();
+        let committed = metrics.borrow_watched().local_committed;
+        let committed = types::position_or_start(committed.as_ref()).index;
+        if committed > self.core.applied.borrow().index + UNAPPLIED_LIMIT {
+            return Err(Error::Overloaded);
+        }
+        Ok(())
+    }
+
+    fn prepare(&self, request: &mut pb::InternalRaftRequest) -> Result<Prepared, Error> {
+        self.check_load()?;
+        let id = self.request_ids.next();
+        request.header.get_or_insert_default().id = id;
+        let size = request.encoded_len();
+        if size > self.max_request_bytes {
+            return Err(Error::TooLarge { size, limit: self.max_request_bytes });
+        }
+        Ok(Prepared { id, operation: Operation::of(request), data: Bytes::from(request.encode_to_vec()) })
+    }
+
+    /// Limits the time for a decision, and reports how long it took. Borrows the decision, because an async function needs twice
+    /// the space of a future that it owns.
+    async fn timed(
+        &self,
+        operation: Operation,
+        decision: Pin<&mut impl Future<Output = Result<apply::Response, Error>>>,
+    ) -> Result<apply::Response, Error> {
+        let begun = Instant::now();
+        let pending = self.counts.pending_proposal();
+        let outcome = match tokio::time::timeout(self.core.request_timeout, decision).await {
+            Ok(decided) => decided,
+            Err(_) if self.core.status.borrow().leader == 0 => Err(Error::NoLeader),
+            Err(_) => Err(Error::Timeout),
+        };
+        let is_decided = !matches!(outcome, Err(Error::NoLeader | Error::Timeout | Error::LeaderFailed));
+        if is_decided {
+            pending.decided();
+        }
+        self.core.observer.proposed(operation, is_decided, begun.elapsed());
+        outcome
+    }
+
+    async fn decide(&self, id: u64, data: Bytes) -> Result<apply::Response, Error> {
+        let mut status = self.core.status.clone();
+        loop {
+            let (leader, term) = match status.wait_for(|status| status.leader != 0).await {
+                Ok(status) => (status.leader, status.term),
+                Err(_) => return Err(Error::Stopped),
+            };
+            let outcome = if leader == self.core.identity.member_id {
+                match self.append(data.clone()).await? {
+                    Decision::Applied(Reply(Some(outcome))) => Some(outcome),
+                    // A request is a normal entry, and applying one always returns an outcome.
+                    Decision::Applied(Reply(None)) | Decision::Unknown => return Err(Error::LeaderFailed),
+                    Decision::NotLeader => None,
+                }
+            } else {
+                self.forward(leader, term, id, data.clone()).await?
+            };
+            match outcome {
+                Some(outcome) => return outcome.map_err(Error::Refused),
+                // No log has the request. So this tries again with the next leader, or with the same one when it is ready.
+                None => self.pause(&mut status).await?,
+            }
+        }
+    }
+
+    /// Appends a request to this member's log. Returns `NotLeader` if this member doesn't lead.
+    pub(crate) async fn append(&self, data: Bytes) -> Result<Decision, Error> {
+        let (responder, decided) = OneshotResponder::new_pair();
+        self.core.raft.client_write_ff(Proposal(data), Some(responder)).await.map_err(|_: Fatal<_>| Error::Stopped)?;
+        Ok(Decision::of(decided.await.map_err(|_| Error::Stopped)?))
+    }
+
+    /// Appends a request to this member's log if it leads in `term`.
+    async fn append_in_term(&self, term: u64, data: Bytes) -> Result<apply::Response, Error> {
+        let (responder, decided) = OneshotResponder::new_pair();
+        let leader = CommittedLeaderId::new(term.saturating_sub(1));
+        let write = self.core.raft.write(Proposal(data)).with_leader(leader).responder(responder);
+        write.await.map_err(|_: Fatal<_>| Error::Stopped)?;
+        match Decision::of(decided.await.map_err(|_| Error::Stopped)?) {
+            Decision::Applied(Reply(Some(outcome))) => outcome.map_err(Error::Refused),
+            Decision::Applied(Reply(None)) | Decision::Unknown => Err(Error::LeaderFailed),
+            Decision::NotLeader => Err(Error::NotLeader),
+        }
+    }
+
+    /// Forwards a request to the leader. Returns `None` if the leader didn't accept it.
+    async fn forward(&self, leader: u64, term: u64, id: u64, data: Bytes) -> Result<Option<apply::Outcome>, Error> {
+        let mut applied = Registered::new(&self.forwarded, id);
+        let taken = self.forwarder.send(leader, data);
+        tokio::pin!(taken);
+        tokio::select! {
+            biased;
+            outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
+            taken = &mut taken => match taken {
+                Some(peer_outcome) => match peer_outcome {
+                    quorate_proto::peer::ProposeOutcome::NotLeader => Ok(None),
+                    quorate_proto::peer::ProposeOutcome::Unknown => Err(Error::LeaderFailed),
+                    quorate_proto::peer::ProposeOutcome::Applied => {
+                        (&mut applied.outcome).await.map(Some).map_err(|_| Error::Stopped)
+                    }
+                },
+                // The call failed, and the leader may have appended the request. If so, this member will apply it. But once
+                // this member has applied entries of a later term, the outcome stays unknown.
+                None => tokio::select! {
+                    biased;
+                    outcome = &mut applied.outcome => outcome.map(Some).map_err(|_| Error::Stopped),
+                    () = self.applied_beyond(term) => Err(Error::LeaderFailed),
+                },
+            },
+        }
+    }
+
+    /// Waits until this member has applied entries of a later term than `term`, and has delivered their outcomes.
+    async fn applied_beyond(&self, term: u64) {
+        // `self.core.applied` changes before the outcomes are delivered, so this uses openraft's metrics.
+        let mut metrics = self.core.raft.metrics();
+        while types::position_or_start(metrics.borrow_and_update().last_applied.as_ref()).term <= term {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits for a change of leader, but only briefly, because the same leader may be ready by then.
+    async fn pause(&self, status: &mut tokio::sync::watch::Receiver<crate::Status>) -> Result<(), Error> {
+        const AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
+        status.mark_unchanged();
+        tokio::time::timeout(AGAIN, status.changed()).await.unwrap_or(Ok(())).map_err(|_| Error::Stopped)
+    }
+}
+
+/// Registration of a forwarded request. Dropping it removes the registration.
+struct Registered<'a> {
+    forwarded: &'a Forwarded,
+    id: u64,
+    outcome: oneshot::Receiver<apply::Outcome>,
+}
+
+impl<'a> Registered<'a> {
+    fn new(forwarded: &'a Forwarded, id: u64) -> Self {
+        Self { forwarded, id, outcome: forwarded.register(id) }
+    }
+}
+
+impl Drop for Registered<'_> {
+    fn drop(&mut self) {
+        self.forwarded.forget(self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proposal_whose_caller_disconnects_counts_as_failed_and_not_as_pending() {
+        let counts = Counts::default();
+        let numbers = || (counts.pending.load(Ordering::Relaxed), counts.failed.load(Ordering::Relaxed));
+        let left = counts.pending_proposal();
+        let decided = counts.pending_proposal();
+        assert_eq!(numbers(), (2, 0));
+        drop(left);
+        assert_eq!(numbers(), (1, 1));
+        decided.decided();
+        assert_eq!(numbers(), (0, 1));
+    }
+}

@@ -1,0 +1,188 @@
+//! Linearizable reads by ReadIndex. Many reads share one round with the other members.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_format::position::Position;
+use quorate_proto::peer::ReadIndexRequest;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::handle::{Core, Error};
+use crate::status::Status;
+use crate::transport::Traffic;
+
+/// Most reads that may wait for the next round.
+const QUEUE: usize = 64 << 10;
+/// Time after which a round without a leader starts again, and from which a failed round is logged, as in etcd.
+const RETRY: Duration = Duration::from_millis(500);
+
+type Answer = Result<(), Error>;
+
+pub struct Reads {
+    queue: mpsc::Sender<oneshot::Sender<Answer>>,
+}
+
+pub struct Waiting(mpsc::Receiver<oneshot::Sender<Answer>>);
+
+impl Reads {
+    pub fn new() -> (Self, Waiting) {
+        let (queue, waiting) = mpsc::channel(QUEUE);
+        (Self { queue }, Waiting(waiting))
+    }
+
+    /// Waits for the next round. The caller has to limit the time.
+    pub async fn barrier(&self) -> Answer {
+        let (done, confirmed) = oneshot::channel();
+        self.queue.send(done).await.map_err(|_| Error::Stopped)?;
+        confirmed.await.map_err(|_| Error::Stopped)?
+    }
+}
+
+/// Runs rounds until the last handle is dropped. Reads that arrive during a round share the next one. A round must
+/// begin after the read arrives, otherwise it could miss a write that was acknowledged in between.
+pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Waiting) {
+    let core = Arc::downgrade(core);
+    tokio::spawn(async move {
+        let mut round = Vec::new();
+        while waiting.0.recv_many(&mut round, QUEUE).await > 0 {
+            let Some(core) = core.upgrade() else { return };
+            let mut is_slow = false;
+            loop {
+                round.retain(|read: &oneshot::Sender<Answer>| !read.is_closed());
+                if round.is_empty() {
+                    if is_slow {
+                        tracing::warn!(
+                            timeout = ?core.request_timeout,
+                            "timed out waiting for read index response (local node might have slow network)"
+                        );
+                    }
+                    break;
+                }
+                let begun = Instant::now();
+                let answer: fn() -> Answer = match confirm(&core, is_stuck.clone()).await {
+                    Ok(()) => || Ok(()),
+                    // The reader can ask another member.
+                    Err(Error::DiskFull) => || Err(Error::DiskFull),
+                    Err(Error::Stopped) => return,
+                    Err(error) => {
+                        // An earlier error is an answer, for example that another member leads.
+                        if begun.elapsed() >= RETRY {
+                            is_slow = true;
+                            tracing::warn!(
+                                "retry-timeout" = ?RETRY,
+                                %error,
+                                "waiting for ReadIndex response took too long, retrying"
+                            );
+                        } else {
+                            tracing::debug!(%error, "a read-index round failed");
+                        }
+                        core.observer.read_barrier_failed(false);
+                        let mut status = core.status.clone();
+                        status.mark_unchanged();
+                        if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), status.changed()).await {
+                            // Raft has ended.
+                            return;
+                        }
+                        continue;
+                    }
+                };
+                for read in round.drain(..) {
+                    // The reader may have stopped waiting.
+                    let _ = read.send(answer());
+                }
+                break;
+            }
+        }
+    });
+}
+
+async fn confirm(core: &Core, is_stuck: watch::Receiver<bool>) -> Answer {
+    let mut status = core.status.clone();
+    let (leader, term) = match tokio::time::timeout(RETRY, status.wait_for(|status| status.leader != 0)).await {
+        Ok(Ok(status)) => (status.leader, status.term),
+        Ok(Err(_)) => return Err(Error::Stopped),
+        Err(_) => return Err(Error::NoLeader),
+    };
+    let index = tokio::select! {
+        biased;
+        index = ask_for_index(core, leader) => index?,
+        // The next leader answers sooner than one that is silent.
+        changed = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => {
+            return Err(changed.map_or(Error::Stopped, |_| Error::LeaderFailed));
+        }
+    };
+    wait_applied(index, term, core.applied.clone(), status, is_stuck).await
+}
+
+async fn ask_for_index(core: &Core, leader: u64) -> Result<u64, Error> {
+    if leader == core.identity.member_id {
+        return core.read_index().await;
+    }
+    let mut client = core.transport.client(leader, Traffic::Forward).map_err(|_| Error::NoLeader)?;
+    let call = client.read_index(core.transport.request(leader, ReadIndexRequest {}));
+    // One round trip to the leader, and one from there to a quorum.
+    match tokio::time::timeout(2 * core.transport.timing().call, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner().index),
+        Ok(Err(_)) | Err(_) => Err(Error::Timeout),
+    }
+}
+
+/// Waits until this member has applied the index that the leader of `term` has returned. Fails when the term ends: a new leader returns the
+/// index of its first entry before that is committed, and the next leader may not have the entry. Also fails if the store is stuck.
+async fn wait_applied(
+    index: u64,
+    term: u64,
+    mut applied: watch::Receiver<Position>,
+    mut status: watch::Receiver<Status>,
+    mut is_stuck: watch::Receiver<bool>,
+) -> Answer {
+    tokio::select! {
+        biased;
+        reached = applied.wait_for(|applied| applied.index >= index) => reached.map(drop).map_err(|_| Error::Stopped),
+        ended = status.wait_for(|status| status.term != term) => Err(ended.map_or(Error::Stopped, |_| Error::LeaderFailed)),
+        _ = is_stuck.wait_for(|is_stuck| *is_stuck) => Err(Error::DiskFull),
+    }
+}
+
+impl Core {
+    /// Returns an index that covers every acknowledged write, after a quorum has confirmed that this member still
+    /// leads. Fails on other members.
+    pub(crate) async fn read_index(&self) -> Result<u64, Error> {
+        Ok(self.confirm_leadership().await?.index)
+    }
+
+    /// Confirms that this member leads, and waits until it has applied an entry of its own term. All entries of former leaders are then
+    /// committed. Fails on other members.
+    pub(crate) async fn catch_up_as_leader(&self, is_stuck: watch::Receiver<bool>) -> Answer {
+        let term = self.status.borrow().term;
+        let index = self.read_index().await?;
+        match wait_applied(index, term, self.applied.clone(), self.status.clone(), is_stuck).await {
+            Err(Error::LeaderFailed) => Err(Error::NotLeader),
+            waited => waited,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_read_waits_only_for_an_entry_that_this_member_can_still_apply() {
+        let applied = watch::Sender::new(Position::new(4, 100));
+        let status = watch::Sender::new(Status { leader: 1, term: 5, ..Status::default() });
+        let is_stuck = watch::Sender::new(false);
+        let wait =
+            |index, term| wait_applied(index, term, applied.subscribe(), status.subscribe(), is_stuck.subscribe());
+        assert!(wait(100, 5).await.is_ok());
+        let waiting = wait(150, 5);
+        tokio::pin!(waiting);
+        assert!(tokio::time::timeout(Duration::from_millis(50), &mut waiting).await.is_err());
+        status.send_modify(|status| (status.leader, status.term) = (2, 6));
+        assert!(matches!(waiting.await, Err(Error::LeaderFailed)));
+
+        is_stuck.send_replace(true);
+        assert!(wait(100, 6).await.is_ok());
+        assert!(matches!(wait(101, 6).await, Err(Error::DiskFull)));
+    }
+}

@@ -1,0 +1,79 @@
+//! Decides when to take a snapshot, so that the log can be purged.
+//!
+//! A snapshot is a flush of the store. etcd takes one every `--snapshot-count` entries. Under load, this would write many
+//! tiny files, so a busy member waits for `UNFLUSHED_ENTRIES`. Replaying that many after a crash takes well under a second.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+
+use crate::handle::Core;
+use crate::types;
+
+/// Number of entries after which even a busy member takes a snapshot.
+const UNFLUSHED_ENTRIES: u64 = 200_000;
+/// A member is busy if it has applied at least this many entries since the last check. Otherwise only `--snapshot-count`
+/// decides.
+const BUSY_ENTRIES: u64 = 5_000;
+/// Pause between two checks.
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A member's progress at one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct Progress {
+    /// Index of the last applied entry.
+    pub applied: u64,
+    /// Index of the last entry in the newest snapshot.
+    pub snapshot: u64,
+    /// Whether another member gets a snapshot or has just got one. It then needs the log entries after it.
+    pub is_log_needed: bool,
+}
+
+#[derive(Debug)]
+pub struct Cadence {
+    snapshot_count: u64,
+    /// The last applied entry at the last check.
+    looked_at: Option<u64>,
+}
+
+impl Cadence {
+    pub fn new(snapshot_count: u64) -> Self {
+        Self { snapshot_count, looked_at: None }
+    }
+
+    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`].
+    pub fn is_due(&mut self, progress: Progress) -> bool {
+        let Progress { applied, snapshot, is_log_needed } = progress;
+        let is_busy = applied - self.looked_at.unwrap_or(applied) >= BUSY_ENTRIES;
+        self.looked_at = Some(applied);
+        let waiting = applied.saturating_sub(snapshot);
+        let is_enough = waiting >= self.snapshot_count && (!is_busy || waiting >= UNFLUSHED_ENTRIES);
+        // A snapshot would purge the log entries that the other member needs next.
+        is_enough && !is_log_needed
+    }
+}
+
+/// Starts a task that takes snapshots until Raft ends.
+pub fn start(core: &Arc<Core>, snapshot_count: u64) {
+    let (core, mut cadence) = (Arc::downgrade(core), Cadence::new(snapshot_count));
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let Some(core) = core.upgrade() else { return };
+            if cadence.is_due(progress(&core)) && core.raft.trigger().snapshot().await.is_err() {
+                return;
+            }
+        }
+    });
+}
+
+fn progress(core: &Core) -> Progress {
+    let metrics = core.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    Progress {
+        applied: types::position_or_start(metrics.last_applied.as_ref()).index,
+        snapshot: types::position_or_start(metrics.snapshot.as_ref()).index,
+        is_log_needed: core.transport.needs_entries_after_snapshot(),
+    }
+}

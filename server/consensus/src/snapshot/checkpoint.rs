@@ -1,0 +1,166 @@
+//! Raft snapshots. They are RocksDB checkpoints, made when a follower needs one.
+//!
+//! Snapshots have two purposes. Before the log is purged, the store must be durable. For this, a flush of the store is
+//! enough, and no files are copied. To bring a follower up to date, a folder of files is needed. For this, a checkpoint
+//! (hard links) is made, and removed when it was sent.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, io};
+
+use openraft::storage::RaftSnapshotBuilder;
+use parking_lot::Mutex;
+use quorate_machine::disk::Disk;
+use quorate_machine::threads;
+use quorate_member::data_folder::OUTGOING;
+use quorate_store::{self as store, Prepared, Store};
+
+use crate::storage::state_machine::stored_membership;
+use crate::types::{self, TypeConfig};
+
+pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
+pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Folder>;
+
+/// The files of a snapshot. Dropping the last clone removes the folder.
+#[derive(Clone, Debug)]
+pub struct Folder(Option<Arc<Owned>>);
+
+struct Owned {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    source: u64,
+    /// Content of a received snapshot after its check, until it is installed.
+    prepared: Mutex<Option<Prepared>>,
+}
+
+impl Folder {
+    /// Returns a snapshot without files to send. It says that the store itself is durable, so that the log can be
+    /// purged.
+    pub fn in_place() -> Self {
+        Self(None)
+    }
+
+    /// Returns a snapshot whose files are in `path` on a disk. `source` identifies the store that made them. Tables with the same
+    /// name and source are identical.
+    pub fn owned(disk: Arc<dyn Disk>, path: PathBuf, source: u64) -> Self {
+        Self(Some(Arc::new(Owned { disk, path, source, prepared: Mutex::default() })))
+    }
+
+    /// Reads and checks a whole received snapshot, so that it can be installed.
+    pub async fn prepare(&self, store: Store) -> Result<(), store::Error> {
+        let owned =
+            self.0.clone().ok_or_else(|| store::Error::Folder("the received snapshot has no folder".to_owned()))?;
+        let prepare = move || {
+            let prepared = store.prepare(&owned.path)?;
+            *owned.prepared.lock() = Some(prepared);
+            Ok(())
+        };
+        threads::spawn_blocking(prepare).await.map_err(|error| store::Error::Folder(error.to_string()))?
+    }
+
+    pub fn take_prepared(&self) -> Option<Prepared> {
+        self.0.as_ref()?.prepared.lock().take()
+    }
+
+    /// Returns the disk and the folder with the files. `None` without files.
+    pub fn place(&self) -> Option<(Arc<dyn Disk>, PathBuf)> {
+        self.0.as_ref().map(|owned| (owned.disk.clone(), owned.path.clone()))
+    }
+
+    pub fn source(&self) -> u64 {
+        self.0.as_ref().map(|owned| owned.source).unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for Owned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Owned").field("path", &self.path).field("source", &self.source).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        let (disk, path) = (self.disk.clone(), std::mem::take(&mut self.path));
+        // The last clone may be dropped on a thread that answers heartbeats, and removing gigabytes takes long. So
+        // another thread does this.
+        match tokio::runtime::Handle::try_current() {
+            Ok(_) => drop(threads::spawn_blocking(move || remove(&*disk, &path))),
+            Err(_) => remove(&*disk, &path),
+        }
+    }
+}
+
+/// Removes a folder. If this fails, the next start removes it.
+fn remove(disk: &dyn Disk, folder: &Path) {
+    if let Err(error) = disk.remove_dir_all(folder) {
+        tracing::warn!(path = %folder.display(), %error, "failed to remove a snapshot folder");
+    }
+}
+
+pub struct Builder {
+    store: Store,
+    /// Folder for snapshots to send. It must be on the store's file system, so that hard links work.
+    dir: PathBuf,
+    newest: Arc<Mutex<Option<SnapshotMeta>>>,
+}
+
+impl Builder {
+    pub(crate) fn new(store: Store, dir: PathBuf, newest: Arc<Mutex<Option<SnapshotMeta>>>) -> Self {
+        Self { store, dir, newest }
+    }
+
+    /// Creates a folder of files to send to a follower.
+    pub(crate) async fn checkpoint(&self) -> io::Result<Snapshot> {
+        let store = self.store.clone();
+        let folder = checkpoint_folder(&self.dir);
+        let target = folder.clone();
+        let copy = move || {
+            let copied = store.checkpoint(&target).inspect_err(|error| {
+                store.damage().note(error);
+                remove(&*store.disk(), &target);
+            });
+            copied.map_err(io::Error::other)
+        };
+        let copy = blocking(copy).await?;
+        let meta = SnapshotMeta {
+            last_log_id: types::log_id(copy.applied),
+            last_membership: stored_membership(copy.membership)?,
+        };
+        *self.newest.lock() = Some(meta.clone());
+        Ok(Snapshot { meta, snapshot: Folder::owned(self.store.disk(), folder, copy.source) })
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = Folder;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let store = self.store.clone();
+        let (flushed, membership) = blocking(move || {
+            let flushed = store.flush().map_err(io::Error::other)?;
+            // Reads the membership after the flush, so it may be newer than the flushed position. openraft allows this. An
+            // older one would be wrong: after the log is purged, the newer one would be lost.
+            Ok((flushed, store.membership()))
+        })
+        .await?;
+        let meta =
+            SnapshotMeta { last_log_id: types::log_id(flushed), last_membership: stored_membership(membership)? };
+        *self.newest.lock() = Some(meta.clone());
+        Ok(Snapshot { meta, snapshot: Folder::in_place() })
+    }
+}
+
+/// Runs `work` on a thread that may wait for a disk, and returns its result.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    threads::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Returns a path that this process hasn't used. Each start removes the folders of earlier processes.
+fn checkpoint_folder(dir: &Path) -> PathBuf {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    dir.join(format!("{OUTGOING}{number}"))
+}

@@ -1,0 +1,210 @@
+//! Sends a snapshot: its head, then its files in pieces, each with a checksum. Files that the receiver has from an earlier attempt
+//! aren't sent again.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use openraft::errors::{NetworkError, StreamingError, Unreachable};
+use openraft::raft::SnapshotResponse;
+use quorate_format::go_size::format_size;
+use quorate_machine::disk::{Disk, File};
+use quorate_machine::threads;
+use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::snapshot_answer::Answer;
+use quorate_proto::peer::snapshot_chunk::Chunk;
+use quorate_proto::peer::{self};
+use tokio::sync::{mpsc, watch};
+use tonic::transport::Channel;
+use tonic::{Code, Status, Streaming};
+
+use super::checkpoint::Snapshot;
+use crate::membership::convert;
+use crate::transport::{Transport, wire};
+use crate::types::{TypeConfig, Vote};
+
+type C = TypeConfig;
+
+/// Most bytes of file content in one message.
+const PIECE_BYTES: usize = 512 << 10;
+/// Most pieces to read from disk before they can be sent.
+const PIECES_AHEAD: usize = 4;
+
+pub async fn send(
+    transport: &Transport,
+    mut client: PeerClient<Channel>,
+    target: u64,
+    vote: Vote,
+    snapshot: Snapshot,
+) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+    let (disk, folder) = snapshot
+        .snapshot
+        .place()
+        .ok_or_else(|| StreamingError::Network(NetworkError::from_string("the snapshot has no files")))?;
+    let files = list(&*disk, &folder).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
+    let head = peer::SnapshotHead {
+        vote: Some(wire::vote_to_wire(&vote)),
+        last_log_id: snapshot.meta.last_log_id.as_ref().map(wire::log_id_to_wire),
+        membership: convert::encode(snapshot.meta.last_membership.membership()),
+        membership_log_id: snapshot.meta.last_membership.log_id().as_ref().map(wire::log_id_to_wire),
+        files: files.clone(),
+        source: snapshot.snapshot.source(),
+        hears_of_installing: true,
+    };
+    // Keeps the log from being purged during the transfer, and for some time after it. After a failure, the next attempt sends a newer
+    // snapshot, so the entries aren't needed. A member that is away would otherwise keep all of them.
+    let sending = transport.sending_snapshot();
+    let (begun, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
+    let (from, to, size) = (format!("{:x}", transport.own_id()), format!("{target:x}"), format_size(bytes));
+    tracing::info!(from, to, bytes, size, "sending merged snapshot");
+    let stall = transport.timing().snapshot_stall;
+    let (pieces, stream) = mpsc::channel(PIECES_AHEAD);
+    let full = |_| StreamingError::Network(NetworkError::from_string("a new queue is full"));
+    pieces.try_send(peer::SnapshotChunk { chunk: Some(Chunk::Head(head)) }).map_err(full)?;
+    let request = transport.request(target, tokio_stream::wrappers::ReceiverStream::new(stream));
+    let opening = async {
+        let mut answers = client.install_snapshot(request).await?.into_inner();
+        let kept = answers.message().await?;
+        Ok((kept, answers))
+    };
+    let opened = tokio::time::timeout(stall, opening).await.map_err(|_| stalled(stall))?;
+    let (kept, mut answers) = opened.map_err(failed)?;
+    let Some(peer::SnapshotAnswer { answer: Some(Answer::Kept(kept)) }) = kept else { return Err(no_answer()) };
+    let kept: BTreeSet<u32> = kept.files.into_iter().collect();
+    let missing = (0..).zip(files).filter(|(number, _)| !kept.contains(number)).collect();
+
+    let (progress, progressed) = watch::channel(());
+    let reading = Reading { disk, folder, missing, source: None, offset: 0, progress };
+    let reader = threads::feed(reading, pieces);
+    let refused = |status: Status| {
+        if status.code() == Code::DataLoss {
+            transport.note_doubt(target, &status);
+        }
+        failed(status)
+    };
+    let response = answer(&mut answers, progressed, stall, refused).await;
+    // The reader needs the folder until it has ended, no matter what the receiver answers. Dropping `answers` ends the call, and so
+    // the reader.
+    drop(answers);
+    let read = reader.await;
+    drop(snapshot);
+    match read {
+        // If the call has ended before, its status says why.
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => return Err(StreamingError::Network(NetworkError::new(&error))),
+        Err(error) => return Err(StreamingError::Network(NetworkError::new(&error))),
+    }
+    let vote =
+        wire::vote_from_wire(response?.vote).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
+    sending.succeeded();
+    tracing::info!(from, to, bytes, size, took = ?begun.elapsed(), "sent merged snapshot");
+    Ok(SnapshotResponse::new(vote))
+}
+
+/// Waits for the receiver's final answer. There is no limit, as long as pieces are sent or the receiver reports that it is working.
+async fn answer(
+    answers: &mut Streaming<peer::SnapshotAnswer>,
+    mut progressed: watch::Receiver<()>,
+    stall: Duration,
+    refused: impl Fn(Status) -> StreamingError<C>,
+) -> Result<peer::SnapshotResponse, StreamingError<C>> {
+    let mut is_sending = true;
+    loop {
+        let sign_of_life = async {
+            tokio::select! {
+                // Dropping this future loses no message, because a message is either complete or not received yet.
+                message = answers.message() => Some(message),
+                moved = progressed.changed(), if is_sending => {
+                    is_sending = moved.is_ok();
+                    None
+                }
+            }
+        };
+        let Some(message) = tokio::time::timeout(stall, sign_of_life).await.map_err(|_| stalled(stall))? else {
+            continue;
+        };
+        match message.map_err(&refused)? {
+            Some(peer::SnapshotAnswer { answer: Some(Answer::Response(response)) }) => return Ok(response),
+            Some(peer::SnapshotAnswer { answer: Some(Answer::Installing(_)) }) => {}
+            _ => return Err(no_answer()),
+        }
+    }
+}
+
+fn failed(status: Status) -> StreamingError<C> {
+    match status.code() {
+        Code::Unavailable | Code::FailedPrecondition => {
+            StreamingError::Unreachable(Unreachable::from_string(status.message()))
+        }
+        _ => StreamingError::Network(NetworkError::from_string(status.message())),
+    }
+}
+
+fn no_answer() -> StreamingError<C> {
+    StreamingError::Network(NetworkError::from_string("the receiver of the snapshot sent an unexpected answer"))
+}
+
+fn stalled(bound: Duration) -> StreamingError<C> {
+    StreamingError::Network(NetworkError::from_string(format!("the snapshot made no progress for {bound:?}")))
+}
+
+/// Reads the files that the receiver lacks, piece by piece.
+struct Reading {
+    disk: Arc<dyn Disk>,
+    folder: PathBuf,
+    /// The files that aren't read completely, with their numbers.
+    missing: VecDeque<(u32, peer::SnapshotFile)>,
+    /// The first of these files, if it is open.
+    source: Option<Arc<dyn File>>,
+    /// End of what was read of it.
+    offset: u64,
+    progress: watch::Sender<()>,
+}
+
+impl Iterator for Reading {
+    type Item = io::Result<peer::SnapshotChunk>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        // The previous piece is on its way.
+        self.progress.send_replace(());
+        while self.missing.front()?.1.size == self.offset {
+            self.missing.pop_front();
+            (self.source, self.offset) = (None, 0);
+        }
+        let (number, file) = self.missing.front()?.clone();
+        Some(self.read(number, &file))
+    }
+}
+
+impl Reading {
+    fn read(&mut self, number: u32, file: &peer::SnapshotFile) -> io::Result<peer::SnapshotChunk> {
+        let source = match self.source.take() {
+            Some(source) => source,
+            None => self.disk.open(&self.folder.join(&file.name))?,
+        };
+        let offset = self.offset;
+        let mut data = vec![0; PIECE_BYTES.min((file.size - offset) as usize)];
+        source.read_exact_at(&mut data, offset)?;
+        self.source = Some(source);
+        self.offset += data.len() as u64;
+        let data = Bytes::from(data);
+        let crc32c = crc32c::crc32c(&data);
+        let chunk = Chunk::Data(peer::SnapshotData { file: number, offset, data, crc32c });
+        Ok(peer::SnapshotChunk { chunk: Some(chunk) })
+    }
+}
+
+fn list(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<peer::SnapshotFile>> {
+    let mut names = disk.list(folder)?;
+    names.sort();
+    names
+        .into_iter()
+        .map(|name| {
+            let size = disk.open(&folder.join(&name))?.size()?;
+            Ok(peer::SnapshotFile { name, size })
+        })
+        .collect()
+}

@@ -1,0 +1,236 @@
+//! Starts Raft on this member: replays the log, configures openraft, and starts the background tasks.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::storage::{RaftLogReader, RaftLogStorage};
+use openraft::{Config, Raft, SnapshotPolicy};
+use quorate_member::identity::Identity;
+use quorate_store::{Store, Writer};
+use quorate_tls::net::dial::Dial;
+use quorate_wal::Wal;
+use tokio::sync::watch;
+
+use super::election::contact::Contact;
+use super::election::other_logs::OtherLogs;
+use super::election::{candidacy, heartbeat};
+use super::handle::{Core, Handle, Health, Inner};
+use super::integrity::beats::Beats;
+use super::membership::promotion;
+use super::membership::reconfigure::{Members, Rules};
+use super::observer::Observer;
+use super::request::propose::Proposals;
+use super::request::quorum::Questions;
+use super::request::read::{self, Reads};
+use super::snapshot::cadence;
+use super::status;
+use super::storage::log_store::LogStore;
+use super::storage::state_machine::{Forwarded, StateMachine};
+use super::timing::Timing;
+use super::transport::Transport;
+use super::types::{self, Peer, TypeConfig};
+
+pub struct Options {
+    pub identity: Identity,
+    pub heartbeat: Duration,
+    pub election: Duration,
+    pub pre_vote: bool,
+    /// Number of applied entries between two snapshots.
+    pub snapshot_count: u64,
+    /// Number of entries before a snapshot to keep in the log, for followers that lag a little.
+    pub catchup_entries: u64,
+    /// Fewest entries to delete from the log at once.
+    pub purge_batch: u64,
+    pub max_request_bytes: usize,
+    /// Folder for snapshots to send. It must be on the store's file system.
+    pub snapshot_dir: PathBuf,
+    /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed before that.
+    pub first_urls: Vec<String>,
+    /// Connector to the other members.
+    pub dial: Dial,
+    pub observer: Arc<dyn Observer>,
+    pub rules: Rules,
+    /// Whether `--force-new-cluster` has ever made this member the only one.
+    pub was_forced: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("failed to replay the log into the store")]
+    Replay(#[source] io::Error),
+    #[error("failed to note that this member no longer leads")]
+    StepDown(#[source] io::Error),
+    #[error("raft refuses its settings: {0}")]
+    Settings(String),
+    #[error("raft did not start: {0}")]
+    Start(String),
+}
+
+pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> Result<Handle, Error> {
+    let identity = options.identity;
+    let mut log = LogStore::new(wal.clone()).beside(store.clone());
+    let forwarded = Arc::new(Forwarded::default());
+    let replayed = replay(&options, &wal, &log, store.clone(), writer, forwarded.clone()).await;
+    let machine = replayed.map_err(Error::Replay)?;
+    let applied = machine.applied();
+    let led_before = step_down(&mut log, identity.member_id).await.map_err(Error::StepDown)?;
+
+    let last = wal.clone();
+    let beats = Arc::new(Beats::new(identity.member_id, store.clone(), move || last.last().index));
+    let transport = open_transport(&options, &wal, beats.clone());
+    let config = config(&options)?;
+    let raft = Raft::new(identity.member_id, Arc::new(config), transport.clone(), log, machine)
+        .await
+        .map_err(|error| Error::Start(error.to_string()))?;
+    let others = other_voters(&raft, identity.member_id).await?;
+    let leader_changes = Arc::default();
+    let heard = Arc::new(parking_lot::Mutex::new(Instant::now()));
+    let contact = Contact::new(identity.member_id, raft.metrics(), heard.clone(), options.election);
+    let status = status::follow(identity, raft.server_metrics(), contact, Arc::clone(&leader_changes));
+    transport.follow(status.clone());
+    let core = Arc::new(Core {
+        raft,
+        identity,
+        transport,
+        status,
+        heard,
+        other_logs: watch::Sender::new(OtherLogs::new(Instant::now(), options.election, others.keys().copied())),
+        handover: parking_lot::Mutex::default(),
+        questions: Questions::default(),
+        was_forced: options.was_forced,
+        applied,
+        store,
+        wal,
+        observer: options.observer,
+        // etcd's limit: five seconds for queueing, computation and disk, plus two election timeouts.
+        request_timeout: Duration::from_secs(5) + 2 * options.election,
+    });
+    let health = Health::new(beats);
+    let is_stuck = health.is_stuck.subscribe();
+    let (reads, waiting_reads) = Reads::new();
+    let inner = Arc::new(Inner {
+        proposals: Proposals::start(&core, forwarded, options.max_request_bytes),
+        reads,
+        members: Arc::new(Members::new(core.clone(), options.rules, leader_changes)),
+        health,
+        core,
+    });
+    read::serve(&inner.core, is_stuck.clone(), waiting_reads);
+    promotion::start(&inner.members, is_stuck, options.first_urls);
+    handle_reminders(&inner);
+    let Options { election, pre_vote, .. } = options;
+    let timing = candidacy::Timing { heartbeat: options.heartbeat, election, pre_vote };
+    candidacy::start(Arc::downgrade(&inner.core), timing);
+    cadence::start(&inner.core, options.snapshot_count);
+    heartbeat::start(&inner.core, options.heartbeat);
+    candidacy::ask_others(&inner.core, others, led_before, pre_vote);
+    Ok(Handle(inner))
+}
+
+/// Returns the voters of the newest membership, without this member.
+async fn other_voters(raft: &Raft<TypeConfig, StateMachine>, own_id: u64) -> Result<BTreeMap<u64, Peer>, Error> {
+    let look = move |state: &openraft::RaftState<TypeConfig>| {
+        let members = state.membership_state.effective();
+        let others = members.voter_ids().filter(|id| *id != own_id);
+        others.filter_map(|id| Some((id, members.get_node(&id)?.clone()))).collect::<BTreeMap<u64, Peer>>()
+    };
+    raft.with_raft_state(look).await.map_err(|error| Error::Start(error.to_string()))
+}
+
+/// Returns the state machine after it has applied the entries that the log knows to be committed.
+async fn replay(
+    options: &Options,
+    wal: &Wal,
+    log: &LogStore,
+    store: Store,
+    mut writer: Writer,
+    forwarded: Arc<Forwarded>,
+) -> io::Result<StateMachine> {
+    let logged = wal.clone();
+    writer.follow_log(move || logged.last_on_disk());
+    let mut machine = StateMachine::new(store, writer, forwarded, options.snapshot_dir.clone())?;
+    machine.observe(options.observer.clone());
+    let commit = wal.state().map(|state| state.commit).unwrap_or_default();
+    machine.replay(log, commit).await?;
+    Ok(machine)
+}
+
+/// Returns the connections to the other members. Notes which member led last according to the log, so that it gets no vote if it
+/// has forgotten that.
+fn open_transport(options: &Options, wal: &Wal, beats: Arc<Beats>) -> Transport {
+    let transport = Transport::new(
+        options.identity,
+        Timing::new(options.heartbeat, options.election),
+        options.dial.clone(),
+        options.observer.clone(),
+    );
+    let transport = transport.with_beats(beats).with_log(wal.clone());
+    let member_id = options.identity.member_id;
+    if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != member_id) {
+        transport.led().note(state.vote, state.term);
+    }
+    transport
+}
+
+/// Checks this member's data when another member reports that this one has led a newer term than it knows.
+fn handle_reminders(inner: &Arc<Inner>) {
+    let (mut reminded, inner) = (inner.core.transport.reminded(), Arc::downgrade(inner));
+    tokio::spawn(async move {
+        while reminded.changed().await.is_ok() {
+            let Some(inner) = inner.upgrade() else { return };
+            let said = *reminded.borrow_and_update();
+            if let Err(refusal) = Handle(inner).check_acknowledged(said) {
+                tracing::error!(%refusal, "another member has a newer record of this member than its own data folder");
+            }
+        }
+    });
+}
+
+/// Gives up the leadership that the log of a restarted leader still claims. Returns whether there was one.
+///
+/// openraft would continue it in the same term, without an election. But a leader may acknowledge entries that a quorum of the others
+/// has on disk while its own disk doesn't. After a crash of all members, it would return with a shorter log and overwrite theirs. An
+/// election compares the logs first.
+async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
+    let claimed = log.read_vote().await?.filter(|vote| types::elected(vote) == Some(member_id));
+    let Some(mut vote) = claimed else { return Ok(false) };
+    vote.committed = false;
+    log.save_vote(&vote).await?;
+    Ok(true)
+}
+
+fn config(options: &Options) -> Result<Config, Error> {
+    // openraft uses its election timeouts for several purposes. The maximum is the lease. For this time after a leader's call, members
+    // refuse their votes to others. For this time after a quorum has answered a leader, it accepts proposals. The lease ends just
+    // before followers start elections, so that they get votes. The minimum limits the time for the answer to a vote request, which
+    // includes a disk sync, so it is as long as possible.
+    let lease_ms = options.election.as_millis() as u64 * 9 / 10;
+    let config = Config {
+        cluster_name: format!("{:x}", options.identity.cluster_id),
+        // The time limit for the answer to a heartbeat. It must be below the election timeouts.
+        heartbeat_interval: lease_ms.saturating_sub(2),
+        election_timeout_min: lease_ms.saturating_sub(1),
+        election_timeout_max: lease_ms,
+        // `candidacy` starts the elections, and `heartbeat` the heartbeats.
+        enable_tick: false,
+        enable_elect: false,
+        // If a quorum doesn't answer a leader, it stops sending heartbeats for a while. Then its remaining followers can elect a new
+        // leader together with the other members.
+        quorum_loss_probe_interval: Some(2 * lease_ms),
+        enable_pre_vote: Some(options.pre_vote),
+        // Limits a whole transfer. `snapshot_send` ends transfers that make no progress.
+        install_snapshot_timeout: 24 * 3600 * 1000,
+        max_payload_entries: 4096,
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: options.catchup_entries,
+        purge_batch_size: options.purge_batch,
+        replication_lag_threshold: u64::MAX / 2,
+        // Tries unreachable members again soon, because an election must not wait for a long pause.
+        backoff: "50ms 100ms 200ms ..1s".to_owned(),
+        ..Config::default()
+    };
+    config.validate().map_err(|error| Error::Settings(error.to_string()))
+}

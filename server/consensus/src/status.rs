@@ -1,0 +1,150 @@
+//! The leader and the members, as this member knows them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use openraft::alias::WatchReceiverOf;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use quorate_member::identity::Identity;
+use quorate_member::wakeups;
+use tokio::sync::watch;
+
+use super::election::contact::Contact;
+use super::membership::{announce, convert};
+use super::types::{self, TypeConfig};
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Status {
+    /// Member id of the leader. 0 if no leader is known or the known one is silent.
+    pub leader: u64,
+    /// Time when this member saw the last change of `leader`.
+    pub leader_since: Option<Instant>,
+    pub term: u64,
+    /// Whether this member is a learner.
+    pub is_learner: bool,
+    /// Ordered by id.
+    pub members: Vec<Member>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    pub id: u64,
+    pub peer_urls: Vec<String>,
+    /// Whether the member was added as a learner. A new voter that waits for its vote isn't a learner.
+    pub is_learner: bool,
+}
+
+impl Status {
+    fn of(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
+        let members = convert::list(metrics.membership_config.membership());
+        // The vote changes only when it is synced, and the leader at once. In between, the leader would appear with a term that it didn't lead.
+        let is_of_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
+        Self {
+            leader: metrics.current_leader.filter(is_of_vote).unwrap_or_default(),
+            leader_since: None,
+            term: types::term(metrics.vote.leader_id.term),
+            is_learner: members.iter().any(|member| member.id == metrics.id && member.is_learner),
+            members,
+        }
+    }
+}
+
+/// Logs a change of leader in etcd's words, because users search for them.
+fn log_leader(own: u64, before: u64, now: &Status) {
+    let (leader, term) = (now.leader, now.term);
+    if leader == own {
+        tracing::info!("{own:x} became leader at term {term}");
+    }
+    match (before, leader) {
+        (_, 0) => tracing::info!("raft.node: {own:x} lost leader {before:x} at term {term}"),
+        (0, _) => tracing::info!("raft.node: {own:x} elected leader {leader:x} at term {term}"),
+        _ => tracing::info!("raft.node: {own:x} changed leader from {before:x} to {leader:x} at term {term}"),
+    }
+}
+
+/// Starts a task that updates the status from openraft's metrics, until Raft ends. Returns its receiver.
+pub fn follow(
+    own: Identity,
+    mut metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    contact: Contact,
+    leader_changes: Arc<AtomicU64>,
+) -> watch::Receiver<Status> {
+    let status = watch::Sender::new(Status::of(&metrics.borrow_and_update()));
+    announce::known(own, &status.borrow().members);
+    let receiver = status.subscribe();
+    tokio::spawn(async move {
+        loop {
+            match tokio::time::timeout(wakeups::next(contact.pace()), metrics.changed()).await {
+                // Raft reports no change, but the leader may have become silent.
+                Ok(Ok(())) | Err(_) => {}
+                Ok(Err(_)) => return,
+            }
+            let mut now = Status::of(&metrics.borrow_and_update());
+            if now.leader != 0 && !contact.is_alive(now.leader) {
+                now.leader = 0;
+            }
+            update(&status, now, own, &leader_changes);
+        }
+    });
+    receiver
+}
+
+/// Replaces the status, and logs what has changed.
+fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader_changes: &AtomicU64) {
+    let mut before = None;
+    status.send_if_modified(|known| {
+        now.leader_since = if known.leader == now.leader { known.leader_since } else { Some(Instant::now()) };
+        if known.leader != now.leader && now.leader != 0 {
+            leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+        let is_changed = *known != now;
+        if is_changed {
+            before = Some(std::mem::replace(known, now.clone()));
+        }
+        is_changed
+    });
+    // Every request reads the status, and must not wait for the log.
+    let Some(before) = before else { return };
+    if before.leader != now.leader {
+        log_leader(own.member_id, before.leader, &now);
+    }
+    announce::changed(own, &before.members, &now.members);
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_telemetry::capture;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_is_reported_only_with_a_term_that_it_has_led() {
+        for (voted_for, committed, expected) in [(5, true, 5), (5, false, 0), (4, true, 0)] {
+            let metrics = RaftServerMetrics {
+                id: 1,
+                vote: types::vote(7, voted_for, committed).unwrap(),
+                state: openraft::ServerState::Follower,
+                current_leader: Some(5),
+                membership_config: Arc::default(),
+                committed_membership_config: Arc::default(),
+            };
+            let status = Status::of(&metrics);
+            assert_eq!((status.leader, status.term), (expected, 7), "{}", metrics.vote);
+        }
+    }
+
+    #[test]
+    fn the_status_can_be_read_while_its_change_is_logged() {
+        let status = watch::Sender::new(Status::default());
+        let receiver = status.subscribe();
+        let member = Member { id: 1, peer_urls: Vec::new(), is_learner: false };
+        let now = Status { leader: 1, term: 2, members: vec![member], ..Status::default() };
+        let (own, leader_changes) = (Identity { cluster_id: 1, member_id: 1 }, AtomicU64::new(0));
+        let read = move || assert_eq!(receiver.borrow().leader, 1);
+        // The member leads, and knows itself.
+        assert_eq!(capture::during_lines(read, || update(&status, now, own, &leader_changes)), 3);
+        assert_eq!(leader_changes.into_inner(), 1);
+    }
+}

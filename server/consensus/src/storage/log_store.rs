@@ -1,0 +1,387 @@
+//! openraft's log storage, based on the WAL.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
+use quorate_machine::threads;
+use quorate_store::Store;
+use quorate_wal::{self as wal, EntryKind, HardState, Wal, receipt};
+
+use crate::membership::convert;
+use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
+
+/// Most bytes of entries in one append message to a follower, as in etcd.
+const APPEND_LIMIT_BYTES: usize = 1 << 20;
+
+/// The log and the votes of this member. Clones share the WAL and serve as openraft's log readers.
+#[derive(Clone)]
+pub struct LogStore {
+    wal: Wal,
+    /// Only for assertions.
+    store: Option<Store>,
+}
+
+impl LogStore {
+    pub fn new(wal: Wal) -> Self {
+        Self { wal, store: None }
+    }
+
+    /// Lets debug builds check that only entries are purged that `store` has flushed.
+    pub fn beside(self, store: Store) -> Self {
+        Self { store: Some(store), ..self }
+    }
+
+    /// Returns the entries with `first <= index < end`, in etcd's numbering. Returns at least one entry, and more only up to
+    /// `limit_bytes`.
+    pub fn read(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
+        let entries = self.wal.read(first..end, limit_bytes).map_err(io::Error::other)?;
+        entries.into_iter().map(from_wal).collect()
+    }
+
+    /// Reads entries as [`read`](Self::read) does. If they aren't in memory, reads them on a thread that may wait for the disk.
+    pub async fn read_aside(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
+        if self.wal.is_recent(first) {
+            return self.read(first, end, limit_bytes);
+        }
+        let log = self.clone();
+        threads::spawn_blocking(move || log.read(first, end, limit_bytes)).await.map_err(io::Error::other)?
+    }
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let first = match range.start_bound() {
+            Bound::Included(index) => index + 1,
+            Bound::Excluded(index) => index + 2,
+            Bound::Unbounded => 1,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(index) => index + 2,
+            Bound::Excluded(index) => index + 1,
+            Bound::Unbounded => u64::MAX,
+        };
+        // openraft may ask for a range that begins with purged entries. This isn't an error, so they are left out.
+        self.read_aside(first.max(self.wal.first_index()), end, usize::MAX).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.wal.state().and_then(|state| types::vote(state.term, state.vote, state.vote_committed)))
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let first = start + 1;
+        match self.read_aside(first, end + 1, APPEND_LIMIT_BYTES).await {
+            // A stream to a follower may outlive this member's leadership, and its entries may be purged meanwhile. openraft ends after an
+            // error. Without entries, it notices the new leader and ends only the stream.
+            Err(_) if first < self.wal.first_index() => Ok(Vec::new()),
+            read => read,
+        }
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let purged = types::log_id(self.wal.purged());
+        let last = types::log_id(self.wal.last());
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last.max(purged) })
+    }
+
+    async fn get_log_reader(&mut self) -> Self::LogReader {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let before = self.wal.state().unwrap_or_default();
+        let state = HardState {
+            term: types::term(vote.leader_id.term),
+            vote: vote.leader_id.voted_for,
+            commit: before.commit,
+            vote_committed: vote.committed,
+        };
+        // If this vote is already on disk, the only change is that the candidate has won. A crash may lose that: this member still
+        // votes for no other candidate in this term. So there is no need to wait for a sync, and an election takes one sync less.
+        let is_given = (before.term, before.vote) == (state.term, state.vote);
+        debug_assert!(
+            state.term > before.term || is_given || vote.committed,
+            "a member gives one vote in each term: {before:?}, then {state:?}"
+        );
+        let (done, saved) = receipt();
+        self.wal.save_state(state, done).await.map_err(io::Error::other)?;
+        if is_given { Ok(()) } else { saved.await }
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        if let Some(committed) = committed {
+            self.wal.save_commit_lazily(types::position(&committed).index);
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let Some(commit) = self.wal.state().map(|state| state.commit).filter(|commit| *commit > 0) else {
+            return Ok(None);
+        };
+        if commit <= self.wal.purged().index {
+            return Ok(types::log_id(self.wal.purged()));
+        }
+        Ok(self.read(commit, commit + 1, usize::MAX)?.first().map(RaftEntry::log_id))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<wal::Entry> = entries.into_iter().map(to_wal).collect();
+        self.wal.append(entries, move |result| callback.io_completed(result)).await.map_err(io::Error::other)
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.wal.truncate_after(types::position_or_start(last.as_ref()).index).map_err(io::Error::other)
+    }
+
+    async fn purge(&mut self, through: LogId) -> io::Result<()> {
+        let position = types::position(&through);
+        debug_assert!(
+            self.store.as_ref().is_none_or(|store| store.flushed().index >= position.index),
+            "log entries are deleted only after the store has flushed them, but {position} isn't flushed"
+        );
+        self.wal
+            .purge_through(position, move |result| {
+                // No caller waits for a purge. If it fails, the log has failed, which ends the process.
+                if let Err(error) = result {
+                    tracing::error!(%position, %error, "failed to purge the log");
+                }
+            })
+            .await
+            .map_err(io::Error::other)
+    }
+}
+
+fn to_wal(entry: Entry) -> wal::Entry {
+    let position = types::position(&entry.log_id);
+    let (kind, data) = match entry.payload {
+        EntryPayload::Blank => (EntryKind::Normal, bytes::Bytes::new()),
+        EntryPayload::Normal(Proposal(data)) => (EntryKind::Normal, data),
+        EntryPayload::Membership(membership) => (EntryKind::ConfChangeV2, convert::encode(&membership)),
+    };
+    wal::Entry { kind, position, data }
+}
+
+pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
+    let payload = match entry.kind {
+        EntryKind::Normal if entry.data.is_empty() => EntryPayload::Blank,
+        EntryKind::Normal => EntryPayload::Normal(Proposal(entry.data)),
+        EntryKind::ConfChange | EntryKind::ConfChangeV2 => {
+            EntryPayload::Membership(convert::decode(&entry.data).map_err(io::Error::other)?)
+        }
+    };
+    let log_id = types::log_id(entry.position).ok_or_else(|| io::Error::other("an entry of the log has index 0"))?;
+    Ok(Entry { log_id, payload })
+}
+
+/// Runs openraft's own test suite for log and state machine on the real WAL and the real store.
+///
+/// The suite does two things that a real cluster doesn't do, so this file adapts them. First, it begins logs after
+/// index 0, but the WAL allows no gaps. Second, it installs the result of one store's `build_snapshot` on another. The
+/// real result has no files and only says that the store is durable, because files are made only when a follower needs
+/// them.
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+    use std::io;
+    use std::ops::RangeBounds;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use futures::Stream;
+    use openraft::entry::RaftEntry;
+    use openraft::storage::{
+        EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine,
+    };
+    use openraft::testing::log::{StoreBuilder, Suite};
+    use openraft::vote::leader_id_std::CommittedLeaderId;
+    use openraft::{OptionalSend, StorageError};
+    use quorate_store::{self as store, Store};
+    use quorate_telemetry::capture::Capture;
+    use quorate_wal::{self as wal, Wal};
+    use tempfile::TempDir;
+
+    use super::LogStore;
+    use crate::snapshot::checkpoint::{Builder, Folder, Snapshot, SnapshotMeta};
+    use crate::storage::state_machine::{Forwarded, StateMachine};
+    use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
+
+    #[tokio::test]
+    async fn log_and_state_machine_keep_openrafts_contract() {
+        let capture = Capture::begin();
+        Suite::test_all(Real).await.unwrap();
+        let lines = capture.lines();
+        let line = r#"{"level":"info","msg":"applied snapshot","current-applied-index":"#;
+        assert!(lines.iter().any(|logged| logged.starts_with(line)), "{lines:?}");
+    }
+
+    #[tokio::test]
+    async fn a_stream_whose_entries_are_purged_gets_no_error() {
+        let (_dir, FromAnywhere { mut log, .. }, _machine) = Real.build().await.unwrap();
+        log.purge(LogId::new(CommittedLeaderId::new(3), 350)).await.unwrap();
+        assert!(log.limited_get_log_entries(251, 300).await.unwrap().is_empty());
+    }
+
+    struct Real;
+
+    impl StoreBuilder<TypeConfig, FromAnywhere, WithFiles, TempDir> for Real {
+        async fn build(&self) -> Result<(TempDir, FromAnywhere, WithFiles), StorageError<TypeConfig>> {
+            let dir = tempfile::tempdir().unwrap();
+            // Uses small segments. Otherwise, most of the time would go into reserving 64 MB for each of the suite's logs.
+            let options = wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() };
+            let metadata = wal::Metadata { node_id: 1, cluster_id: 1 };
+            let wal = Wal::create(&dir.path().join("wal"), metadata, options).unwrap();
+            let (store, writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
+            let machine =
+                StateMachine::new(store, writer, Arc::new(Forwarded::default()), dir.path().to_owned()).unwrap();
+            Ok((dir, FromAnywhere { log: LogStore::new(wal), first: Arc::default() }, WithFiles(machine)))
+        }
+    }
+
+    /// A log that can begin at any index. The missing entries before it are added and hidden.
+    #[derive(Clone)]
+    struct FromAnywhere {
+        log: LogStore,
+        first: Arc<AtomicU64>,
+    }
+
+    impl FromAnywhere {
+        fn hides(&self, id: &LogId) -> bool {
+            id.index < self.first.load(Ordering::Relaxed)
+        }
+    }
+
+    impl RaftLogReader<TypeConfig> for FromAnywhere {
+        async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+        where
+            RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+        {
+            let mut entries = self.log.try_get_log_entries(range).await?;
+            entries.retain(|entry| !self.hides(&entry.log_id));
+            Ok(entries)
+        }
+
+        async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+            self.log.read_vote().await
+        }
+
+        async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+            self.log.limited_get_log_entries(start, end).await
+        }
+    }
+
+    impl RaftLogStorage<TypeConfig> for FromAnywhere {
+        type LogReader = Self;
+
+        async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+            let mut state = self.log.get_log_state().await?;
+            state.last_log_id = state.last_log_id.filter(|last| !self.hides(last));
+            state.last_purged_log_id = state.last_purged_log_id.filter(|purged| !self.hides(purged));
+            Ok(state)
+        }
+
+        async fn get_log_reader(&mut self) -> Self {
+            self.clone()
+        }
+
+        async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+            self.log.save_vote(vote).await
+        }
+
+        async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+            self.log.save_committed(committed).await
+        }
+
+        async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+            self.log.read_committed().await
+        }
+
+        async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
+        where
+            I: IntoIterator<Item = Entry> + OptionalSend,
+            I::IntoIter: OptionalSend,
+        {
+            let entries: Vec<Entry> = entries.into_iter().collect();
+            let empty = self.log.get_log_state().await?.last_log_id.is_none();
+            let (term, first) =
+                entries.first().map_or((0, 0), |entry| (entry.log_id.leader_id.term, entry.log_id.index));
+            if empty && first > 0 {
+                self.first.store(first, Ordering::Relaxed);
+                // The suite also purges the entries that it left out, and expects them to have the same term.
+                let before = (0..first).map(|index| Entry::new_blank(LogId::new(CommittedLeaderId::new(term), index)));
+                self.log.append(before.collect::<Vec<_>>(), IOFlushed::noop()).await?;
+            }
+            self.log.append(entries, callback).await
+        }
+
+        async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+            self.log.truncate_after(last).await
+        }
+
+        async fn purge(&mut self, through: LogId) -> io::Result<()> {
+            if through.index + 1 >= self.first.load(Ordering::Relaxed) {
+                // The added entries are purged.
+                self.first.store(0, Ordering::Relaxed);
+            }
+            self.log.purge(through).await
+        }
+    }
+
+    /// A state machine whose `build_snapshot` returns files.
+    struct WithFiles(StateMachine);
+
+    struct FileBuilder(Builder);
+
+    impl RaftSnapshotBuilder<TypeConfig> for FileBuilder {
+        type SnapshotData = Folder;
+
+        async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+            self.0.build_snapshot().await?;
+            self.0.checkpoint().await
+        }
+    }
+
+    impl RaftStateMachine<TypeConfig> for WithFiles {
+        type SnapshotData = Folder;
+        type SnapshotBuilder = FileBuilder;
+
+        async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+            self.0.applied_state().await
+        }
+
+        async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
+        where
+            Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+        {
+            self.0.apply(entries).await
+        }
+
+        async fn get_snapshot_builder(&mut self) -> FileBuilder {
+            FileBuilder(self.0.get_snapshot_builder().await)
+        }
+
+        async fn install_snapshot(&mut self, meta: &SnapshotMeta, folder: Folder) -> io::Result<()> {
+            folder.prepare(self.0.store().clone()).await.map_err(io::Error::other)?;
+            self.0.install_snapshot(meta, folder).await
+        }
+
+        async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+            self.0.get_current_snapshot().await
+        }
+    }
+}

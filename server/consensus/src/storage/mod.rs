@@ -1,0 +1,4 @@
+//! openraft's storage, on top of the WAL and the store.
+
+pub(crate) mod log_store;
+pub(crate) mod state_machine;

@@ -1,0 +1,254 @@
+//! openraft's state machine, based on the store.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use futures::{Stream, StreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_format::position::Position;
+use quorate_machine::threads::Keeper;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::{Store, Writer, apply};
+use tokio::sync::{oneshot, watch};
+
+use super::log_store::LogStore;
+use crate::membership::convert;
+use crate::observer::Observer;
+use crate::snapshot::checkpoint::{Builder, Folder, Snapshot, SnapshotMeta};
+use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
+
+/// Most entries in one batch. Each batch is written to RocksDB at once, and then published to watchers at once.
+const APPLY_BATCH_ENTRIES: usize = 4096;
+
+/// Requests that this member forwarded to the leader, by request id. Each gets its outcome when this member applies its
+/// entry.
+#[derive(Default)]
+pub struct Forwarded {
+    waiting: Mutex<HashMap<u64, oneshot::Sender<apply::Outcome>>>,
+    count: AtomicUsize,
+}
+
+impl Forwarded {
+    pub fn register(&self, id: u64) -> oneshot::Receiver<apply::Outcome> {
+        let (outcome, receiver) = oneshot::channel();
+        let mut waiting = self.waiting.lock();
+        waiting.insert(id, outcome);
+        self.count.store(waiting.len(), Ordering::Release);
+        receiver
+    }
+
+    pub fn forget(&self, id: u64) {
+        let mut waiting = self.waiting.lock();
+        waiting.remove(&id);
+        self.count.store(waiting.len(), Ordering::Release);
+    }
+
+    fn resolve(&self, id: u64, outcome: apply::Outcome) {
+        if self.count.load(Ordering::Acquire) == 0 {
+            return;
+        }
+        let mut waiting = self.waiting.lock();
+        if let Some(sender) = waiting.remove(&id) {
+            // The requester may have stopped waiting because of its timeout.
+            let _ = sender.send(outcome);
+        }
+        self.count.store(waiting.len(), Ordering::Release);
+    }
+}
+
+pub struct StateMachine {
+    store: Store,
+    /// Thread that changes the store. If the disk is slow, only this thread waits, and not those that answer heartbeats and clients.
+    applier: Keeper<Writer>,
+    /// Ids of the cluster's members, as of the last decoded entry.
+    members: BTreeSet<u64>,
+    forwarded: Arc<Forwarded>,
+    applied: watch::Sender<Position>,
+    snapshot_dir: PathBuf,
+    /// Position and membership of the newest snapshot. `None` until one is taken or installed after the start.
+    snapshot: Arc<Mutex<Option<SnapshotMeta>>>,
+    observer: Option<Arc<dyn Observer>>,
+}
+
+impl StateMachine {
+    pub fn new(store: Store, writer: Writer, forwarded: Arc<Forwarded>, snapshot_dir: PathBuf) -> io::Result<Self> {
+        let applied = watch::Sender::new(store.applied());
+        let members = members(&store)?;
+        let applier = Keeper::start("apply", writer)?;
+        Ok(Self { store, applier, members, forwarded, applied, snapshot_dir, snapshot: Arc::default(), observer: None })
+    }
+
+    /// Begins to report measurements to `observer`.
+    pub fn observe(&mut self, observer: Arc<dyn Observer>) {
+        self.observer = Some(observer);
+    }
+
+    pub fn applied(&self) -> watch::Receiver<Position> {
+        self.applied.subscribe()
+    }
+
+    #[cfg(test)]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    fn report_installing(&self, begins: bool) {
+        if let Some(observer) = &self.observer {
+            observer.installing(begins);
+        }
+    }
+
+    /// Applies the log entries after the store's last flush, up to `commit`. Runs before Raft starts.
+    pub async fn replay(&mut self, log: &LogStore, commit: u64) -> io::Result<()> {
+        const CHUNK_BYTES: usize = 8 << 20;
+        let mut next = self.store.applied().index + 1;
+        while next <= commit {
+            let entries = log.read(next, commit + 1, CHUNK_BYTES)?;
+            let Some(last) = entries.last() else {
+                return Err(io::Error::other(format!(
+                    "the log lacks entry {next}: entries through {commit} are committed, but the store has only those before {next}"
+                )));
+            };
+            next = types::position(&last.log_id).index + 1;
+            self.write(entries).await?;
+        }
+        self.applied.send_replace(self.store.applied());
+        Ok(())
+    }
+
+    /// Applies entries. Returns the request id and the outcome of each. The entries are decoded on the store's thread too: thousands of
+    /// them, or long transactions, would hold up heartbeats and clients.
+    async fn write(&mut self, entries: Vec<Entry>) -> io::Result<Vec<(u64, apply::Outcome)>> {
+        let mut members = std::mem::take(&mut self.members);
+        let write = move |writer: &mut Writer| {
+            let decoded =
+                entries.into_iter().map(|entry| decode(entry, &mut members)).collect::<io::Result<Vec<_>>>()?;
+            let (ids, batch): (Vec<u64>, Vec<apply::Entry>) = decoded.into_iter().unzip();
+            let outcomes = writer.apply(batch).map_err(io::Error::other)?;
+            Ok::<_, io::Error>((members, ids.into_iter().zip(outcomes).collect::<Vec<_>>()))
+        };
+        // After an error, the process ends, and the members aren't needed any more.
+        let (members, outcomes) = self.applier.run(write).await??;
+        self.members = members;
+        Ok(outcomes)
+    }
+}
+
+/// Returns the request id (0 for blank and membership entries) and the entry in the store's form. `members` are the ids of
+/// the cluster's members before this entry, and is updated by it.
+fn decode(entry: Entry, members: &mut BTreeSet<u64>) -> io::Result<(u64, apply::Entry)> {
+    let position = types::position(&entry.log_id);
+    let (id, payload) = match entry.payload {
+        EntryPayload::Blank => (0, apply::Payload::Blank),
+        EntryPayload::Membership(membership) => {
+            let now: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).collect();
+            let removed = members.difference(&now).copied().collect();
+            *members = now;
+            (0, apply::Payload::Membership { data: convert::encode(&membership), removed })
+        }
+        EntryPayload::Normal(Proposal(data)) => {
+            let request = pb::InternalRaftRequest::decode(data).map_err(|error| {
+                io::Error::other(format!("entry {position} of the log is not a request this server knows: {error}"))
+            })?;
+            let id = request.header.as_ref().map(|header| header.id).unwrap_or_default();
+            (id, apply::Payload::Request(Box::new(request)))
+        }
+    };
+    Ok((id, apply::Entry { position, payload }))
+}
+
+fn members(store: &Store) -> io::Result<BTreeSet<u64>> {
+    Ok(stored_membership(store.membership())?.nodes().map(|(id, _)| *id).collect())
+}
+
+pub(crate) fn stored_membership(stored: Option<(Position, bytes::Bytes)>) -> io::Result<StoredMembership> {
+    let Some((position, data)) = stored else { return Ok(StoredMembership::default()) };
+    let membership = convert::decode(&data).map_err(io::Error::other)?;
+    Ok(StoredMembership::new(types::log_id(position), membership))
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Folder;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        Ok((types::log_id(self.store.applied()), stored_membership(self.store.membership())?))
+    }
+
+    async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        let mut chunks = entries.ready_chunks(APPLY_BATCH_ENTRIES);
+        while let Some(chunk) = chunks.next().await {
+            let (entries, responders): (Vec<Entry>, Vec<_>) =
+                chunk.into_iter().collect::<io::Result<Vec<_>>>()?.into_iter().unzip();
+            let Some(last) = entries.last().map(|entry| types::position(&entry.log_id)) else { continue };
+            let begun = Instant::now();
+            let outcomes = self.write(entries).await?;
+            if let Some(observer) = &self.observer {
+                observer.applied(outcomes.len(), last.index, begun.elapsed());
+            }
+            self.applied.send_replace(last);
+            for (responder, (id, outcome)) in responders.into_iter().zip(outcomes) {
+                match responder {
+                    Some(responder) => responder.send(Reply(Some(outcome))),
+                    None if id != 0 => self.forwarded.resolve(id, outcome),
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        Builder::new(self.store.clone(), self.snapshot_dir.clone(), self.snapshot.clone())
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, folder: Folder) -> io::Result<()> {
+        let prepared = folder
+            .take_prepared()
+            .ok_or_else(|| io::Error::other("the received snapshot was not checked before its installation"))?;
+        let (before, incoming) = (self.store.applied(), types::position_or_start(meta.last_log_id.as_ref()));
+        let log = |message: &str| {
+            tracing::info!(
+                current_applied_index = before.index,
+                incoming_leader_snapshot_index = incoming.index,
+                incoming_leader_snapshot_term = incoming.term,
+                "{message}"
+            );
+        };
+        log("applying snapshot");
+        self.report_installing(true);
+        let replaced = self.applier.run(move |writer| writer.replace_with(prepared)).await;
+        self.report_installing(false);
+        replaced?.map_err(io::Error::other)?;
+        self.members = members(&self.store)?;
+        *self.snapshot.lock() = Some(meta.clone());
+        self.applied.send_replace(self.store.applied());
+        log("applied snapshot");
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        // openraft asks for a snapshot at the start, before one was taken, and whenever a follower needs one. For a
+        // follower, this makes a new one, so that it has the fewest entries to catch up with afterwards.
+        let Some(newest) = self.snapshot.lock().clone() else { return Ok(None) };
+        let copied = self.get_snapshot_builder().await.checkpoint().await;
+        Ok(Some(copied.unwrap_or_else(|error| {
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to copy the store for a member that needs a snapshot; trying again"
+            );
+            // openraft ends after an error. But if a snapshot has no files, only its transfer fails.
+            Snapshot { meta: newest, snapshot: Folder::in_place() }
+        })))
+    }
+}

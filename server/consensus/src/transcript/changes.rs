@@ -1,0 +1,207 @@
+//! Changes of the members, which member 1 makes as the leader. `--strict-reconfig-check` is on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use openraft::ChangeMembers;
+
+use super::{Scene, duration, number, timed};
+use crate::membership::promotion::{self, next_voter};
+use crate::membership::reconfigure::{Change, Facts, Rules, Step, has_nearly_all};
+use crate::membership::removal::{self, Removal};
+use crate::membership::strict;
+use crate::request::quorum;
+use crate::types::{Membership, Peer, StoredMembership};
+
+const LEADER: u64 = 1;
+const ELECTION: Duration = Duration::from_secs(1);
+/// Number of entries in the leader's log.
+const LAST: u64 = 100;
+
+pub struct Changes {
+    begun: Instant,
+    now: Instant,
+    voters: BTreeSet<u64>,
+    nodes: BTreeMap<u64, Peer>,
+    removed: BTreeSet<u64>,
+    started: BTreeSet<u64>,
+    /// Members that answer the leader, and since when.
+    answering: BTreeMap<u64, Instant>,
+    /// Number of entries that each learner has.
+    matched: BTreeMap<u64, u64>,
+    /// Members that hear no leader.
+    lonely: BTreeMap<u64, Lonely>,
+}
+
+struct Lonely {
+    removal: Removal,
+    since: Instant,
+    /// Whether the last entry from the leader was the member's removal.
+    is_being_removed: bool,
+}
+
+impl Scene for Changes {
+    fn play(&mut self, command: &[&str]) -> Vec<String> {
+        match command {
+            ["after", time] => return self.pass(duration(time)),
+            ["voters", ids @ ..] => {
+                *self = Self::new();
+                self.voters = ids.iter().map(|id| number(id)).collect();
+                self.nodes = self.voters.iter().map(|id| (*id, peer(*id, true))).collect();
+                self.started = self.voters.clone();
+                self.answering = self.voters.iter().map(|id| (*id, self.now)).collect();
+            }
+            ["member", id, "starts"] => self.start(number(id)),
+            ["member", id, "ends"] => {
+                self.answering.remove(&number(id));
+            }
+            ["member", id, "hears", "no", "leader"] => self.leave_alone(number(id), self.begun, false),
+            ["member", id, "has", entries, "of", "100", "entries"] => {
+                self.matched.insert(number(id), number(entries));
+            }
+            ["member", id, "is", "added", "as", "a", kind] => {
+                let (id, learner) = (number(id), *kind == "learner");
+                return self.change(id, &Change::Add { id, peer_urls: peer(id, false).peer_urls, learner });
+            }
+            ["member", id, "is", "promoted"] => return self.change(number(id), &Change::Promote(number(id))),
+            ["member", id, "is", "removed"] => return self.change(number(id), &Change::Remove(number(id))),
+            _ => panic!("unknown command: {command:?}"),
+        }
+        Vec::new()
+    }
+}
+
+fn peer(id: u64, wants_vote: bool) -> Peer {
+    Peer { peer_urls: vec![format!("http://member-{id}:2380")], wants_vote }
+}
+
+impl Changes {
+    pub fn new() -> Self {
+        let now = Instant::now();
+        Self {
+            begun: now,
+            now,
+            voters: BTreeSet::new(),
+            nodes: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            started: BTreeSet::new(),
+            answering: BTreeMap::new(),
+            matched: BTreeMap::new(),
+            lonely: BTreeMap::new(),
+        }
+    }
+
+    fn start(&mut self, id: u64) {
+        if self.removed.contains(&id) {
+            return self.leave_alone(id, self.now, false);
+        }
+        self.started.insert(id);
+        self.answering.insert(id, self.now);
+    }
+
+    /// Lets a member, which has run since `started`, hear no leader any more.
+    fn leave_alone(&mut self, id: u64, started: Instant, is_being_removed: bool) {
+        let lonely = Lonely { removal: Removal::new(ELECTION, started), since: self.now, is_being_removed };
+        self.lonely.insert(id, lonely);
+    }
+
+    fn membership(&self) -> StoredMembership {
+        let members = Membership::new(vec![self.voters.clone()], self.nodes.clone());
+        StoredMembership::new(None, members.unwrap())
+    }
+
+    fn has_caught_up(&self, id: u64) -> bool {
+        self.matched.get(&id).is_some_and(|matched| has_nearly_all(*matched, LAST))
+    }
+
+    /// Asks the leader for a change of one member.
+    fn change(&mut self, id: u64, change: &Change) -> Vec<String> {
+        let membership = self.membership();
+        let mut view = strict::View::new(LEADER, &membership, self.started.clone());
+        for (id, since) in &self.answering {
+            view.note_answering(*id, self.now - *since, false);
+        }
+        let facts = Facts {
+            rules: Rules { strict: true, max_learners: 1 },
+            membership: &membership,
+            is_id_removed: self.removed.contains(&id),
+            has_caught_up: self.has_caught_up(id),
+            is_answering: self.answering.contains_key(&id),
+            is_own_request: true,
+            keeps_quorum: change.voters_after(&membership).is_none_or(|voters| {
+                quorum::is_quorum(&self.answering.keys().copied().chain([LEADER]).collect(), &[voters])
+            }),
+            has_committed: true,
+            last: LAST,
+            view,
+        };
+        if let Err(refusal) = facts.check(change) {
+            return vec![format!("refused: {refusal}")];
+        }
+        match change.next_step(LEADER, &membership) {
+            Step::Done => Vec::new(),
+            Step::HandOver => {
+                vec![format!("member {LEADER} hands over the leadership, and the next leader removes it")]
+            }
+            Step::Write(step) => self.write(step),
+        }
+    }
+
+    fn write(&mut self, step: ChangeMembers<u64, Peer>) -> Vec<String> {
+        match step {
+            ChangeMembers::AddNodes(nodes) => {
+                let joined = nodes.keys().map(|id| format!("member {id} joins without a vote")).collect();
+                self.nodes.extend(nodes);
+                joined
+            }
+            ChangeMembers::AddVoterIds(ids) => {
+                self.voters.extend(&ids);
+                ids.iter().map(|id| format!("member {id} gets its vote")).collect()
+            }
+            ChangeMembers::RemoveVoters(ids) | ChangeMembers::RemoveNodes(ids) => {
+                ids.iter().for_each(|id| self.remove(*id));
+                ids.iter().map(|id| format!("member {id} leaves")).collect()
+            }
+            step => panic!("not expected: {step}"),
+        }
+    }
+
+    fn remove(&mut self, id: u64) {
+        self.voters.remove(&id);
+        self.nodes.remove(&id);
+        self.removed.insert(id);
+        if self.answering.remove(&id).is_some() {
+            self.leave_alone(id, self.begun, true);
+        }
+    }
+
+    fn pass(&mut self, time: Duration) -> Vec<String> {
+        let (begun, mut decisions) = (self.now, Vec::new());
+        while self.now < begun + time {
+            self.now += promotion::CHECK_INTERVAL;
+            decisions.extend(self.check().iter().map(|decision| timed(self.now - begun, decision)));
+        }
+        decisions
+    }
+
+    fn check(&mut self) -> Vec<String> {
+        let membership = self.membership();
+        let is_ready = |id| self.has_caught_up(id) && self.answering.contains_key(&id);
+        let mut decisions = match next_voter(membership.membership(), is_ready) {
+            Some(id) => self.write(ChangeMembers::AddVoterIds(BTreeSet::from([id]))),
+            None => Vec::new(),
+        };
+        self.lonely.retain(|id, lonely| {
+            let silence = self.now - lonely.since;
+            let is_being_removed = lonely.is_being_removed;
+            let view = removal::View { is_removed: false, is_being_removed, leads: false, silence };
+            let asks = lonely.removal.decide(view, self.now) == removal::Action::Ask;
+            if asks {
+                decisions.push(format!("member {id} asks the others whether they have removed it"));
+            }
+            // A removed member ends when it gets the answer.
+            !(asks && self.removed.contains(id))
+        });
+        decisions
+    }
+}

@@ -1,0 +1,58 @@
+//! Members that return with less data than they had, and a leader that remembers more.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::peer::BeatAnswer;
+
+use super::{Scene, number};
+use crate::Refusal;
+use crate::integrity::acknowledged::{Acknowledged, Led};
+use crate::integrity::beats::Reports;
+
+#[derive(Default)]
+pub struct Losses {
+    /// What each member has acknowledged.
+    acknowledged: BTreeMap<u64, Acknowledged>,
+    led: Led,
+    said: Reports,
+    /// The last entry in the leader's log.
+    last: u64,
+}
+
+impl Scene for Losses {
+    fn play(&mut self, command: &[&str]) -> Vec<String> {
+        match command {
+            ["member", id, "acknowledges", "entry", index, "in", "term", term] => {
+                self.acknowledged.entry(number(id)).or_default().note(number(term), number(index));
+            }
+            ["member", id, "leads", "in", "term", term] => self.led.note(number(id), number(term)),
+            ["member", id, "returns", "with", "entry", last, "and", "term", term] => {
+                return self.check(number(id), number(term), number(last));
+            }
+            ["member", id, "requests", "votes", "for", "term", term] => {
+                let forgotten = self.led.forgotten_by(number(id), number(term)).map(Refusal::TermForgotten);
+                return forgotten.iter().map(|refusal| format!("refused: {refusal}")).collect();
+            }
+            ["the", "leader", "has", last, "entries"] => self.last = number(last),
+            ["member", id, "answers", "that", "it", "has", "applied", "entry", applied] => {
+                let answer = BeatAnswer { applied: number(applied), ..BeatAnswer::default() };
+                if self.said.hear(number(id), &answer, self.last).is_ahead {
+                    return vec![format!(
+                        "member {id} stops and keeps its data, because the leader lacks committed entries"
+                    )];
+                }
+            }
+            _ => panic!("unknown command: {command:?}"),
+        }
+        Vec::new()
+    }
+}
+
+impl Losses {
+    /// Compares a member's data with everything that the others remember.
+    fn check(&self, id: u64, term: u64, last: u64) -> Vec<String> {
+        let remembered = self.acknowledged.get(&id).copied().into_iter().chain(self.led.newest(id));
+        let losses = remembered.filter_map(|remembered| remembered.loss(term, last));
+        losses.map(|loss| format!("member {id} is replaced by a new one: {loss}")).collect()
+    }
+}

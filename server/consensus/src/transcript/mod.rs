@@ -1,0 +1,84 @@
+//! Checks the transcripts in `testdata/`: they show in plain words what members decide.
+//!
+//! A line at the margin is a command, and the indented lines after it are the decisions that follow. `#` begins a comment. `make fix`
+//! writes the decisions again. Each module here understands the commands of some transcripts, and passes them to the code that decides:
+//!
+//! - [`elections`] plays `election`
+//! - [`changes`] plays `reconfigure`, `strict`, `promotion` and `removal`
+//! - [`handovers`] plays `transfer`
+//! - [`snapshots`] plays `snapshot_cadence`
+//! - [`losses`] plays `acknowledged` and `beats`
+//! - [`restarts`] plays `other_logs`
+
+mod changes;
+mod elections;
+mod handovers;
+mod losses;
+mod restarts;
+mod snapshots;
+
+use std::path::Path;
+use std::time::Duration;
+
+/// A part of a cluster. Time passes and messages arrive only as a transcript says.
+trait Scene {
+    /// Executes a command, and returns the decisions that follow.
+    fn play(&mut self, command: &[&str]) -> Vec<String>;
+}
+
+#[test]
+fn transcripts_show_what_members_decide() {
+    let scenes: [(&str, Box<dyn Scene>); 10] = [
+        ("first_election", Box::new(elections::Elections::default())),
+        ("dead_leader", Box::new(elections::Elections::default())),
+        ("paused_leader", Box::new(elections::Elections::default())),
+        ("resignation", Box::new(elections::Elections::default())),
+        ("learner", Box::new(changes::Changes::new())),
+        ("removed_member", Box::new(changes::Changes::new())),
+        ("failed_handover", Box::new(handovers::Handovers::default())),
+        ("snapshots", Box::new(snapshots::Snapshots::new())),
+        ("lost_data", Box::new(losses::Losses::default())),
+        ("restart", Box::new(restarts::Restarts::new())),
+    ];
+    let folder = Path::new("testdata");
+    assert_eq!(std::fs::read_dir(folder).unwrap().count(), scenes.len(), "a transcript isn't in this list");
+    for (name, mut scene) in scenes {
+        let file = folder.join(format!("{name}.txt"));
+        let transcript = std::fs::read_to_string(&file).unwrap();
+        let now = replay(&transcript, &mut *scene);
+        if std::env::var_os("QUORATE_WRITE_TRANSCRIPTS").is_some() {
+            std::fs::write(&file, now).unwrap();
+        } else {
+            assert!(now == transcript, "{name}.txt is outdated. `make fix` writes this:\n{now}");
+        }
+    }
+}
+
+/// Returns the transcript with the decisions that the code makes now.
+fn replay(transcript: &str, scene: &mut dyn Scene) -> String {
+    let mut lines = Vec::new();
+    for line in transcript.lines().filter(|line| !line.starts_with(' ')) {
+        lines.push(line.to_owned());
+        if !line.is_empty() && !line.starts_with('#') {
+            let command: Vec<&str> = line.split(' ').collect();
+            lines.extend(scene.play(&command).iter().map(|decision| format!("  {decision}")));
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+fn number(word: &str) -> u64 {
+    word.parse().unwrap()
+}
+
+fn duration(word: &str) -> Duration {
+    match word.strip_suffix("ms") {
+        Some(ms) => Duration::from_millis(number(ms)),
+        None => Duration::from_secs(number(word.trim_end_matches('s'))),
+    }
+}
+
+/// Formats a decision with the time that has passed since the last command.
+fn timed(passed: Duration, decision: &str) -> String {
+    if passed.is_zero() { format!("at once: {decision}") } else { format!("after {passed:?}: {decision}") }
+}

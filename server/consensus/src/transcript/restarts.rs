@@ -1,0 +1,43 @@
+//! A member that has just started, and what the other voters say about their logs.
+
+use std::time::{Duration, Instant};
+
+use quorate_format::position::Position;
+
+use super::{Scene, duration, number};
+use crate::election::other_logs::OtherLogs;
+
+const ELECTION: Duration = Duration::from_secs(1);
+
+pub struct Restarts {
+    now: Instant,
+    others: OtherLogs,
+}
+
+impl Restarts {
+    pub fn new() -> Self {
+        let now = Instant::now();
+        Self { now, others: OtherLogs::new(now, ELECTION, []) }
+    }
+}
+
+impl Scene for Restarts {
+    fn play(&mut self, command: &[&str]) -> Vec<String> {
+        match command {
+            ["member", _, "starts", "beside", "members", others @ ..] => {
+                self.others = OtherLogs::new(self.now, ELECTION, others.iter().map(|id| number(id)));
+            }
+            ["after", time] => self.now += duration(time),
+            ["member", id, "says", "that", "its", "log", "ends", "at", "entry", last] => {
+                self.others.hear(number(id), Position::new(1, number(last)));
+            }
+            ["member", _, "stands", "with", "entry", last] => {
+                let delay = self.others.delay(Position::new(1, number(last)), self.now);
+                let gets = if delay.is_zero() { "a vote".to_owned() } else { format!("no vote for {delay:?}") };
+                return vec![format!("it gets {gets}")];
+            }
+            _ => panic!("unknown command: {command:?}"),
+        }
+        Vec::new()
+    }
+}

@@ -1,0 +1,53 @@
+//! Snapshots of member 1, with a `--snapshot-count` of 10000.
+
+use std::time::{Duration, Instant};
+
+use super::{Scene, duration, number, timed};
+use crate::snapshot::cadence::{CHECK_INTERVAL, Cadence, Progress};
+use crate::transport::Sending;
+
+pub struct Snapshots {
+    now: Instant,
+    cadence: Cadence,
+    applied: u64,
+    snapshot: u64,
+    sending: Sending,
+}
+
+impl Scene for Snapshots {
+    fn play(&mut self, command: &[&str]) -> Vec<String> {
+        match command {
+            ["after", time] => return self.pass(duration(time)),
+            ["member", "1", "applies", entries, "entries"] => self.applied += number(entries),
+            ["member", "1", "sends", "a", "snapshot", "to", "member", _] => self.sending.count += 1,
+            ["member", _, "has", "the", "snapshot"] => {
+                self.sending.count -= 1;
+                self.sending.last_success = Some(self.now);
+            }
+            ["member", _, "ends"] => self.sending.count -= 1,
+            _ => panic!("unknown command: {command:?}"),
+        }
+        Vec::new()
+    }
+}
+
+impl Snapshots {
+    pub fn new() -> Self {
+        let cadence = Cadence::new(10_000);
+        Self { now: Instant::now(), cadence, applied: 0, snapshot: 0, sending: Sending::default() }
+    }
+
+    fn pass(&mut self, time: Duration) -> Vec<String> {
+        let (begun, mut decisions) = (self.now, Vec::new());
+        while self.now < begun + time {
+            self.now += CHECK_INTERVAL;
+            let is_log_needed = self.sending.needs_log(self.now);
+            if self.cadence.is_due(Progress { applied: self.applied, snapshot: self.snapshot, is_log_needed }) {
+                self.snapshot = self.applied;
+                let decision = format!("member 1 takes a snapshot up to entry {}", self.snapshot);
+                decisions.push(timed(self.now - begun, &decision));
+            }
+        }
+        decisions
+    }
+}

@@ -1,0 +1,509 @@
+//! Connections to the other members, and what is known about them: their addresses, whether they answer, and what they say about this
+//! member.
+
+pub(crate) mod addresses;
+pub(crate) mod hash;
+pub(crate) mod inquiry;
+pub(crate) mod network;
+pub(crate) mod peer;
+pub mod wire;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use addresses::{Addresses, Way};
+use hyper_util::rt::TokioIo;
+use openraft::errors::{RPCError, Unreachable};
+use parking_lot::Mutex;
+use quorate_member::identity::Identity;
+use quorate_member::process_id::ProcessId;
+use quorate_proto::peer::MemberChange;
+use quorate_proto::peer::peer_client::PeerClient;
+use quorate_telemetry::traffic::{Meter, Metered};
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::{self, Dial};
+use quorate_tls::net::grpc;
+use quorate_wal::Wal;
+use tokio::sync::watch;
+use tonic::transport::{Channel, Uri};
+use tower::Service;
+
+use super::integrity::acknowledged::{Acknowledged, Acknowledgements, Led};
+use super::integrity::beats::Beats;
+use super::membership::reconfigure::Change;
+use super::observer::{Direction, Observer, Transfer, Unobserved};
+use super::status::Status;
+use super::timing::Timing;
+use super::types::TypeConfig;
+
+type C = TypeConfig;
+
+/// The port of a peer URL without one, as in etcd.
+pub const DEFAULT_PEER_PORT: u16 = 2380;
+
+/// An id that no member has. A call to it is meant for any member that listens at the address.
+pub const NO_MEMBER: u64 = 0;
+
+/// Time for a member to install a snapshot and to get the log entries after it, as in etcd.
+const AFTER_SNAPSHOT: Duration = Duration::from_secs(30);
+
+pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
+pub const FROM_HEADER: &str = "x-server-from";
+pub const TO_HEADER: &str = "x-raft-to";
+/// Header of append streams and vote requests: what the receiver has acknowledged or led. Header of refusals: what the caller has led.
+pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
+/// Header of refusals: the caller was removed from the cluster.
+pub const REMOVED_HEADER: &str = "x-quorate-removed";
+/// Header of membership changes: the nonce of the caller's [`ProcessId`].
+pub const PROCESS_HEADER: &str = "x-quorate-process";
+
+/// Connections to the other members. Each member has one channel per kind of traffic, which is opened on first use.
+#[derive(Clone)]
+pub struct Transport {
+    identity: Identity,
+    process_id: ProcessId,
+    timing: Timing,
+    channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
+    /// Members that answer heartbeats. The others are offline or were never called.
+    active: Arc<Mutex<HashMap<u64, Active>>>,
+    addresses: Addresses,
+    /// Members at whose address another cluster's member has answered, with the id of that cluster.
+    strangers: Arc<Mutex<HashMap<u64, u64>>>,
+    sending: Arc<Mutex<Sending>>,
+    /// Whether the other members have removed this one.
+    removed: Arc<watch::Sender<bool>>,
+    led: Arc<Led>,
+    acknowledged: Arc<Acknowledgements>,
+    /// Counts snapshots from this member that others couldn't read.
+    doubts: Arc<watch::Sender<u64>>,
+    /// The newest term that this member has led according to the others. It may have forgotten that term.
+    reminded: Arc<watch::Sender<Acknowledged>>,
+    /// `None` if this process doesn't exchange heartbeats, because it isn't running as a member yet.
+    beats: Option<Arc<Beats>>,
+    /// This member's log. `None` in the same case.
+    log: Option<Wal>,
+    dial: Dial,
+    observer: Arc<dyn Observer>,
+}
+
+#[derive(Clone, Copy)]
+struct Active {
+    since: Instant,
+    last_answer: Instant,
+    /// Latencies of the last two heartbeats.
+    round_trips: [Duration; 2],
+}
+
+/// Snapshots that are being sent to other members.
+#[derive(Default)]
+pub(crate) struct Sending {
+    pub count: usize,
+    pub last_success: Option<Instant>,
+}
+
+impl Sending {
+    /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries after that snapshot.
+    pub fn needs_log(&self, now: Instant) -> bool {
+        self.count > 0 || self.last_success.is_some_and(|end| now.duration_since(end) < AFTER_SNAPSHOT)
+    }
+}
+
+/// Guard that exists while a snapshot is sent.
+pub struct SendingSnapshot(Arc<Mutex<Sending>>);
+
+impl SendingSnapshot {
+    /// Records that the member has the whole snapshot.
+    pub fn succeeded(self) {
+        self.0.lock().last_success = Some(Instant::now());
+    }
+}
+
+impl Drop for SendingSnapshot {
+    fn drop(&mut self) {
+        self.0.lock().count -= 1;
+    }
+}
+
+/// Kinds of traffic. Each has its own connections, so that a full append stream can't delay heartbeats or snapshots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Traffic {
+    Log,
+    Heartbeat,
+    Snapshot,
+    Forward,
+}
+
+impl Transport {
+    pub fn new(identity: Identity, timing: Timing, dial: Dial, observer: Arc<dyn Observer>) -> Self {
+        Self {
+            identity,
+            process_id: ProcessId::new(identity),
+            timing,
+            channels: Arc::default(),
+            active: Arc::default(),
+            addresses: Addresses::default(),
+            strangers: Arc::default(),
+            sending: Arc::default(),
+            removed: Arc::new(watch::Sender::new(false)),
+            led: Arc::default(),
+            acknowledged: Arc::default(),
+            doubts: Arc::default(),
+            reminded: Arc::default(),
+            beats: None,
+            log: None,
+            dial,
+            observer,
+        }
+    }
+
+    pub fn with_beats(self, beats: Arc<Beats>) -> Self {
+        Self { beats: Some(beats), ..self }
+    }
+
+    pub fn with_process_id(self, process_id: ProcessId) -> Self {
+        Self { process_id, ..self }
+    }
+
+    pub fn with_log(self, log: Wal) -> Self {
+        Self { log: Some(log), ..self }
+    }
+
+    pub fn log(&self) -> Option<&Wal> {
+        self.log.as_ref()
+    }
+
+    /// Returns the id of this member.
+    pub fn own_id(&self) -> u64 {
+        self.identity.member_id
+    }
+
+    pub fn process_id(&self) -> ProcessId {
+        self.process_id
+    }
+
+    pub fn dial(&self) -> &Dial {
+        &self.dial
+    }
+
+    pub fn beats(&self) -> Option<&Beats> {
+        self.beats.as_deref()
+    }
+
+    /// Returns whether this member's own disk is full.
+    pub fn has_full_disk(&self) -> bool {
+        self.beats().is_some_and(|beats| beats.is_full(self.identity.member_id))
+    }
+
+    /// Begins to measure the transfer of a snapshot.
+    pub fn transfer(&self, member_id: u64, direction: Direction) -> Transfer {
+        Transfer::begin(self.observer.clone(), member_id, direction)
+    }
+
+    /// Returns a client for `target`. It connects on first use, and again after a failure.
+    pub fn client(&self, target: u64, traffic: Traffic) -> Result<PeerClient<Channel>, Unreachable<C>> {
+        self.client_at(target, &[], traffic)
+    }
+
+    /// Returns a client for `target`. Uses `peer_urls` as long as no membership contains the member.
+    pub fn client_at(
+        &self,
+        target: u64,
+        peer_urls: &[String],
+        traffic: Traffic,
+    ) -> Result<PeerClient<Channel>, Unreachable<C>> {
+        let mut channels = self.channels.lock();
+        let channel = match channels.get(&(target, traffic)) {
+            Some(channel) => channel.clone(),
+            None => {
+                let channel = self.open_channel(target, peer_urls, self.observer.meter(target))?;
+                channels.insert((target, traffic), channel.clone());
+                channel
+            }
+        };
+        Ok(PeerClient::new(channel).max_decoding_message_size(wire::MAX_MESSAGE_BYTES))
+    }
+
+    /// Returns a client for any member that listens at `url`. Its connection isn't kept.
+    pub fn client_of_any(&self, url: &str) -> Result<PeerClient<Channel>, Unreachable<C>> {
+        self.open_channel(NO_MEMBER, &[url.to_owned()], Unobserved.meter(NO_MEMBER)).map(PeerClient::new)
+    }
+
+    fn open_channel(
+        &self,
+        target: u64,
+        peer_urls: &[String],
+        meter: Arc<dyn Meter>,
+    ) -> Result<Channel, Unreachable<C>> {
+        let way = Way {
+            target,
+            given: peer_urls.to_vec(),
+            addresses: self.addresses.clone(),
+            dial: self.dial.clone(),
+            patience: self.timing.connect,
+        };
+        let url = way.urls().into_iter().next();
+        let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
+        let address = Address::parse(&url, false)
+            .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
+        // Members notice a dead one earlier than clients do, and buffer more. If a machine loses power and soon returns, only the reset
+        // after a ping tells this member that appends under way have no answer. Until then, it sends no others.
+        Ok(grpc::endpoint(&address)
+            .http2_keep_alive_interval(self.timing.connect)
+            .keep_alive_timeout(self.timing.silence)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(4 << 20)
+            .initial_connection_window_size(16 << 20)
+            .connect_with_connector_lazy(connector(way, meter)))
+    }
+
+    pub fn request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        for (name, id) in
+            [(CLUSTER_ID_HEADER, self.identity.cluster_id), (FROM_HEADER, self.identity.member_id), (TO_HEADER, target)]
+        {
+            if let Ok(value) = format!("{id:x}").parse() {
+                request.metadata_mut().insert(name, value);
+            }
+        }
+        request
+    }
+
+    /// Records whether a call to a member succeeded. Logs when the member begins or stops answering.
+    pub fn heard(&self, target: u64, reason: Option<&RPCError<C>>) {
+        let peer_id = || format!("{target:x}");
+        match reason {
+            None => {
+                self.strangers.lock().remove(&target);
+                if self.note_answer(target) {
+                    tracing::info!(peer_id = peer_id(), "peer became active");
+                }
+            }
+            Some(error) => {
+                self.observer.send_failed(target);
+                if self.note_failure(target, error) {
+                    tracing::warn!(
+                        peer_id = peer_id(),
+                        %error,
+                        "peer became inactive (message send to peer failed)"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Records an answer. Returns true if the member was away before.
+    fn note_answer(&self, target: u64) -> bool {
+        let now = Instant::now();
+        match self.active.lock().entry(target) {
+            Entry::Occupied(mut entry) => {
+                entry.get_mut().last_answer = now;
+                false
+            }
+            Entry::Vacant(entry) => {
+                entry.insert(Active { since: now, last_answer: now, round_trips: [Duration::ZERO; 2] });
+                self.observer.active(target, true);
+                true
+            }
+        }
+    }
+
+    /// Records a failed call. Returns true if the member counts as away since this call.
+    fn note_failure(&self, target: u64, error: &RPCError<C>) -> bool {
+        let mut active = self.active.lock();
+        let is_away = |member: &Active| {
+            matches!(error, RPCError::Unreachable(_)) || member.last_answer.elapsed() >= self.timing.silence
+        };
+        let ends = active.get(&target).is_some_and(is_away);
+        if ends {
+            active.remove(&target);
+            self.observer.active(target, false);
+        }
+        ends
+    }
+
+    pub fn sending_snapshot(&self) -> SendingSnapshot {
+        self.sending.lock().count += 1;
+        SendingSnapshot(self.sending.clone())
+    }
+
+    /// Returns whether a member is receiving a snapshot or has recently received one. It then needs the log entries after that snapshot.
+    pub fn needs_entries_after_snapshot(&self) -> bool {
+        self.sending.lock().needs_log(Instant::now())
+    }
+
+    /// Returns the active members, and since when they have been active.
+    pub fn active_since(&self) -> Vec<(u64, Instant)> {
+        self.active.lock().iter().map(|(id, member)| (*id, member.since)).collect()
+    }
+
+    /// Returns whether the member answered a heartbeat within the last election timeout.
+    pub fn answers(&self, id: u64) -> bool {
+        self.active.lock().get(&id).is_some_and(|member| member.last_answer.elapsed() < self.timing.call)
+    }
+
+    /// Keeps the addresses of the members up to date.
+    pub fn follow(&self, mut status: watch::Receiver<Status>) {
+        let transport = self.clone();
+        tokio::spawn(async move {
+            loop {
+                {
+                    let status = status.borrow_and_update();
+                    let peer_urls: HashMap<u64, &[String]> =
+                        status.members.iter().map(|member| (member.id, &*member.peer_urls)).collect();
+                    transport.active.lock().retain(|id, _| peer_urls.contains_key(id));
+                    transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
+                    transport.addresses.renew(&peer_urls);
+                    if let Some(beats) = transport.beats() {
+                        beats.follow(&status);
+                    }
+                }
+                if status.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Returns a receiver that becomes true when this member was removed.
+    pub fn removed(&self) -> watch::Receiver<bool> {
+        self.removed.subscribe()
+    }
+
+    pub fn note_removal(&self) {
+        self.removed.send_replace(true);
+    }
+
+    /// Processes the headers of a refusal. They may say that the other member belongs to another cluster, that this member was removed, or
+    /// that this member has forgotten a term that it led. Removed ids are never used again, so the word of one member is enough.
+    pub fn handle_refusal(&self, from: u64, status: &tonic::Status) {
+        let cluster_id = status.metadata().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
+        if let Some(cluster_id) = cluster_id.and_then(|value| u64::from_str_radix(value, 16).ok()) {
+            let before = self.strangers.lock().insert(from, cluster_id);
+            if before != Some(cluster_id) {
+                tracing::warn!(
+                    remote_peer_id = format!("{from:x}"),
+                    remote_peer_cluster_id = format!("{cluster_id:x}"),
+                    local_member_cluster_id = format!("{:x}", self.identity.cluster_id),
+                    "request sent was ignored by remote peer due to cluster ID mismatch"
+                );
+            }
+        }
+        if status.metadata().contains_key(REMOVED_HEADER) {
+            self.note_removal();
+        }
+        let said = status.metadata().get(ACKNOWLEDGED_HEADER).and_then(|value| value.to_str().ok());
+        if let Some(said) = said.and_then(Acknowledged::from_header) {
+            self.reminded.send_replace(said);
+        }
+    }
+
+    /// Returns the terms that the other members have led.
+    pub fn led(&self) -> &Led {
+        &self.led
+    }
+
+    /// Returns what the other members have acknowledged. openraft has several clients for one member, and they share this.
+    pub fn acknowledged(&self) -> &Acknowledgements {
+        &self.acknowledged
+    }
+
+    pub fn doubts(&self) -> watch::Receiver<u64> {
+        self.doubts.subscribe()
+    }
+
+    /// Records that another member couldn't read a snapshot from this one.
+    pub fn note_doubt(&self, target: u64, status: &tonic::Status) {
+        tracing::error!(
+            remote_peer_id = format!("{target:x}"),
+            reason = status.message(),
+            "a member could not read the snapshot that it got"
+        );
+        self.doubts.send_modify(|doubts| *doubts += 1);
+    }
+
+    pub fn reminded(&self) -> watch::Receiver<Acknowledged> {
+        self.reminded.subscribe()
+    }
+
+    /// Creates a candidate's request. It includes the newest term that the receiver has led, so that the receiver can detect if it has
+    /// forgotten that.
+    pub fn candidates_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
+        self.reminding_request(target, message, self.led.newest(target))
+    }
+
+    /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has acknowledged, so that the
+    /// receiver can detect if it has lost that.
+    pub fn appends_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
+        self.reminding_request(target, appends, Some(self.acknowledged.of(target)))
+    }
+
+    /// Creates the request for a membership change. It names this process, so that the leader can check that a replacement is the member's
+    /// own request.
+    pub fn change_request(&self, target: u64, change: Change) -> tonic::Request<MemberChange> {
+        let mut request = self.request(target, wire::member_change(change));
+        request.metadata_mut().insert(PROCESS_HEADER, self.process_id.nonce.into());
+        request
+    }
+
+    fn reminding_request<T>(&self, target: u64, message: T, remembered: Option<Acknowledged>) -> tonic::Request<T> {
+        let mut request = self.request(target, message);
+        if let Some(value) = remembered.and_then(|remembered| remembered.to_header().parse().ok()) {
+            request.metadata_mut().insert(ACKNOWLEDGED_HEADER, value);
+        }
+        request
+    }
+
+    /// Returns another cluster's id, if members of other clusters answer at the addresses of more than half of `members`.
+    pub fn cluster_of_most(&self, members: &[u64]) -> Option<u64> {
+        let strangers = self.strangers.lock();
+        let foreign: Vec<u64> = members.iter().filter_map(|member| strangers.get(member).copied()).collect();
+        foreign.first().copied().filter(|_| foreign.len() * 2 > members.len())
+    }
+
+    /// Reports how long a heartbeat's answer took, or `None` if there was no answer.
+    pub fn beat(&self, target: u64, took: Option<Duration>) {
+        match took {
+            Some(took) => self.observer.round_trip(target, took),
+            None => self.observer.heartbeat_failed(),
+        }
+        if let Some((member, took)) = self.active.lock().get_mut(&target).zip(took) {
+            member.round_trips = [member.round_trips[1], took];
+        }
+    }
+
+    /// Returns the round trip time of the network to a member. Zero if the member doesn't answer.
+    pub fn round_trip(&self, target: u64) -> Duration {
+        // The shorter one, because a busy CPU delays single answers.
+        self.active.lock().get(&target).and_then(|member| member.round_trips.into_iter().min()).unwrap_or_default()
+    }
+
+    /// Returns the ids of the other members.
+    pub fn others(&self) -> Vec<u64> {
+        self.addresses.members().into_iter().filter(|id| *id != self.identity.member_id).collect()
+    }
+
+    /// Returns the URLs where a member may be reached, the most likely first.
+    pub fn urls(&self, target: u64) -> Vec<String> {
+        self.addresses.of(target)
+    }
+
+    pub fn timing(&self) -> Timing {
+        self.timing
+    }
+}
+
+/// Returns a connector that counts the bytes of its connections.
+fn connector(
+    way: Way,
+    meter: Arc<dyn Meter>,
+) -> impl Service<Uri, Response = Connected, Error = io::Error, Future: Send> + Clone + Send + 'static {
+    tower::service_fn(move |_: Uri| {
+        let (way, meter) = (way.clone(), meter.clone());
+        async move { Ok(TokioIo::new(Metered::new(way.connect().await?, meter))) }
+    })
+}
+
+type Connected = TokioIo<Metered<dial::Stream, dyn Meter>>;

@@ -1,0 +1,403 @@
+//! Sends openraft's messages to other members, as calls of the peer protocol.
+
+use std::future::Future;
+use std::time::{Duration, Instant};
+
+use futures::{FutureExt, Stream, StreamExt};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::{AppendRequest, AppendResponse};
+use tokio::sync::mpsc;
+use tonic::Streaming;
+use tonic::transport::Channel;
+
+use super::{Traffic, Transport, wire};
+use crate::integrity::fork;
+use crate::observer::Direction;
+use crate::snapshot::checkpoint::{Folder, Snapshot};
+use crate::snapshot::send;
+use crate::types::{self, LogId, Peer, TypeConfig, Vote};
+
+type C = TypeConfig;
+
+/// Pause before another attempt to open an append stream.
+const AGAIN: Duration = Duration::from_millis(100);
+/// Longest pause after a failed snapshot transfer.
+const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
+/// Pause after the store couldn't be copied for a snapshot. Short, because the quorum may need the member that waits for it.
+const COPY_PAUSE: Duration = Duration::from_secs(1);
+/// Most append requests in flight to a follower nearby. With a higher limit, each request would only carry fewer entries: while some are in
+/// flight, the next one collects new entries.
+const APPENDS_IN_FLIGHT: usize = 4;
+/// Longest round trip to a follower nearby. Busy members take that long on any network.
+const NEARBY: Duration = Duration::from_millis(10);
+/// Most append requests in flight at any distance.
+const APPENDS_IN_FLIGHT_MAX: usize = 512;
+
+impl RaftNetworkFactory<C> for Transport {
+    type Network = Network;
+
+    async fn new_client(&mut self, target: u64, node: &Peer) -> Network {
+        Network::new(self.clone(), target, node, Traffic::Log)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Peer) -> Network {
+        Network::new(self.clone(), target, node, Traffic::Heartbeat)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &Peer) -> Network {
+        Network::new(self.clone(), target, node, Traffic::Snapshot)
+    }
+}
+
+/// Client for one member.
+pub struct Network {
+    transport: Transport,
+    target: u64,
+    peer_urls: Vec<String>,
+    traffic: Traffic,
+    /// Time from which the next heartbeat is expected after one interval.
+    last_heartbeat: Option<Instant>,
+    /// Whether the last attempt to open an append stream failed.
+    failed: bool,
+}
+
+impl Network {
+    fn new(transport: Transport, target: u64, node: &Peer, traffic: Traffic) -> Self {
+        Self { transport, target, peer_urls: node.peer_urls.clone(), traffic, last_heartbeat: None, failed: false }
+    }
+
+    fn client(&self) -> Result<PeerClient<Channel>, Unreachable<C>> {
+        // A new member is called before the transport knows the new membership.
+        self.transport.client_at(self.target, &self.peer_urls, self.traffic)
+    }
+
+    /// Waits for a call, and passes a refusal to the transport: it may say that this member was removed.
+    async fn known<T>(
+        &self,
+        call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    ) -> Result<tonic::Response<T>, tonic::Status> {
+        call.await.inspect_err(|status| self.transport.handle_refusal(self.target, status))
+    }
+
+    /// Waits after a failed snapshot transfer until the member answers again. openraft requests a new copy of the store for each attempt, and
+    /// this leader applies nothing while it makes one.
+    async fn pause_snapshots(&self) {
+        let answers = async {
+            while !self.transport.answers(self.target) {
+                tokio::time::sleep(AGAIN).await;
+            }
+        };
+        // The limit is for members that can't answer heartbeats, although they could take a snapshot.
+        let _ = tokio::time::timeout(SNAPSHOT_PAUSE, answers).await;
+    }
+}
+
+/// Logs a heartbeat that follows the one before it so late that the members could elect another leader, as etcd does. Longer gaps are
+/// intended: without a quorum, a leader stops its heartbeats for a while.
+fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duration) {
+    let expected = 2 * interval;
+    if gap > expected && gap < election * 3 / 2 {
+        tracing::warn!(
+            to = format!("{target:x}"),
+            heartbeat_interval = ?interval,
+            expected_duration = ?expected,
+            exceeded_duration = ?(gap - expected),
+            "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
+        );
+    }
+}
+
+/// Converts a call's error. If the member was unreachable, openraft backs off. After other errors, it tries again at
+/// once.
+fn rpc_error(status: tonic::Status) -> RPCError<C> {
+    match status.code() {
+        tonic::Code::Unavailable | tonic::Code::FailedPrecondition | tonic::Code::Unimplemented => {
+            RPCError::Unreachable(Unreachable::from_string(status.message()))
+        }
+        _ => RPCError::Network(NetworkError::from_string(format!("{}: {}", status.code(), status.message()))),
+    }
+}
+
+async fn within<T>(
+    bound: Duration,
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T, RPCError<C>> {
+    match tokio::time::timeout(bound, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(rpc_error(status)),
+        Err(_) => Err(RPCError::Network(NetworkError::from_string(format!("no answer within {bound:?}")))),
+    }
+}
+
+/// An append request under way: the term of its leader, the entry before its first one, and its last one.
+type InFlight = (u64, Option<LogId>, Option<LogId>);
+
+/// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`NEARBY`], so that no write waits
+/// for the answer to an earlier one.
+fn window(round_trip: Duration) -> usize {
+    APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(NEARBY).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
+}
+
+/// Returns the messages of an append stream. Notes each in `sent` before it goes out.
+fn send_requests<S>(
+    input: S,
+    sent: mpsc::Sender<InFlight>,
+    target: u64,
+    transport: Transport,
+) -> impl Stream<Item = AppendRequest>
+where
+    S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
+{
+    futures::stream::unfold((input, sent, transport, None), move |(mut input, sent, transport, last_sent)| async move {
+        // Waits until fewer requests than the window are in flight before it takes the next one, so that the request has all entries that
+        // have arrived by then.
+        drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window(transport.round_trip(target))).await.ok()?);
+        let place = sent.clone().reserve_owned().await.ok()?;
+        let request = tokio::select! {
+            biased;
+            // The results have ended, so no more entries are needed. They may be purged by now.
+            () = sent.closed() => None,
+            request = input.next() => request,
+        }?;
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        place.send((request.vote.leader_id.term, prev, last));
+        // If the request continues the one before it, the member has that entry from this stream.
+        let sum = match (transport.log(), prev.filter(|_| prev != last_sent)) {
+            (Some(log), Some(prev)) => fork::sum_at(log, types::position(&prev)).await,
+            _ => None,
+        };
+        Some((AppendRequest { sum, ..wire::append_request(request) }, (input, sent, transport, last)))
+    })
+}
+
+/// Waits for an answer. Looks after each `pause` whether waiting `is_harmful`, and then returns `None`.
+async fn answer_unless<T>(
+    answer: impl Future<Output = T>,
+    pause: Duration,
+    is_harmful: impl Fn() -> bool,
+) -> Option<T> {
+    tokio::pin!(answer);
+    loop {
+        match tokio::time::timeout(pause, &mut answer).await {
+            Ok(answer) => return Some(answer),
+            Err(_) if is_harmful() => return None,
+            Err(_) => {}
+        }
+    }
+}
+
+/// Returns the results of an append stream, and notes what the member has acknowledged. Ends after the first request
+/// that wasn't accepted completely.
+pub(crate) fn read_results(
+    responses: Streaming<AppendResponse>,
+    in_flight: mpsc::Receiver<InFlight>,
+    target: u64,
+    transport: Transport,
+) -> impl Stream<Item = Result<StreamAppendResult<C>, RPCError<C>>> {
+    futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
+        let (mut responses, mut in_flight, transport) = state?;
+        // openraft purges no entries that are on their way. So a member that acknowledges nothing, because its disk is full or hangs, could
+        // fill the disk of this one.
+        let needs_space = || !in_flight.is_empty() && transport.has_full_disk();
+        let patience = 10 * transport.timing().call;
+        let Some(response) = answer_unless(responses.message(), patience, needs_space).await else {
+            let reason = "the member acknowledges nothing, and this one needs the space of its log";
+            return Some((Err(RPCError::Network(NetworkError::from_string(reason))), None));
+        };
+        let response = match response {
+            Ok(Some(response)) => response,
+            Ok(None) => return None,
+            Err(status) => return Some((Err(rpc_error(status)), None)),
+        };
+        let (term, prev, last) = in_flight.recv().await?;
+        match wire::append_response(response) {
+            Ok(AppendEntriesResponse::Success) => {
+                transport.acknowledged().note(target, types::term(term), types::position_or_start(last.as_ref()).index);
+                Some((Ok(Ok(last)), Some((responses, in_flight, transport))))
+            }
+            Ok(AppendEntriesResponse::PartialSuccess(matched)) => Some((Ok(Ok(matched)), None)),
+            Ok(AppendEntriesResponse::HigherVote(vote)) => Some((Ok(Err(StreamAppendError::HigherVote(vote))), None)),
+            Ok(AppendEntriesResponse::Conflict) => match prev {
+                Some(prev) => Some((Ok(Err(StreamAppendError::Conflict(prev))), None)),
+                None => Some((
+                    Err(RPCError::Network(NetworkError::from_string(
+                        "the follower reports a conflict at the start of the log",
+                    ))),
+                    None,
+                )),
+            },
+            Err(error) => Some((Err(RPCError::Network(NetworkError::new(&error))), None)),
+        }
+    })
+}
+
+impl RaftNetworkV2<C> for Network {
+    type SnapshotData = Folder;
+
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<C>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+        let mut message = wire::append_request(rpc);
+        let beats = self.transport.beats().filter(|_| self.traffic == Traffic::Heartbeat);
+        message.beat = beats.map(|beats| beats.call(self.target));
+        // A member that returns with another history must notice that before its answer can depose this leader.
+        if let Some(log) = self.transport.log().filter(|_| !self.transport.answers(self.target)) {
+            message.sum = fork::last_sum(log).await;
+        }
+        let request = self.transport.request(self.target, message);
+        let (begun, timing) = (Instant::now(), self.transport.timing());
+        let last = self.last_heartbeat.take();
+        let answered = within(option.hard_ttl(), self.known(self.client()?.append_once(request))).await;
+        // The next heartbeat waits for this answer. That delay is the link's, not this leader's.
+        self.last_heartbeat = Some(begun + begun.elapsed().saturating_sub(timing.heartbeat));
+        self.transport.heard(self.target, answered.as_ref().err());
+        if self.traffic == Traffic::Heartbeat {
+            self.transport.beat(self.target, answered.is_ok().then(|| begun.elapsed()));
+            // Not before the call: a slow log would delay a heartbeat that is late already.
+            if let Some(last) = last {
+                log_if_late(self.target, begun - last, timing.heartbeat, timing.call);
+            }
+        }
+        let response = answered?;
+        if let (Some(beats), Some(answer)) = (beats, &response.beat) {
+            beats.hear(self.target, answer);
+        }
+        wire::append_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
+    {
+        // A heartbeat is a single request. Opening a stream for each would cost more than a simple call.
+        if self.traffic == Traffic::Heartbeat {
+            return stream_append_sequential(self, input, option);
+        }
+        async move {
+            // openraft backs off between requests, but the stream opens before the first one. So the pause has to be
+            // here.
+            if self.failed {
+                tokio::time::sleep(AGAIN).await;
+            }
+            self.failed = true;
+            let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
+            let requests = send_requests(input, sent, self.target, self.transport.clone());
+            let request = self.transport.appends_request(self.target, requests);
+            let mut client = self.client()?;
+            // The member sends the response's headers at once. If it hangs, the connection's keep-alive ends the call.
+            let responses = self.known(client.append(request)).await.map_err(rpc_error)?.into_inner();
+            self.failed = false;
+            Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
+        }
+        .boxed()
+    }
+
+    async fn vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+        let request = self.transport.candidates_request(self.target, wire::vote_request(rpc));
+        let mut client = self.client()?;
+        let response = within(self.transport.timing().call, self.known(client.vote(request))).await?;
+        wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+    }
+
+    async fn pre_vote(&mut self, rpc: VoteRequest<C>, _: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+        let request = self.transport.candidates_request(self.target, wire::vote_request(rpc));
+        let mut client = self.client()?;
+        let response = within(self.transport.timing().call, self.known(client.pre_vote(request))).await?;
+        wire::vote_response(response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
+        let client = self.client()?;
+        let sending = async {
+            if snapshot.snapshot.place().is_none() {
+                // openraft requests the next copy when this returns.
+                tokio::time::sleep(COPY_PAUSE).await;
+                return Err(StreamingError::Unreachable(Unreachable::from_string("the store could not be copied")));
+            }
+            let transfer = self.transport.transfer(self.target, Direction::Send);
+            let last = types::position_or_start(snapshot.meta.last_log_id.as_ref());
+            let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
+            // openraft never sends these entries again, so the member must notice if it loses them.
+            if sent.as_ref().is_ok_and(|response| response.vote == vote) {
+                self.transport.acknowledged().note(self.target, types::term(vote.leader_id.term), last.index);
+            }
+            if sent.is_ok() {
+                transfer.succeeded();
+            } else {
+                drop(transfer);
+                self.pause_snapshots().await;
+            }
+            sent
+        };
+        tokio::select! {
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = sending => sent,
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        req: TransferLeaderRequest<C>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
+        let expected = *req.from_leader();
+        let request = self.transport.request(self.target, wire::transfer_request(&req));
+        match within(self.transport.timing().call, self.client()?.transfer_leader(request)).await {
+            Ok(_) => Ok(Ok(())),
+            Err(RPCError::Unreachable(reason)) => Err(RPCError::Unreachable(reason)),
+            // The target has refused, because it lags or follows another vote. The caller waits for the outcome in any
+            // case.
+            Err(_) => Ok(Err(TransferLeaderError::VoteChanged { expected, actual: expected })),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_telemetry::capture;
+
+    use super::*;
+
+    #[test]
+    fn a_longer_link_has_more_appends_in_flight() {
+        assert_eq!([10, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 124, 512]);
+    }
+
+    #[test]
+    fn a_late_heartbeat_is_logged_as_in_etcd() {
+        let lines = capture::lines(|| {
+            for gap_ms in [100, 200, 350, 1800] {
+                log_if_late(0xab, Duration::from_millis(gap_ms), Duration::from_millis(100), Duration::from_secs(1));
+            }
+        });
+        assert_eq!(
+            lines,
+            [concat!(
+                r#"{"level":"warn","msg":"leader failed to send out heartbeat on time; "#,
+                r#"took too long, leader is overloaded likely from slow disk","#,
+                r#""to":"ab","heartbeat-interval":"100ms","expected-duration":"200ms","exceeded-duration":"150ms"}"#
+            )]
+        );
+    }
+}

@@ -1,0 +1,658 @@
+//! Answers calls from other members. The calling side is `transport`.
+
+use std::path::Path;
+use std::time::Instant;
+
+use futures::{Stream, StreamExt};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use quorate_proto::peer;
+use quorate_store as store;
+use tokio::sync::oneshot;
+
+use super::wire;
+use crate::handle::{Core, Error, FatalReason, Handle, Remedy};
+use crate::integrity::acknowledged::Acknowledged;
+use crate::integrity::fork;
+use crate::membership::reconfigure::Change;
+use crate::membership::rejoin::CommittedLost;
+use crate::observer::{Direction, Transfer};
+use crate::request::propose::Decision;
+use crate::snapshot::receive;
+use crate::types::{self, TypeConfig};
+
+/// Error of a call from another member.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("the message is not valid")]
+    Invalid(#[from] wire::Error),
+    #[error("raft has stopped on this member: {0}")]
+    Stopped(String),
+    #[error("the snapshot was not accepted")]
+    Snapshot(#[from] receive::Error),
+    #[error("the member has been permanently removed from the cluster")]
+    Removed,
+    #[error("the caller is not a member of the cluster")]
+    Unknown,
+    /// Says what this member has lost.
+    #[error("{0}")]
+    DataLost(String),
+    #[error("the member has led term {} and has forgotten it", .0.term)]
+    TermForgotten(Acknowledged),
+    #[error(transparent)]
+    Raft(#[from] Error),
+}
+
+fn stopped(error: impl std::fmt::Display) -> Refusal {
+    Refusal::Stopped(error.to_string())
+}
+
+impl Core {
+    /// Records a call from a leader or a former leader.
+    fn note_call(&self, request: &peer::AppendRequest) {
+        *self.heard.lock() = Instant::now();
+        if let Some(peer::Vote { term, node_id: Some(leader), .. }) = request.vote {
+            self.transport.led().note(leader, term);
+        }
+    }
+
+    /// Reads a request for a vote or a pre-vote, and records where the log of its sender ends.
+    fn read_vote_request(&self, request: peer::VoteRequest) -> Result<VoteRequest<TypeConfig>, wire::Error> {
+        let request = wire::vote_request_from_wire(request)?;
+        self.hear_log(request.vote.leader_id.voted_for, request.last_log_id.as_ref());
+        Ok(request)
+    }
+}
+
+impl Handle {
+    /// Answers a leader's stream of appends in order. Several can be under way at once.
+    pub fn append_stream(
+        &self,
+        requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
+    ) -> impl Stream<Item = Result<peer::AppendResponse, Refusal>> + Send + 'static {
+        // A message that is refused ends the stream. Earlier messages are still answered.
+        let requests = futures::stream::unfold((requests.boxed(), self.clone()), |(mut requests, member)| async move {
+            match member.read_append(requests.next().await?).await {
+                Ok(request) => Some((request, (requests, member))),
+                Err(error) => {
+                    tracing::warn!(error = &error as &dyn std::error::Error, "refused a leader's append");
+                    None
+                }
+            }
+        });
+        self.0.core.raft.stream_append(requests).map(|result| match result {
+            Ok(result) => Ok(wire::append_response_to_wire(AppendEntriesResponse::from(result))),
+            Err(fatal) => Err(stopped(fatal)),
+        })
+    }
+
+    /// Reads a leader's request. Stops this member if the leader has another history.
+    async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Refusal> {
+        self.0.core.note_call(&request);
+        let Core { wal, identity, .. } = &*self.0.core;
+        let forked = match fork::second_leader(wal.state().unwrap_or_default(), identity.member_id, &request) {
+            Some(term) => Some(term),
+            None => fork::find(wal, &request).await.map(|position| position.term),
+        };
+        if let Some(term) = forked {
+            tracing::error!(term, "the leader has another history: this term has had two leaders");
+            self.declare_committed_lost();
+            return Err(stopped("its log belongs to another history"));
+        }
+        Ok(wire::append_request_from_wire(request)?)
+    }
+
+    /// Stops this member if it has lost entries that it acknowledged, or a term that it led. Otherwise it could vote for a leader without
+    /// those entries.
+    pub fn check_acknowledged(&self, said: Acknowledged) -> Result<(), Refusal> {
+        let Core { wal, store, .. } = &*self.0.core;
+        let term = wal.state().map_or(0, |state| state.term);
+        // The store has a snapshot before the log continues after it.
+        let Some(loss) = said.loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
+        let reason = format!("{loss}: the folder was replaced by an older one, or the disk has lost writes");
+        self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
+        Err(Refusal::DataLost(loss))
+    }
+
+    /// Answers an append. Answers a heartbeat as soon as Raft has accepted its sender as the leader.
+    ///
+    /// openraft answers an append only when all earlier entries are on disk. But a heartbeat only asks whether this member still follows.
+    /// With a slow disk the answer would come too late, and the leader would lose its quorum.
+    pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, Refusal> {
+        let beat = request.beat;
+        let request = self.read_append(request).await?;
+        let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
+        let answered = self.0.core.raft.append_entries(request);
+        // Raft gets this question after the request, because the first poll below passes the request on.
+        let follows = async {
+            let (answer, follows) = oneshot::channel();
+            let look = move |state: &openraft::RaftState<TypeConfig>| {
+                // The request may have been answered before, so that nothing waits for this.
+                let _ = answer.send(*state.vote_ref() == leader);
+            };
+            self.0.core.raft.external_request(look).await.map_err(stopped)?;
+            follows.await.map_err(stopped)
+        };
+        tokio::pin!(answered, follows);
+        let response = tokio::select! {
+            biased;
+            response = &mut answered => response.map_err(stopped)?,
+            follows = &mut follows, if is_heartbeat => match follows? {
+                true => AppendEntriesResponse::Success,
+                false => answered.await.map_err(stopped)?,
+            },
+        };
+        let is_follower = matches!(response, AppendEntriesResponse::Success);
+        let beat = beat.filter(|_| is_follower);
+        if beat.is_some_and(|beat| beat.lacks_committed) {
+            self.declare_committed_lost();
+        }
+        let beat = beat.map(|beat| self.0.health.beats.answer(&beat));
+        Ok(peer::AppendResponse { beat, ..wire::append_response_to_wire(response) })
+    }
+
+    /// Stops this member and keeps its data. It may be the only complete copy, so data from other members must not replace it.
+    fn declare_committed_lost(&self) {
+        let reason = CommittedLost(self.0.core.store.applied().index).to_string();
+        self.declare_fatal(FatalReason { reason, remedy: Remedy::Decision });
+    }
+
+    /// Refuses a caller that isn't a member any more, or never was.
+    ///
+    /// Unknown members are accepted: this member may be the last to learn of a new one, and its vote may be needed. But after
+    /// `--force-new-cluster`, an unknown caller may have joined the former cluster. So that member refuses it while it leads and knows all
+    /// members.
+    pub fn check_member(&self, id: u64) -> Result<(), Refusal> {
+        if self.0.core.store.is_removed_member(id) {
+            return Err(Refusal::Removed);
+        }
+        if !self.0.core.was_forced {
+            return Ok(());
+        }
+        let own_id = self.0.core.identity.member_id;
+        // Unlike openraft, the status forgets a leadership that has lost its quorum.
+        let status = self.0.core.status.borrow();
+        let is_alone = matches!(&status.members[..], [only] if only.id == own_id);
+        let is_unknown = status.members.iter().all(|member| member.id != id);
+        if is_unknown && (status.leader == own_id || is_alone) { Err(Refusal::Unknown) } else { Ok(()) }
+    }
+
+    /// Refuses a vote to a member that has forgotten a term that it led. `term` is the one for which it requests votes.
+    pub fn check_term(&self, id: u64, term: u64) -> Result<(), Refusal> {
+        let forgotten = self.0.core.transport.led().forgotten_by(id, term);
+        forgotten.map_or(Ok(()), |forgotten| Err(Refusal::TermForgotten(forgotten)))
+    }
+
+    pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Refusal> {
+        let request = self.0.core.read_vote_request(request)?;
+        self.0.core.wait_for_other_logs(types::position_or_start(request.last_log_id.as_ref())).await;
+        let response = self.0.core.raft.vote(request).await.map_err(stopped)?;
+        Ok(wire::vote_response_to_wire(response))
+    }
+
+    pub async fn pre_vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Refusal> {
+        let request = self.0.core.read_vote_request(request)?;
+        let response = self.0.core.raft.pre_vote(request).await.map_err(stopped)?;
+        Ok(wire::vote_response_to_wire(response))
+    }
+
+    pub async fn take_leadership(&self, request: peer::TransferLeaderRequest) -> Result<(), Refusal> {
+        let request = wire::transfer_request_from_wire(request)?;
+        match self.0.core.raft.handle_transfer_leader(request).await.map_err(stopped)? {
+            Ok(()) => Ok(()),
+            Err(refused) => Err(stopped(refused)),
+        }
+    }
+
+    /// Changes the members. `nonce` identifies the process that asks.
+    pub async fn change_member_for_peer(&self, message: peer::MemberChange, nonce: Option<u64>) -> Result<(), Refusal> {
+        let mut change = wire::member_change_from_wire(message)?;
+        if let Change::Replace(replacement) = &mut change {
+            replacement.requester = nonce;
+        }
+        Ok(self.change_members_here(change).await?)
+    }
+
+    /// Begins to measure the transfer of a snapshot from a member.
+    pub fn receiving_from(&self, member_id: u64) -> Transfer {
+        self.0.core.transport.transfer(member_id, Direction::Receive)
+    }
+
+    /// Reads the head of a snapshot. `dir` contains the folders of incoming snapshots.
+    pub async fn begin_snapshot<S>(&self, pieces: S, dir: &Path) -> Result<receive::Incoming<S>, Refusal>
+    where
+        S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
+    {
+        Ok(receive::begin(pieces, self.0.core.store.disk(), dir).await?)
+    }
+
+    /// Receives the rest of a snapshot and installs it.
+    pub async fn install_snapshot<S>(&self, incoming: receive::Incoming<S>) -> Result<peer::SnapshotResponse, Refusal>
+    where
+        S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
+    {
+        let received = incoming.finish().await?;
+        if let Err(error) = received.check(&self.0.core.store).await {
+            if matches!(error, receive::Error::Store(store::Error::OtherHistory)) {
+                self.declare_committed_lost();
+            }
+            return Err(error.into());
+        }
+        let response =
+            self.0.core.raft.install_full_snapshot(received.vote, received.snapshot).await.map_err(stopped)?;
+        Ok(peer::SnapshotResponse { vote: Some(wire::vote_to_wire(&response.vote)) })
+    }
+
+    /// Appends requests that another member has received from its clients.
+    pub async fn propose_for_peer(&self, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, Refusal> {
+        let decided =
+            futures::future::join_all(request.requests.into_iter().map(|data| self.0.proposals.append(data))).await;
+        let outcomes = decided
+            .into_iter()
+            .map(|decision| {
+                Ok(match decision? {
+                    Decision::Applied(_) => peer::ProposeOutcome::Applied,
+                    Decision::NotLeader => peer::ProposeOutcome::NotLeader,
+                    Decision::Unknown => peer::ProposeOutcome::Unknown,
+                } as i32)
+            })
+            .collect::<Result<Vec<_>, Error>>()?;
+        Ok(peer::ProposeResponse { outcomes })
+    }
+
+    pub async fn read_index_for_peer(&self) -> Result<peer::ReadIndexResponse, Refusal> {
+        Ok(peer::ReadIndexResponse { index: self.0.core.read_index().await? })
+    }
+}
+
+/// Tests of a member's answers and calls to other members, which don't run.
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::net::TcpListener;
+    use std::sync::Arc;
+    use std::time::{Duration, Instant};
+
+    use bytes::Bytes;
+    use futures::StreamExt;
+    use http::StatusCode;
+    use http_body::Frame;
+    use http_body_util::StreamBody;
+    use openraft::errors::{RPCError, Unreachable};
+    use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+    use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
+    use quorate_format::position::Position;
+    use quorate_machine::disk::RealDisk;
+    use quorate_proto::membershippb;
+    use quorate_proto::peer::append_response::Result as Answer;
+    use quorate_proto::peer::{self, ProposeOutcome};
+    use quorate_proto::served::etcdserverpb as pb;
+    use quorate_store::backend::Memory;
+    use quorate_store::{self as store, Store};
+    use quorate_telemetry::capture::{self, Capture};
+    use quorate_tls::net::dial::Dial;
+    use quorate_wal::{self as wal, Entry, EntryKind, Wal};
+    use tempfile::TempDir;
+    use tokio::sync::{mpsc, watch};
+    use tonic::Streaming;
+    use tonic_prost::ProstDecoder;
+
+    use super::Refusal;
+    use crate::integrity::beats::Beats;
+    use crate::membership::reconfigure::{Change, Rules};
+    use crate::observer::Unobserved;
+    use crate::request::forward::Forwarder;
+    use crate::snapshot::checkpoint::{Folder, Snapshot, SnapshotMeta};
+    use crate::storage::log_store::LogStore;
+    use crate::storage::state_machine::StateMachine;
+    use crate::timing::Timing;
+    use crate::transport::network::read_results;
+    use crate::transport::{Transport, inquiry, wire};
+    use crate::{Error, Handle, Identity, Member, Options, Status, membership_entry, start, types};
+
+    const LIMIT: Duration = Duration::from_secs(30);
+    const OWN: u64 = 1;
+    const ANOTHER: u64 = 2;
+
+    struct Place {
+        folder: TempDir,
+        /// Address of the other members. It accepts connections but never answers.
+        silent: TcpListener,
+    }
+
+    impl Place {
+        fn new() -> Place {
+            Place { folder: tempfile::tempdir().unwrap(), silent: TcpListener::bind("127.0.0.1:0").unwrap() }
+        }
+
+        fn others_url(&self) -> String {
+            format!("http://{}", self.silent.local_addr().unwrap())
+        }
+
+        /// Returns an address that was free a moment ago.
+        fn refusing_url() -> String {
+            Self::new().others_url()
+        }
+
+        /// Creates a log that contains the first membership.
+        fn create_log(&self, voters: &[u64]) -> Wal {
+            let voters = voters.iter().map(|id| (*id, vec![self.others_url()], false)).collect();
+            let data = membership_entry(voters).unwrap();
+            let first = Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data };
+            let metadata = wal::Metadata { node_id: OWN, cluster_id: 1 };
+            Wal::create_with(&self.folder.path().join("wal"), metadata, &[first], wal::Options::default()).unwrap()
+        }
+
+        async fn start(&self, wal: Wal) -> Handle {
+            let (store, writer) = Store::open(&self.folder.path().join("store"), store::Options::default()).unwrap();
+            let options = Options {
+                identity: Identity { cluster_id: 1, member_id: OWN },
+                heartbeat: Duration::from_millis(100),
+                election: Duration::from_secs(1),
+                pre_vote: true,
+                snapshot_count: 10_000,
+                catchup_entries: 5000,
+                purge_batch: 1024,
+                max_request_bytes: 1 << 20,
+                snapshot_dir: self.folder.path().to_owned(),
+                first_urls: Vec::new(),
+                dial: Dial::default(),
+                observer: Arc::new(Unobserved),
+                rules: Rules { strict: true, max_learners: 1 },
+                was_forced: false,
+            };
+            start(options, wal, store, writer).await.unwrap()
+        }
+    }
+
+    /// Creates the connections of a member whose short calls have this much time.
+    fn transport(call: Duration) -> Transport {
+        let timing = Timing { call, ..Timing::new(LIMIT, LIMIT) };
+        Transport::new(Identity { cluster_id: 1, member_id: OWN }, timing, Dial::default(), Arc::new(Unobserved))
+    }
+
+    #[tokio::test]
+    async fn a_member_whose_disk_hangs_answers_heartbeats() {
+        let place = Place::new();
+        let leader = peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true };
+        let wal = place.create_log(&[OWN, ANOTHER, 3]);
+        LogStore::new(wal.clone()).save_vote(&wire::vote_from_wire(Some(leader)).unwrap()).await.unwrap();
+        wal.close().await.unwrap();
+        // The log writes nothing, because the test never runs its writer.
+        let (wal, _, _writer) = Wal::open_by_hand(&place.folder.path().join("wal"), wal::Options::default()).unwrap();
+        let member = place.start(wal).await;
+
+        let first = peer::LogId { term: 1, index: 1 };
+        let blank = peer::LogEntry { term: 5, index: 2, payload: Some(peer::log_entry::Payload::Blank(true)) };
+        let append =
+            peer::AppendRequest { vote: Some(leader), prev: Some(first), entries: vec![blank], ..Default::default() };
+        let appended = member.append_once(append);
+        tokio::pin!(appended);
+        for _ in 0..3 {
+            let heartbeat = peer::AppendRequest { vote: Some(leader), ..Default::default() };
+            let answer = tokio::select! {
+                biased;
+                answer = &mut appended => panic!("the entry is not on disk: {answer:?}"),
+                answer = tokio::time::timeout(LIMIT, member.append_once(heartbeat)) => answer.unwrap().unwrap(),
+            };
+            assert!(matches!(answer.result, Some(Answer::Accepted(_))), "{answer:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_of_the_members_is_listed_only_when_it_is_committed() {
+        let place = Place::new();
+        let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
+        let vote = Some(peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true });
+        let (first, second) = (Some(peer::LogId { term: 1, index: 1 }), Some(peer::LogId { term: 5, index: 2 }));
+        let without_third = membership_entry([OWN, ANOTHER].map(|id| (id, vec![place.others_url()], false)).into());
+        let payload = Some(peer::log_entry::Payload::Membership(without_third.unwrap()));
+        let entries = vec![peer::LogEntry { term: 5, index: 2, payload }];
+        let applied =
+            async |index| member.0.core.applied.clone().wait_for(|at| at.index == index).await.map(drop).unwrap();
+
+        let append = peer::AppendRequest { vote, prev: first, entries, committed: first, ..Default::default() };
+        member.append_once(append).await.unwrap();
+        applied(1).await;
+        member.changes().wait_for(|status| status.members.len() == 2).await.unwrap();
+        assert_eq!(member.agreed_members().len(), 3);
+
+        let commit = peer::AppendRequest { vote, prev: second, committed: second, ..Default::default() };
+        member.append_once(commit).await.unwrap();
+        applied(2).await;
+        assert_eq!(member.agreed_members().len(), 2);
+        member.shutdown().await;
+    }
+
+    /// The first membership is committed only with the leader's first entry, and openraft refuses the next one before that.
+    #[tokio::test]
+    async fn a_change_of_the_members_waits_for_a_leader_that_has_just_been_elected() {
+        for _ in 0..3 {
+            let place = Place::new();
+            let member = place.start(place.create_log(&[OWN])).await;
+            member.changes().wait_for(|status| status.leader == OWN).await.unwrap();
+            let change = Change::Add { id: 9, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true };
+            member.change_members(change).await.unwrap();
+            member.shutdown().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_member_counts_as_removed_only_after_its_removal() {
+        const NEW: u64 = 9;
+        const UNHEARD_OF: u64 = 10;
+        let place = Place::new();
+        let member = place.start(place.create_log(&[OWN])).await;
+        member
+            .change_members(Change::Add { id: NEW, peer_urls: vec!["http://127.0.0.1:1".to_owned()], learner: true })
+            .await
+            .unwrap();
+        member.check_member(NEW).unwrap();
+        member.change_members(Change::Remove(NEW)).await.unwrap();
+        assert!(matches!(member.check_member(NEW), Err(Refusal::Removed)));
+        member.check_member(UNHEARD_OF).unwrap();
+        member.shutdown().await;
+    }
+
+    /// The candidate may have an older copy of its data folder.
+    #[tokio::test]
+    async fn a_member_that_has_just_started_lets_the_voter_with_the_newest_log_stand_first() {
+        let (place, begun) = (Place::new(), Instant::now());
+        let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
+        let request = |id, last| peer::VoteRequest {
+            vote: Some(peer::Vote { term: 5, node_id: Some(id), committed: false }),
+            last_log_id: Some(peer::LogId { term: 1, index: last }),
+            leadership_transfer: false,
+        };
+        assert!(member.pre_vote(request(3, 9)).await.unwrap().granted);
+        let answer = tokio::time::timeout(LIMIT, member.vote(request(ANOTHER, 1))).await.unwrap().unwrap();
+        assert!(answer.granted, "the other voter has had enough time");
+        let waited = begun.elapsed();
+        assert!(waited >= Duration::from_secs(2), "it has voted after {waited:?}");
+        member.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn leadership_is_never_transferred_to_a_new_voter_that_has_no_vote_yet() {
+        const NEW: u64 = 9;
+        let place = Place::new();
+        let member = place.start(place.create_log(&[OWN])).await;
+        // A voter is added only if the present ones have started, which their names show.
+        let named = membershippb::Attributes { name: "own".to_owned(), ..Default::default() };
+        let named = membershippb::ClusterMemberAttrSetRequest { member_id: OWN, member_attributes: Some(named) };
+        let named = pb::InternalRaftRequest { cluster_member_attr_set: Some(named), ..Default::default() };
+        member.propose(named.clone()).await.unwrap();
+        let peer_urls = vec![Place::refusing_url()];
+        member.change_members(Change::Add { id: NEW, peer_urls, learner: false }).await.unwrap();
+        let mut changes = member.changes();
+        changes.wait_for(|status| status.members.len() == 2).await.unwrap();
+
+        let moved = member.move_leader(NEW, LIMIT).await;
+        assert!(matches!(moved, Err(Error::BadTransferee(NEW))), "{moved:?}");
+        member.propose(named).await.unwrap();
+        member.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_hangs_keeps_no_calls_from_its_successor() {
+        let place = Place::new();
+        let transport = transport(Duration::from_millis(1));
+        let hanging = Member { id: ANOTHER, peer_urls: vec![place.others_url()], is_learner: false };
+        let status = watch::Sender::new(Status { leader: ANOTHER, members: vec![hanging], ..Status::default() });
+        transport.follow(status.subscribe());
+        while transport.urls(ANOTHER).is_empty() {
+            tokio::task::yield_now().await;
+        }
+        let forwarder = Forwarder::start(transport, status.subscribe());
+        let sent = forwarder.send(ANOTHER, Bytes::new());
+        tokio::pin!(sent);
+        let silent = place.silent.try_clone().unwrap();
+        let called = tokio::task::spawn_blocking(move || silent.accept().unwrap());
+        let _connection = tokio::select! {
+            outcome = &mut sent => panic!("the leader hangs: {outcome:?}"),
+            connection = called => connection.unwrap(),
+        };
+
+        status.send_modify(|status| status.leader = 3);
+        assert_eq!(tokio::time::timeout(LIMIT, sent).await.unwrap(), None, "it may have the request");
+        assert_eq!(
+            forwarder.send(ANOTHER, Bytes::new()).await,
+            Some(ProposeOutcome::NotLeader),
+            "it never got this one"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_member_without_a_leader_learns_which_others_do_not_answer() {
+        let transport = transport(LIMIT);
+        let member = |id| Member { id, peer_urls: vec![Place::refusing_url()], is_learner: false };
+        let status = watch::Sender::new(Status { members: vec![member(OWN), member(ANOTHER)], ..Status::default() });
+        transport.follow(status.subscribe());
+        while transport.urls(ANOTHER).is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(inquiry::ask_members(&transport).await, [ANOTHER]);
+    }
+
+    #[tokio::test]
+    async fn a_read_without_a_quorum_is_logged_as_in_etcd() {
+        let place = Place::new();
+        let capture = Capture::begin();
+        let member = place.start(place.create_log(&[OWN, ANOTHER])).await;
+        let read = tokio::time::timeout(Duration::from_millis(700), member.read_barrier()).await;
+        assert!(read.is_err(), "there is no leader");
+        for text in [
+            r#""msg":"waiting for ReadIndex response took too long, retrying","retry-timeout":"500ms""#,
+            r#""msg":"timed out waiting for read index response (local node might have slow network)","timeout":"7s""#,
+        ] {
+            let logged = async {
+                while !capture.lines().iter().any(|line| line.contains(text)) {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            };
+            tokio::time::timeout(LIMIT, logged).await.unwrap();
+        }
+        member.shutdown().await;
+    }
+
+    #[test]
+    fn members_that_begin_and_stop_answering_are_logged_as_in_etcd() {
+        let transport = transport(LIMIT);
+        let lines = capture::lines(|| {
+            transport.heard(ANOTHER, None);
+            transport.heard(ANOTHER, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
+        });
+        assert_eq!(lines[0], r#"{"level":"info","msg":"peer became active","peer-id":"2"}"#);
+        let inactive =
+            r#"{"level":"warn","msg":"peer became inactive (message send to peer failed)","peer-id":"2","error":""#;
+        assert!(lines[1].starts_with(inactive), "{lines:?}");
+    }
+
+    /// Heartbeats to other members must not wait for the log.
+    #[test]
+    fn other_members_can_answer_while_the_log_says_that_one_does() {
+        let transport = transport(LIMIT);
+        let other = transport.clone();
+        let lines = capture::during_lines(
+            move || _ = other.answers(ANOTHER),
+            || {
+                transport.heard(ANOTHER, None);
+                transport.heard(ANOTHER, Some(&RPCError::Unreachable(Unreachable::from_string("refused"))));
+            },
+        );
+        assert_eq!(lines, 2);
+    }
+
+    #[test]
+    fn only_a_member_that_got_a_snapshot_keeps_the_log_from_being_purged() {
+        let transport = transport(LIMIT);
+        let sending = transport.sending_snapshot();
+        assert!(transport.needs_entries_after_snapshot());
+        drop(sending);
+        assert!(!transport.needs_entries_after_snapshot(), "the next attempt sends a newer snapshot");
+        transport.sending_snapshot().succeeded();
+        assert!(transport.needs_entries_after_snapshot());
+    }
+
+    #[tokio::test]
+    async fn no_copy_of_the_store_is_made_for_a_member_that_is_away() {
+        let folder = tempfile::tempdir().unwrap();
+        let copy = folder.path().join("copy");
+        std::fs::create_dir(&copy).unwrap();
+        let snapshot = Folder::owned(Arc::new(RealDisk::default()), copy, 0);
+        let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot };
+        let mut transport = transport(LIMIT);
+        let away = types::Peer { peer_urls: vec![Place::refusing_url()], wants_vote: false };
+        let mut network = transport.new_snapshot_client(ANOTHER, &away).await;
+        let leader = types::vote(2, OWN, true).unwrap();
+        let capture = Capture::begin();
+
+        // openraft makes the next copy when this returns.
+        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(LIMIT));
+        tokio::pin!(sending);
+        let sent = tokio::time::timeout(Duration::from_millis(300), &mut sending).await;
+        assert!(sent.is_err(), "it has not waited for the member: {sent:?}");
+        let line = r#"{"level":"info","msg":"sending merged snapshot","from":"1","to":"2","bytes":0,"size":"0 B"}"#;
+        assert!(capture.lines().iter().any(|logged| logged == line), "{:?}", capture.lines());
+        transport.heard(ANOTHER, None);
+        assert!(tokio::time::timeout(LIMIT, sending).await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_cannot_copy_its_store_tries_again_later() {
+        let folder = tempfile::tempdir().unwrap();
+        let no_folder = folder.path().join("file");
+        std::fs::write(&no_folder, "").unwrap();
+        let (store, writer) = Store::open(&folder.path().join("store"), store::Options::default()).unwrap();
+        let mut machine = StateMachine::new(store, writer, Arc::default(), no_folder).unwrap();
+        machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        // After an error, openraft would end.
+        let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
+
+        let mut transport = transport(LIMIT);
+        transport.heard(ANOTHER, None);
+        let other = types::Peer { peer_urls: vec![Place::refusing_url()], wants_vote: false };
+        let mut network = transport.new_snapshot_client(ANOTHER, &other).await;
+        let leader = types::vote(2, OWN, true).unwrap();
+        let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(LIMIT));
+        let sent = tokio::time::timeout(Duration::from_millis(300), sending).await;
+        assert!(sent.is_err(), "the next copy is made at once: {sent:?}");
+    }
+
+    #[tokio::test]
+    async fn a_leader_without_space_gives_up_a_member_that_acknowledges_nothing() {
+        let (store, _writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
+        let beats = Arc::new(Beats::new(OWN, store, || 1));
+        let transport = transport(Duration::from_millis(1)).with_beats(beats.clone());
+        let silence = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
+        let answers = Streaming::new_response(ProstDecoder::default(), silence, StatusCode::OK, None, None);
+        let (sent, in_flight) = mpsc::channel(1);
+        let results = read_results(answers, in_flight, ANOTHER, transport);
+        tokio::pin!(results);
+        sent.send((4, None, None)).await.unwrap();
+        let given_up = tokio::time::timeout(Duration::from_millis(100), results.next()).await;
+        assert!(given_up.is_err(), "there is space for the log");
+        beats.note_full(true);
+        assert!(matches!(tokio::time::timeout(LIMIT, results.next()).await.unwrap(), Some(Err(_))));
+        assert!(results.next().await.is_none() && sent.is_closed());
+    }
+}

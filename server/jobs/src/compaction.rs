@@ -1,0 +1,121 @@
+//! Compacts automatically, by time or by number of revisions. The leader proposes the compactions.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use quorate_config::AutoCompaction;
+use quorate_consensus as consensus;
+use quorate_format::go_value::format_duration;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::{Refusal, Store};
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// Time between two compactions in revision mode, as in etcd.
+const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// Number of times that the revision is recorded per interval in periodic mode, as in etcd.
+const SAMPLES: u32 = 10;
+
+/// Runs until Raft stops.
+pub async fn compact_periodically(raft: consensus::Handle, store: Store, mode: AutoCompaction) {
+    match mode {
+        AutoCompaction::Off => {}
+        AutoCompaction::Revision(retention) => by_revision(&raft, &store, retention).await,
+        AutoCompaction::Periodic(period) => by_time(&raft, &store, period).await,
+    }
+}
+
+async fn by_revision(raft: &consensus::Handle, store: &Store, retention: i64) {
+    let mut done = 0;
+    loop {
+        tokio::time::sleep(REVISION_INTERVAL).await;
+        let revision = store.revision() - retention;
+        if revision > 0
+            && revision != done
+            && raft.is_leader()
+            && compact(raft, revision, AutoCompaction::Revision(retention)).await
+        {
+            done = revision;
+        }
+    }
+}
+
+/// Keeps the history of the last `period`. Compacts once per `period`, but at least once per hour, to the revision that
+/// was current one `period` ago.
+async fn by_time(raft: &consensus::Handle, store: &Store, period: Duration) {
+    let interval = period.min(HOUR);
+    let sample = interval / SAMPLES;
+    let kept = (period.as_nanos() / sample.as_nanos().max(1)) as usize + 1;
+    let mut revisions = VecDeque::new();
+    let mut done = 0;
+    let mut since = 0;
+    loop {
+        revisions.push_back(store.revision());
+        if revisions.len() > kept {
+            revisions.pop_front();
+        }
+        tokio::time::sleep(sample).await;
+        since += 1;
+        if since < SAMPLES || revisions.len() < kept {
+            continue;
+        }
+        let Some(revision) = revisions.front().copied() else { continue };
+        if revision == done || !raft.is_leader() {
+            continue;
+        }
+        if compact(raft, revision, AutoCompaction::Periodic(period)).await {
+            done = revision;
+            since = 0;
+        }
+    }
+}
+
+/// Returns the name of the mode with its value: the period, or the number of revisions.
+fn told(kept: AutoCompaction) -> (&'static str, Option<String>, Option<i64>) {
+    match kept {
+        AutoCompaction::Revision(retention) => ("revision", None, Some(retention)),
+        AutoCompaction::Periodic(period) => ("periodic", Some(format_duration(period)), None),
+        AutoCompaction::Off => ("periodic", None, None),
+    }
+}
+
+async fn compact(raft: &consensus::Handle, revision: i64, kept: AutoCompaction) -> bool {
+    let begun = Instant::now();
+    let (mode, compact_period, revision_compaction_retention) = told(kept);
+    tracing::info!(revision, compact_period, revision_compaction_retention, "starting auto {mode} compaction");
+    let request = pb::CompactionRequest { revision, physical: false };
+    let request = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
+    match raft.propose_as_root(request).await {
+        Ok(_) => {
+            tracing::info!(
+                revision,
+                compact_period,
+                revision_compaction_retention,
+                took = ?begun.elapsed(),
+                "completed auto {mode} compaction"
+            );
+            true
+        }
+        Err(consensus::Error::Refused(Refusal::Compacted)) => true,
+        Err(error) => {
+            tracing::warn!(
+                revision,
+                compact_period,
+                revision_compaction_retention,
+                %error,
+                "failed auto {mode} compaction"
+            );
+            false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_has_the_mode_with_its_value() {
+        assert_eq!(told(AutoCompaction::Periodic(HOUR)), ("periodic", Some("1h0m0s".to_owned()), None));
+        assert_eq!(told(AutoCompaction::Revision(7)), ("revision", None, Some(7)));
+    }
+}

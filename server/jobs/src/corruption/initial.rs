@@ -1,0 +1,103 @@
+//! `InitialCorruptCheck`: a restarted member compares its data with the other members' before it serves clients.
+
+use std::time::Duration;
+
+use quorate_consensus::{FatalReason, Remedy};
+
+use super::comparison::Verdict;
+use super::members::{Comparison, Error, Members};
+
+/// Pause before asking again members that couldn't be compared yet.
+const AGAIN: Duration = Duration::from_secs(5);
+
+/// Waits until this member may serve clients. Never returns if its data differs, because the member then ends.
+///
+/// Members that don't answer are compared later, while this member already serves. etcd leaves them out for good.
+pub async fn compare_before_serving(members: &Members) {
+    tracing::info!(local_member_id = format!("{:x}", members.own_id()), "starting initial corruption check");
+    let rest = match compare(members).await {
+        Ok(rest) => rest,
+        Err(error) => {
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to compare the members' data");
+            members.others()
+        }
+    };
+    if rest.is_empty() {
+        log_passed(members);
+    } else {
+        tracing::warn!(
+            members = format!("{rest:x?}"),
+            "initial corruption checking found no corruption so far, but it could not compare with every member; it continues in the background"
+        );
+        tokio::spawn(compare_rest(members.clone(), rest));
+    }
+}
+
+/// Returns the members that couldn't be compared.
+async fn compare(members: &Members) -> Result<Vec<u64>, Error> {
+    let comparison = members.decide().await?;
+    comparison.log_not_compared();
+    act_on(members, &comparison).await;
+    Ok(comparison.not_compared.into_iter().map(|(member, _)| member).collect())
+}
+
+/// Compares the remaining members, until all are compared or the process ends.
+async fn compare_rest(members: Members, mut rest: Vec<u64>) {
+    while !rest.is_empty() {
+        tokio::time::sleep(AGAIN).await;
+        let others = members.others();
+        rest.retain(|member| others.contains(member));
+        // A comparison reads the whole history, so it needs at least one remaining member that answers.
+        if rest.is_empty() || !members.answers(&rest).await {
+            continue;
+        }
+        match compare(&members).await {
+            Ok(left) => rest.retain(|member| left.contains(member)),
+            Err(error) => {
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to compare the members' data");
+            }
+        }
+    }
+    log_passed(&members);
+}
+
+fn log_passed(members: &Members) {
+    tracing::info!(
+        local_member_id = format!("{:x}", members.own_id()),
+        "initial corruption checking passed; no corruption"
+    );
+}
+
+/// Ends this member if its data differs from the majority's or if there is no majority. It continues if more than half
+/// of the cluster agree with it. etcd's member also ends in this case, if any other member differs.
+pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
+    let own_id = members.own_id();
+    let (advice, remedy) = match comparison.verdict() {
+        Verdict::Same => return,
+        Verdict::Differ(differing) if !differing.contains(&own_id) => {
+            tracing::error!(
+                revision = comparison.own.hash_revision,
+                members = comparison.told(),
+                corrupted_member_ids = format!("{differing:x?}"),
+                "found hash mismatch: the data of other members differs from that of this one and of the majority"
+            );
+            return;
+        }
+        Verdict::Differ(_) => (
+            "more than half of the members agree with each other, so this member has to be replaced",
+            Remedy::Replacement,
+        ),
+        Verdict::NoMajority => (
+            "no more than half of the members agree, so find out whose data is right, and replace the other members",
+            Remedy::Decision,
+        ),
+    };
+    let reason = format!(
+        "{own_id:x} found data inconsistency with peers at revision {} ({}): {advice}",
+        comparison.own.hash_revision,
+        comparison.told()
+    );
+    members.raft.declare_fatal(FatalReason { reason, remedy });
+    // The caller of `fatal_reason` ends this process.
+    std::future::pending::<()>().await;
+}

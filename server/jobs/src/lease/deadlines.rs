@@ -1,0 +1,418 @@
+//! Stores when leases end and when their remaining times must be recorded. It has no clock or tasks.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use quorate_store::LeaseView;
+use quorate_store::lease::Change;
+
+/// Time from a lease's end to its revocation. A client counts a lease's time from when it receives the answer, which is later than
+/// on the leader.
+pub const GRACE: Duration = Duration::from_millis(100);
+/// Longest time between two records of a lease's remaining time, as in etcd.
+const RECORD_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The leases of a leader. All times come from one clock.
+#[derive(Debug, Clone, Default)]
+pub struct Deadlines {
+    leases: HashMap<i64, Lease>,
+    /// All leases, by the time of their revocation.
+    revocations: BTreeSet<(Duration, i64)>,
+    /// All leases that aren't being revoked, by the time when their remaining time must be recorded.
+    records: BTreeSet<(Duration, i64)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Lease {
+    ttl_s: i64,
+    end: Duration,
+    /// The lease's key in `revocations`. `None` while a revocation is under way.
+    revocation: Option<Duration>,
+    /// The lease's key in `records`.
+    record: Duration,
+    /// Whether the store has a remaining time for the lease, or may get one from a request under way.
+    is_recorded: bool,
+    /// Whether a revocation was proposed and may take effect.
+    is_ending: bool,
+}
+
+/// Result of a renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Renewal {
+    /// The lease doesn't exist.
+    Unknown,
+    Renewed {
+        ttl_s: i64,
+    },
+    /// The lease was renewed here. But the store still has a recorded remaining time, with which the next leader would shorten the
+    /// lease.
+    Recorded,
+    /// A revocation is under way. Its result decides whether the lease still exists.
+    Ending,
+}
+
+fn seconds(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.max(0).unsigned_abs())
+}
+
+/// Returns the time after which a lease's remaining time must be recorded. A running client renews after about a third of the time.
+/// If it hasn't renewed after two thirds, a new leader must not give the lease its full time again.
+fn record_after(remaining: Duration) -> Duration {
+    (remaining * 2 / 3).min(RECORD_INTERVAL)
+}
+
+impl Deadlines {
+    /// Creates the deadlines of a new leader. Each lease gets `extension` more, because clients couldn't renew during the election.
+    pub fn restore(leases: &[LeaseView], now: Duration, extension: Duration) -> Self {
+        let mut deadlines = Self::default();
+        for lease in leases {
+            let is_recorded = lease.remaining_ttl > 0;
+            let left = seconds(if is_recorded { lease.remaining_ttl } else { lease.ttl }) + extension;
+            deadlines.put(lease.id, Lease::new(lease.ttl, now, left, is_recorded));
+        }
+        deadlines
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.leases.is_empty()
+    }
+
+    /// Applies a change of the store's leases.
+    pub fn apply(&mut self, change: Change, now: Duration) {
+        match change {
+            Change::Granted { id, ttl } => self.put(id, Lease::new(ttl, now, seconds(ttl), false)),
+            Change::Revoked { id } => {
+                self.take(id);
+            }
+            Change::Recorded { id, remaining_ttl } => {
+                if let Some(lease) = self.leases.get_mut(&id) {
+                    lease.is_recorded = remaining_ttl > 0;
+                }
+            }
+        }
+    }
+
+    /// Restarts the time of a lease.
+    pub fn renew(&mut self, id: i64, now: Duration) -> Renewal {
+        let Some(&lease) = self.leases.get(&id) else { return Renewal::Unknown };
+        if lease.is_ending {
+            return Renewal::Ending;
+        }
+        let Lease { ttl_s, is_recorded, .. } = lease;
+        self.put(id, Lease::new(ttl_s, now, seconds(ttl_s), is_recorded));
+        if is_recorded { Renewal::Recorded } else { Renewal::Renewed { ttl_s } }
+    }
+
+    /// Returns the remaining whole seconds, or `None` if the lease doesn't exist.
+    pub fn remaining_s(&self, id: i64, now: Duration) -> Option<i64> {
+        let left = self.leases.get(&id)?.end.saturating_sub(now).as_secs();
+        Some(i64::try_from(left).unwrap_or(i64::MAX))
+    }
+
+    /// Returns the time of the next revocation.
+    pub fn next_revocation(&self) -> Option<Duration> {
+        self.revocations.first().map(|(at, _)| *at)
+    }
+
+    /// Returns at most `limit` leases to revoke, ordered by their ends. They can't be renewed any more.
+    pub fn revoke(&mut self, now: Duration, limit: usize) -> Vec<i64> {
+        let due: Vec<i64> =
+            self.revocations.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
+        for &id in &due {
+            if let Some(mut lease) = self.take(id) {
+                lease.revocation = None;
+                lease.is_ending = true;
+                self.put(id, lease);
+            }
+        }
+        due
+    }
+
+    /// Schedules another revocation `at` this time, after one has failed. The lease can be renewed until then, unless the failed
+    /// revocation may still take effect.
+    pub fn revoke_again(&mut self, id: i64, at: Duration, may_take_effect: bool) {
+        if let Some(mut lease) = self.take(id) {
+            lease.revocation = Some(at);
+            lease.is_ending = may_take_effect;
+            self.put(id, lease);
+        }
+    }
+
+    /// Returns the time at which the next remaining time must be recorded.
+    pub fn next_record(&self) -> Option<Duration> {
+        self.records.first().map(|(at, _)| *at)
+    }
+
+    /// Returns at most `limit` leases whose remaining time must be recorded, with that time in seconds.
+    pub fn record(&mut self, now: Duration, limit: usize) -> Vec<(i64, i64)> {
+        let due: Vec<i64> =
+            self.records.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
+        let mut records = Vec::with_capacity(due.len());
+        for id in due {
+            if let Some(mut lease) = self.take(id) {
+                lease.record = now + RECORD_INTERVAL;
+                if let Some(remaining_s) = lease.to_record(now) {
+                    lease.is_recorded = true;
+                    records.push((id, remaining_s));
+                }
+                self.put(id, lease);
+            }
+        }
+        records
+    }
+
+    /// Makes all leases due for recording, except those with their full time. The next leader begins with the recorded times.
+    pub fn record_all(&mut self, now: Duration) {
+        let aged = |(id, lease): (&i64, &Lease)| lease.to_record(now).map(|_| *id);
+        for id in self.leases.iter().filter_map(aged).collect::<Vec<_>>() {
+            if let Some(lease) = self.take(id) {
+                self.put(id, Lease { record: now, ..lease });
+            }
+        }
+    }
+
+    fn put(&mut self, id: i64, lease: Lease) {
+        self.take(id);
+        if let Some(at) = lease.revocation {
+            self.revocations.insert((at, id));
+        }
+        if !lease.is_ending {
+            self.records.insert((lease.record, id));
+        }
+        self.leases.insert(id, lease);
+    }
+
+    fn take(&mut self, id: i64) -> Option<Lease> {
+        let lease = self.leases.remove(&id)?;
+        if let Some(at) = lease.revocation {
+            self.revocations.remove(&(at, id));
+        }
+        self.records.remove(&(lease.record, id));
+        Some(lease)
+    }
+}
+
+impl Lease {
+    fn new(ttl_s: i64, now: Duration, left: Duration, is_recorded: bool) -> Self {
+        let end = now + left;
+        let (revocation, record) = (Some(end + GRACE), now + record_after(left));
+        Self { ttl_s, end, revocation, record, is_recorded, is_ending: false }
+    }
+
+    /// Returns the remaining time in seconds, rounded up. `None` if the lease has its full time or no time left.
+    fn to_record(self, now: Duration) -> Option<i64> {
+        let left = self.end.checked_sub(now)?;
+        let left_s = i64::try_from(left.as_secs()).ok()? + i64::from(left.subsec_nanos() > 0);
+        (!self.is_ending && (1..self.ttl_s).contains(&left_s)).then_some(left_s)
+    }
+}
+
+/// Tests of the deadlines, by single rules and against a simple model.
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+    use quorate_store::LeaseView;
+    use quorate_store::lease::Change;
+
+    use super::{Deadlines, GRACE, Renewal};
+
+    const ALL: usize = usize::MAX;
+
+    fn s(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn ms(milliseconds: u64) -> Duration {
+        Duration::from_millis(milliseconds)
+    }
+
+    fn found(id: i64, ttl: i64, remaining_ttl: i64) -> LeaseView {
+        LeaseView { id, ttl, remaining_ttl, keys: Vec::new() }
+    }
+
+    fn granted(leases: &[(i64, i64)]) -> Deadlines {
+        let mut deadlines = Deadlines::default();
+        for &(id, ttl) in leases {
+            deadlines.apply(Change::Granted { id, ttl }, s(0));
+        }
+        deadlines
+    }
+
+    #[test]
+    fn a_lease_ends_after_its_time_and_not_before() {
+        let mut deadlines = granted(&[(1, 2)]);
+        assert_eq!(deadlines.next_revocation(), Some(s(2) + GRACE));
+        assert!(deadlines.revoke(s(2), ALL).is_empty());
+        assert_eq!(deadlines.revoke(s(2) + GRACE, ALL), [1]);
+        assert_eq!((deadlines.revoke(s(9), ALL), deadlines.next_revocation()), (vec![], None), "it is on its way");
+        assert_eq!(deadlines.renew(1, s(9)), Renewal::Ending);
+        deadlines.apply(Change::Revoked { id: 1 }, s(9));
+        assert_eq!(deadlines.renew(1, s(9)), Renewal::Unknown);
+        assert!(deadlines.is_empty());
+    }
+
+    #[test]
+    fn a_renewal_starts_the_time_anew_until_a_revocation_is_under_way() {
+        let mut deadlines = granted(&[(1, 10)]);
+        assert_eq!(deadlines.renew(1, s(9)), Renewal::Renewed { ttl_s: 10 });
+        assert_eq!(deadlines.remaining_s(1, ms(9_500)), Some(9));
+        // The lease isn't revoked yet, so it can still be renewed.
+        assert_eq!(deadlines.renew(1, s(30)), Renewal::Renewed { ttl_s: 10 });
+        assert!(deadlines.revoke(s(40), ALL).is_empty());
+    }
+
+    #[test]
+    fn a_lease_can_be_renewed_after_a_failed_revocation_only_if_that_had_no_effect() {
+        for (may_take_effect, renewal) in [(true, Renewal::Ending), (false, Renewal::Renewed { ttl_s: 2 })] {
+            let mut deadlines = granted(&[(1, 2)]);
+            assert_eq!(deadlines.revoke(s(3), ALL), [1]);
+            deadlines.revoke_again(1, s(4), may_take_effect);
+            assert_eq!(deadlines.next_revocation(), Some(s(4)));
+            assert_eq!(deadlines.clone().revoke(s(4), ALL), [1]);
+            assert_eq!(deadlines.renew(1, s(3)), renewal);
+        }
+    }
+
+    #[test]
+    fn expired_leases_are_revoked_in_order_up_to_the_limit() {
+        let mut deadlines = granted(&[(1, 4), (2, 2), (3, 3)]);
+        assert_eq!(deadlines.revoke(s(9), 2), [2, 3]);
+        assert_eq!(deadlines.revoke(s(9), 2), [1]);
+    }
+
+    #[test]
+    fn a_new_leader_gives_every_lease_an_election_more() {
+        let deadlines = Deadlines::restore(&[found(1, 10, 0), found(2, 10, 3)], s(5), s(1));
+        assert_eq!((deadlines.remaining_s(1, s(5)), deadlines.remaining_s(2, s(5))), (Some(11), Some(4)));
+        assert_eq!(deadlines.next_revocation(), Some(s(9) + GRACE));
+    }
+
+    #[test]
+    fn the_remaining_time_is_recorded_after_missed_renewals() {
+        let mut deadlines = granted(&[(1, 60), (2, 3600)]);
+        assert_eq!(deadlines.renew(1, s(20)), Renewal::Renewed { ttl_s: 60 });
+        assert_eq!(deadlines.next_record(), Some(s(60)));
+        assert_eq!(deadlines.record(s(59), ALL), []);
+        assert_eq!(deadlines.record(ms(60_500), ALL), [(1, 20)], "rounded up");
+        assert_eq!(deadlines.record(s(300), ALL), [(2, 3300)]);
+        assert_eq!(deadlines.record(s(600), ALL), [(2, 3000)]);
+    }
+
+    #[test]
+    fn a_renewal_says_when_a_recorded_time_has_to_go() {
+        let mut deadlines = granted(&[(1, 60)]);
+        assert_eq!(deadlines.record(s(40), ALL), [(1, 20)]);
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded, "the record is on its way");
+        deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 20 }, s(41));
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded);
+        deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 0 }, s(41));
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::Renewed { ttl_s: 60 });
+        let mut restored = Deadlines::restore(&[found(1, 60, 20)], s(0), s(1));
+        assert_eq!(restored.renew(1, s(0)), Renewal::Recorded);
+    }
+
+    #[test]
+    fn a_leader_that_stops_records_the_remaining_time_of_every_lease() {
+        let mut deadlines = granted(&[(1, 60), (2, 5)]);
+        deadlines.apply(Change::Granted { id: 3, ttl: 60 }, s(4));
+        deadlines.record_all(ms(4_500));
+        assert_eq!(deadlines.record(ms(4_500), ALL), [(1, 56), (2, 1)], "the third has lost nothing worth recording");
+    }
+
+    #[derive(Debug, Clone)]
+    enum Step {
+        Grant(i64, i64),
+        Revoked(i64),
+        Renew(i64),
+        Pass(Duration),
+        Revoke(usize),
+        Fail(i64, bool),
+        Record(usize),
+    }
+
+    fn steps() -> impl Strategy<Value = Vec<Step>> {
+        let id = 0..6_i64;
+        let step = prop_oneof![
+            (id.clone(), 1..5_i64).prop_map(|(id, ttl)| Step::Grant(id, ttl)),
+            id.clone().prop_map(Step::Revoked),
+            id.clone().prop_map(Step::Renew),
+            (0..1500_u64).prop_map(|passed| Step::Pass(ms(passed))),
+            (0..4_usize).prop_map(Step::Revoke),
+            (id, any::<bool>()).prop_map(|(id, may_take_effect)| Step::Fail(id, may_take_effect)),
+            (0..4_usize).prop_map(Step::Record),
+        ];
+        prop::collection::vec(step, 0..120)
+    }
+
+    /// A lease in the model: its time, the start of that time, and whether a revocation may take effect.
+    struct Known {
+        ttl: i64,
+        since: Duration,
+        is_ending: bool,
+    }
+
+    proptest! {
+        #[test]
+        fn no_lease_is_revoked_early_or_forgotten(steps in steps()) {
+            let mut deadlines = Deadlines::default();
+            let mut model: HashMap<i64, Known> = HashMap::new();
+            let mut now = s(0);
+            for step in steps {
+                match step {
+                    Step::Grant(id, ttl) => {
+                        deadlines.apply(Change::Granted { id, ttl }, now);
+                        model.insert(id, Known { ttl, since: now, is_ending: false });
+                    }
+                    Step::Revoked(id) => {
+                        deadlines.apply(Change::Revoked { id }, now);
+                        model.remove(&id);
+                    }
+                    Step::Renew(id) => {
+                        let renewal = deadlines.renew(id, now);
+                        match model.get_mut(&id) {
+                            None => prop_assert_eq!(renewal, Renewal::Unknown),
+                            Some(known) if known.is_ending => prop_assert_eq!(renewal, Renewal::Ending),
+                            Some(known) => {
+                                let renewed = Renewal::Renewed { ttl_s: known.ttl };
+                                prop_assert!(renewal == Renewal::Recorded || renewal == renewed);
+                                known.since = now;
+                            }
+                        }
+                    }
+                    Step::Pass(passed) => now += passed,
+                    Step::Revoke(limit) => {
+                        let revoked = deadlines.revoke(now, limit);
+                        prop_assert!(revoked.len() <= limit);
+                        for id in &revoked {
+                            let known = model.get_mut(id).unwrap();
+                            prop_assert!(now >= known.since + s(known.ttl as u64) + GRACE);
+                            known.is_ending = true;
+                        }
+                    }
+                    Step::Fail(id, may_take_effect) => {
+                        if let Some(known) = model.get_mut(&id).filter(|known| known.is_ending) {
+                            deadlines.revoke_again(id, now, may_take_effect);
+                            known.is_ending = may_take_effect;
+                        }
+                    }
+                    Step::Record(limit) => {
+                        for (id, remaining) in deadlines.record(now, limit) {
+                            let known = &model[&id];
+                            prop_assert!(!known.is_ending && (1..known.ttl).contains(&remaining));
+                            prop_assert!(s(remaining as u64) >= (known.since + s(known.ttl as u64)).saturating_sub(now));
+                        }
+                    }
+                }
+            }
+            // In the end, every lease must be due for revocation, except those that are already being revoked.
+            let mut rest = deadlines.revoke(now + s(10), ALL);
+            rest.sort_unstable();
+            rest.dedup();
+            prop_assert!(model.iter().filter(|(_, known)| !known.is_ending).all(|(id, _)| rest.contains(id)));
+            prop_assert!(rest.iter().all(|id| model.contains_key(id)));
+        }
+    }
+}

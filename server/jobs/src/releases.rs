@@ -1,0 +1,42 @@
+//! Asks the members for their releases, by `GET /version` on their peer ports.
+
+use std::time::Duration;
+
+use quorate_consensus as consensus;
+use quorate_member::fetch;
+use quorate_member::version::Version;
+use quorate_tls::net::dial::Dial;
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+struct Answer {
+    etcdserver: String,
+}
+
+/// Returns the release of each member, beginning with this one. `None` stands for a member that doesn't answer. Asks
+/// all members at the same time.
+pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Version>> {
+    let own_id = raft.identity().member_id;
+    let (members, limit) = (raft.status().members, raft.fetch_timeout());
+    let others =
+        members.iter().filter(|member| member.id != own_id).map(|member| of_one(dial, &member.peer_urls, limit));
+    let mut releases = vec![Some(Version::OWN)];
+    releases.extend(futures::future::join_all(others).await);
+    releases
+}
+
+/// Returns the answer from the first of a member's URLs that answers.
+async fn of_one(dial: &Dial, peer_urls: &[String], limit: Duration) -> Option<Version> {
+    for url in peer_urls {
+        if let Some(release) = ask(dial, url, limit).await {
+            return Some(release);
+        }
+    }
+    None
+}
+
+async fn ask(dial: &Dial, url: &str, limit: Duration) -> Option<Version> {
+    let response = fetch::get(dial, url, "/version", limit).await?;
+    let answer: Answer = serde_json::from_slice(response.body()).ok()?;
+    Version::parse(&answer.etcdserver)
+}

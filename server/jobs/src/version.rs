@@ -1,0 +1,169 @@
+//! Sets the cluster version: the newest API that all members support. The leader decides it.
+
+use std::time::Duration;
+
+use quorate_consensus as consensus;
+use quorate_member::version::Version;
+use quorate_proto::membershippb;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_store::Store;
+use quorate_tls::net::dial::Dial;
+
+use super::releases;
+
+/// Pause between two checks while the version may have to change, and while only a downgrade could change it.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause before asking the members again if the version can't be changed yet, as in etcd.
+const ASK_AGAIN: Duration = Duration::from_secs(4);
+
+/// Raises the cluster version to what all members support, and lowers it to the target of a downgrade.
+pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial: Dial) {
+    let mut changes = raft.changes();
+    loop {
+        changes.mark_unchanged();
+        let known = Known::of(&store);
+        let is_open = known.is_open(Version::OWN);
+        let mut wait = if is_open { CHECK_INTERVAL } else { SETTLED_INTERVAL };
+        if raft.is_leader() && is_open {
+            let releases = releases::of_members(&raft, &dial).await;
+            match known.next(&releases) {
+                Some(version) => match propose(&raft, version).await {
+                    Ok(()) => tracing::info!(
+                        cluster_version = version.short(),
+                        note = "set cluster version",
+                        "cluster version is updated"
+                    ),
+                    Err(consensus::Error::Stopped) => return,
+                    Err(error) => tracing::debug!(%error, "the cluster version is not settled yet"),
+                },
+                None => wait = ASK_AGAIN,
+            }
+        }
+        // A new leader decides at once, because clients may come as soon as it leads.
+        if let Ok(Err(_)) = tokio::time::timeout(wait, changes.changed()).await {
+            return;
+        }
+    }
+}
+
+/// Ends a downgrade when every member runs the target's release. Never does so if `every` is `None`.
+pub async fn end_downgrade(raft: consensus::Handle, store: Store, dial: Dial, every: Option<Duration>) {
+    let Some(every) = every else { return };
+    loop {
+        tokio::time::sleep(every).await;
+        // If this member runs another release, the downgrade isn't complete, so the others needn't be asked.
+        let Some(target) = Known::of(&store).downgrade.filter(|target| *target == Version::OWN) else { continue };
+        if !raft.is_leader() || releases::of_members(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
+            continue;
+        }
+        tracing::info!(cluster_version = %target, "the cluster has been downgraded");
+        let request = membershippb::DowngradeInfoSetRequest { enabled: false, ver: String::new() };
+        let request = pb::InternalRaftRequest { downgrade_info_set: Some(request), ..Default::default() };
+        if let Err(error) = raft.propose(request).await {
+            tracing::warn!(%error, "failed to cancel downgrade");
+        }
+    }
+}
+
+async fn propose(raft: &consensus::Handle, version: Version) -> Result<(), consensus::Error> {
+    let request = membershippb::ClusterVersionSetRequest { ver: version.to_string() };
+    let request = pb::InternalRaftRequest { cluster_version_set: Some(request), ..Default::default() };
+    raft.propose(request).await.map(drop)
+}
+
+/// The versions on which the cluster has agreed.
+#[derive(Debug, Clone, Copy)]
+struct Known {
+    cluster: Option<Version>,
+    /// The target of a downgrade in progress.
+    downgrade: Option<Version>,
+}
+
+impl Known {
+    fn of(store: &Store) -> Self {
+        Self {
+            cluster: store.cluster_version().as_deref().and_then(Version::parse),
+            downgrade: store.downgrade().and_then(|downgrade| Version::parse(&downgrade.target_version)),
+        }
+    }
+
+    /// Returns whether the cluster version could change, depending on the other members' releases.
+    fn is_open(self, own: Version) -> bool {
+        match (self.cluster, self.downgrade) {
+            (None, _) => true,
+            (Some(cluster), Some(target)) => cluster != target,
+            (Some(cluster), None) => cluster < own,
+        }
+    }
+
+    /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's release is unknown.
+    fn next(self, releases: &[Option<Version>]) -> Option<Version> {
+        let Some(cluster) = self.cluster else {
+            // A new cluster doesn't wait for members that haven't started. They have to support the version that the others
+            // choose.
+            return releases.iter().flatten().min().copied();
+        };
+        let lowest = releases.iter().copied().min().flatten()?;
+        match self.downgrade {
+            Some(target) => {
+                let is_one_below = |version: Version| version.previous() == Some(target);
+                (is_one_below(cluster) && is_one_below(lowest)).then_some(target)
+            }
+            None => (cluster < lowest).then_some(lowest),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version(text: &str) -> Option<Version> {
+        (!text.is_empty()).then(|| Version::parse(text).unwrap())
+    }
+
+    /// Tests one decision. An empty text stands for a version that is unknown or missing.
+    #[track_caller]
+    fn check(cluster: &str, downgrade: &str, releases: &[&str], expected: &str) {
+        let known = Known { cluster: version(cluster), downgrade: version(downgrade) };
+        let releases: Vec<_> = releases.iter().map(|text| version(text)).collect();
+        assert_eq!(known.next(&releases), version(expected));
+        let own = releases.first().copied().flatten().unwrap();
+        assert!(expected.is_empty() || known.is_open(own), "the question is not asked");
+    }
+
+    #[test]
+    fn a_cluster_that_begins_takes_the_oldest_release_that_answers() {
+        check("", "", &["3.7"], "3.7");
+        check("", "", &["3.7", "3.6", "3.7"], "3.6");
+        check("", "", &["3.7", "", ""], "3.7");
+    }
+
+    #[test]
+    fn a_version_rises_when_every_member_has_answered_and_is_newer() {
+        check("3.6", "", &["3.7", "3.7"], "3.7");
+        check("3.6", "", &["3.7", "3.6"], "");
+        check("3.6", "", &["3.7", ""], "");
+        check("3.7", "", &["3.7", "3.8"], "");
+    }
+
+    #[test]
+    fn a_version_never_falls_by_itself() {
+        check("3.7", "", &["3.6", "3.6"], "");
+    }
+
+    #[test]
+    fn a_downgrade_lowers_it_by_one_when_every_member_can() {
+        check("3.7", "3.6", &["3.7", "3.7"], "3.6");
+        check("3.7", "3.5", &["3.7", "3.7"], "");
+        check("3.7", "3.6", &["3.7", ""], "");
+        check("3.7", "3.6", &["3.7", "3.6"], "");
+    }
+
+    #[test]
+    fn a_version_does_not_rise_during_a_downgrade() {
+        check("3.6", "3.6", &["3.7", "3.7"], "");
+        check("3.6", "", &["3.7", "3.7"], "3.7");
+    }
+}

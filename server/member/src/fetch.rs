@@ -1,0 +1,60 @@
+//! Fetches small answers from other members, by `GET` on their peer ports.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Response;
+use http_body_util::{BodyExt, Limited};
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Dial;
+
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// Returns the answer from a peer URL, which may be that of a Unix socket. Returns `None` if there is no answer within `limit`.
+pub async fn get(dial: &Dial, url: &str, path: &'static str, limit: Duration) -> Option<Response<Bytes>> {
+    tokio::time::timeout(limit, ask(dial, url, path)).await.ok().flatten()
+}
+
+async fn ask(dial: &Dial, url: &str, path: &'static str) -> Option<Response<Bytes>> {
+    let address = Address::parse(url, false).ok()?;
+    let (head, body) = dial.get(&address, path).await.ok()?.into_parts();
+    let body = Limited::new(body, BODY_BYTES_MAX).collect().await.ok()?;
+    Some(Response::from_parts(head, body.to_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+    use tokio::net::{TcpListener, UnixListener};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(30);
+
+    /// Answers one request with its first line.
+    async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(stream.read_u8().await.unwrap());
+        }
+        let line = String::from_utf8(request).unwrap().lines().next().unwrap().to_owned();
+        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{line}", line.len());
+        stream.write_all(answer.as_bytes()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn members_answer_on_ports_and_on_sockets() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("localhost:2380");
+        let (by_socket, by_port) =
+            (UnixListener::bind(&socket).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (socket, port) = (format!("unix://{}", socket.display()), by_port.local_addr().unwrap());
+        tokio::spawn(async move { answer(by_socket.accept().await.unwrap().0).await });
+        tokio::spawn(async move { answer(by_port.accept().await.unwrap().0).await });
+        for url in [socket, format!("http://{port}")] {
+            let answer = get(&Dial::default(), &url, "/members", LIMIT).await.unwrap();
+            assert_eq!(answer.into_body(), "GET /members HTTP/1.1", "{url}");
+        }
+        assert!(get(&Dial::default(), "unix:/nowhere", "/members", LIMIT).await.is_none());
+    }
+}

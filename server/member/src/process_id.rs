@@ -1,0 +1,33 @@
+//! Tells the processes of a member apart. A copy of a data directory has the same member id as the original, but the other members reach
+//! only one of the two processes at the member's peer URLs.
+
+use std::time::Duration;
+
+use quorate_tls::net::dial::Dial;
+use serde::{Deserialize, Serialize};
+
+use crate::fetch;
+use crate::identity::Identity;
+
+/// Path on the peer port at which a process answers with its [`ProcessId`], in JSON. Releases up to 90d04af5 and etcd don't have it.
+pub const PATH: &str = "/quorate/process";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessId {
+    pub cluster_id: u64,
+    pub member_id: u64,
+    /// Random number that is never stored.
+    pub nonce: u64,
+}
+
+impl ProcessId {
+    pub fn new(Identity { cluster_id, member_id }: Identity) -> Self {
+        Self { cluster_id, member_id, nonce: rand::random() }
+    }
+
+    /// Returns the processes that answer at these peer URLs.
+    pub async fn at(dial: &Dial, peer_urls: &[String], limit: Duration) -> Vec<Self> {
+        let answers = futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, limit))).await;
+        answers.into_iter().flatten().filter_map(|answer| serde_json::from_slice(answer.body()).ok()).collect()
+    }
+}

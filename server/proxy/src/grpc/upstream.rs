@@ -1,0 +1,394 @@
+//! Connections from the proxy to the members of the cluster.
+//!
+//! Calls go to the members in turn. A member that refused a connection is tried last for a short time. The proxy sends a
+//! call only over an open connection, and never repeats it, because only the client knows whether its call may be repeated.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::Stream;
+use http::uri::PathAndQuery;
+use http::{Request, Response, Uri};
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::{Mutex, RwLock};
+use quorate_format::secret;
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Dial;
+use quorate_tls::net::grpc::PING;
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::client::Grpc;
+use tonic::{Status, Streaming};
+use tonic_prost::ProstCodec;
+
+use super::cut::Cut;
+
+/// Time for which a member that refused a connection is tried last.
+const AWAY: Duration = Duration::from_secs(1);
+const DEFAULT_PORT: u16 = 2379;
+/// Bytes of a response that the proxy buffers while the client doesn't read it.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// Buffered bytes of all responses from a member; HTTP/2's maximum. All clients share the connection. With a lower limit, a few
+/// clients that don't read would stop the responses, watches and lease renewals of all others.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Time limit for connecting to a member.
+    pub connect: Duration,
+    /// Time limit for the start of a stream, and for calls that the proxy makes by itself. Both must end if a member hangs.
+    pub answer: Duration,
+    /// Idle time after which the proxy pings a member, at least [`PING`]. `None` means never.
+    pub keepalive: Option<Duration>,
+    pub keepalive_timeout: Duration,
+    pub keepalive_while_idle: bool,
+    /// Maximum size of a response, in bytes.
+    pub answer_bytes: usize,
+    /// Maximum size of a request, in bytes.
+    pub request_bytes: usize,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("endpoint {endpoint:?} is not HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix://PATH")]
+pub struct BadEndpoint {
+    endpoint: String,
+}
+
+/// Client for all members of the cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Upstream {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    dial: Dial,
+    settings: Settings,
+    /// Whether endpoints without a scheme use TLS.
+    is_secured: bool,
+    members: RwLock<Vec<Arc<Member>>>,
+    turn: AtomicUsize,
+}
+
+struct Member {
+    address: Address,
+    connection: tokio::sync::Mutex<Option<SendRequest<Body>>>,
+    away_until: Mutex<Option<Instant>>,
+}
+
+impl Upstream {
+    pub fn new(endpoints: &[String], is_secured: bool, dial: Dial, settings: Settings) -> Result<Self, BadEndpoint> {
+        let shared = Shared { dial, settings, is_secured, members: RwLock::default(), turn: AtomicUsize::new(0) };
+        let upstream = Self { shared: Arc::new(shared) };
+        upstream.set_endpoints(endpoints)?;
+        Ok(upstream)
+    }
+
+    /// Replaces the members. Members in both lists keep their connections. Running calls to removed members continue.
+    pub fn set_endpoints(&self, endpoints: &[String]) -> Result<(), BadEndpoint> {
+        let parse = |endpoint: &String| match Address::parse(endpoint, self.shared.is_secured) {
+            Ok(address) => Ok(address.or_port(DEFAULT_PORT)),
+            Err(_) => Err(BadEndpoint { endpoint: secret::address(endpoint) }),
+        };
+        let addresses = endpoints.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let mut members = self.shared.members.write();
+        let known = std::mem::take(&mut *members);
+        *members = addresses
+            .into_iter()
+            .map(|address| match known.iter().find(|member| member.address == address) {
+                Some(member) => Arc::clone(member),
+                None => Arc::new(Member { address, connection: Default::default(), away_until: Mutex::default() }),
+            })
+            .collect();
+        Ok(())
+    }
+
+    /// Returns the members' addresses, except Unix sockets.
+    pub fn endpoints(&self) -> Vec<Uri> {
+        let members = self.shared.members.read();
+        let addresses = members.iter().map(|member| &member.address).filter(|address| !address.is_socket());
+        addresses.map(|address| address.uri().clone()).collect()
+    }
+
+    pub fn dial(&self) -> &Dial {
+        &self.shared.dial
+    }
+
+    /// Sends a call to the next member in turn.
+    pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let (member, mut sender) = self.connected().await?;
+        let (mut parts, body) = request.into_parts();
+        parts.uri = member.url(&parts.uri)?;
+        parts.version = http::Version::HTTP_2;
+        parts.headers.remove(http::header::HOST);
+        match sender.send_request(Request::from_parts(parts, body)).await {
+            Ok(response) => Ok(response.map(|body| Body::new(Cut::new(body)))),
+            Err(error) => Err(Status::unavailable(format!("the connection to {} ended: {error}", member.address))),
+        }
+    }
+
+    /// Makes a typed call with one request and one response.
+    pub async fn unary<Q, A>(
+        &self,
+        path: &'static str,
+        request: tonic::Request<Q>,
+    ) -> Result<tonic::Response<A>, Status>
+    where
+        Q: prost::Message + 'static,
+        A: prost::Message + Default + 'static,
+    {
+        self.grpc().unary(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await
+    }
+
+    /// Makes a typed call with one request and a stream of responses.
+    pub async fn answers<Q, A>(
+        &self,
+        path: &'static str,
+        request: tonic::Request<Q>,
+    ) -> Result<tonic::Response<Streaming<A>>, Status>
+    where
+        Q: prost::Message + 'static,
+        A: prost::Message + Default + 'static,
+    {
+        self.grpc().server_streaming(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await
+    }
+
+    /// Makes a typed call with a stream of requests and a stream of responses. Fails if the member doesn't accept the call in time.
+    pub async fn stream<Q, A>(
+        &self,
+        path: &'static str,
+        requests: tonic::Request<impl Stream<Item = Q> + Send + 'static>,
+    ) -> Result<Streaming<A>, Status>
+    where
+        Q: prost::Message + 'static,
+        A: prost::Message + Default + 'static,
+    {
+        let (mut grpc, codec) = (self.grpc(), ProstCodec::<Q, A>::default());
+        let answers = self.in_time(grpc.streaming(requests, PathAndQuery::from_static(path), codec)).await?;
+        Ok(answers.into_inner())
+    }
+
+    /// Waits for a call that no client limits. Fails after [`Settings::answer`]. The next call then goes to another member.
+    pub async fn in_time<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        let late = |_| Err(Status::unavailable("the member did not answer in time"));
+        tokio::time::timeout(self.shared.settings.answer, call).await.unwrap_or_else(late)
+    }
+
+    fn grpc(&self) -> Grpc<Self> {
+        let Settings { answer_bytes, request_bytes, .. } = self.shared.settings;
+        Grpc::new(self.clone()).max_decoding_message_size(answer_bytes).max_encoding_message_size(request_bytes)
+    }
+
+    async fn connected(&self) -> Result<(Arc<Member>, SendRequest<Body>), Status> {
+        let members = self.in_turn();
+        // First tries members without waiting for connections that other calls are opening.
+        for member in members.iter().filter(|member| !member.is_away()) {
+            if let Ok(mut connection) = member.connection.try_lock()
+                && let Ok(sender) = member.connect(&mut connection, &self.shared).await
+            {
+                return Ok((Arc::clone(member), sender));
+            }
+        }
+        let mut last = "there are no endpoints".to_owned();
+        for member in &members {
+            let mut connection = member.connection.lock().await;
+            match member.connect(&mut connection, &self.shared).await {
+                Ok(sender) => return Ok((Arc::clone(member), sender)),
+                Err(error) => last = format!("{}: {error}", member.address),
+            }
+        }
+        Err(Status::unavailable(format!("no member of the cluster can be reached; the last error: {last}")))
+    }
+
+    fn in_turn(&self) -> Vec<Arc<Member>> {
+        let mut members = self.shared.members.read().clone();
+        let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed);
+        let first = turn.checked_rem(members.len()).unwrap_or_default();
+        members.rotate_left(first);
+        members
+    }
+}
+
+impl Member {
+    fn is_away(&self) -> bool {
+        self.away_until.lock().is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Returns the open connection, or opens one.
+    async fn connect(
+        &self,
+        connection: &mut Option<SendRequest<Body>>,
+        shared: &Shared,
+    ) -> Result<SendRequest<Body>, String> {
+        if let Some(sender) = connection.take_if(|sender| !sender.is_closed()) {
+            return Ok(connection.insert(sender).clone());
+        }
+        let opened = match tokio::time::timeout(shared.settings.connect, self.open(shared)).await {
+            Ok(opened) => opened,
+            Err(_) => Err("it did not answer in time".to_owned()),
+        };
+        *self.away_until.lock() = opened.is_err().then(|| Instant::now() + AWAY);
+        let sender = opened?;
+        Ok(connection.insert(sender).clone())
+    }
+
+    async fn open(&self, shared: &Shared) -> Result<SendRequest<Body>, String> {
+        let stream = shared.dial.connect(&self.address).await;
+        let stream = stream.map_err(|error| io::Error::from(error).to_string())?;
+        let (sender, connection) =
+            client(&shared.settings).handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let address = self.address.clone();
+        tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(member = %address, %error, "a connection to a member ended with an error");
+            }
+        });
+        Ok(sender)
+    }
+
+    /// Returns the URL of a call at this member.
+    fn url(&self, called: &Uri) -> Result<Uri, Status> {
+        let mut parts = self.address.uri().clone().into_parts();
+        parts.path_and_query = called.path_and_query().cloned();
+        Uri::from_parts(parts).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+/// Returns a builder for HTTP/2 connections to members.
+pub fn client(settings: &Settings) -> http2::Builder<TokioExecutor> {
+    let Settings { keepalive, keepalive_timeout, keepalive_while_idle, .. } = settings;
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        // hyper counts the responses to cancelled calls over the whole life of a connection, and would close it at the limit.
+        .max_local_error_reset_streams(None::<usize>)
+        .keep_alive_interval(keepalive.map(|interval| interval.max(PING)))
+        .keep_alive_timeout(*keepalive_timeout)
+        .keep_alive_while_idle(*keepalive_while_idle);
+    builder
+}
+
+/// Allows tonic's typed clients to send their calls through this type.
+impl tower::Service<Request<Body>> for Upstream {
+    type Response = Response<Body>;
+    type Error = Status;
+    type Future = BoxFuture<'static, Result<Response<Body>, Status>>;
+
+    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), Status>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let upstream = self.clone();
+        Box::pin(async move { upstream.send(request).await })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use http_body::Frame;
+    use http_body_util::BodyExt;
+    use hyper_util::rt::TokioIo;
+    use quorate_api::testing::{DATA, HEADERS, QUICK, WATCH, connect, frames, release, request};
+    use quorate_proto::served::etcdserverpb as pb;
+    use quorate_tls::net::dial::Dial;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::UnixListener;
+    use tonic::{Code, Request};
+
+    use super::{Settings, Upstream, client};
+
+    const LIMIT: Duration = Duration::from_secs(30);
+
+    fn settings() -> Settings {
+        Settings {
+            connect: Duration::from_secs(5),
+            answer: Duration::from_secs(5),
+            keepalive: None,
+            keepalive_timeout: Duration::from_secs(20),
+            keepalive_while_idle: false,
+            answer_bytes: usize::MAX,
+            request_bytes: usize::MAX,
+        }
+    }
+
+    /// If the stream waited for ever, so would all keep-alives of the clients that share it.
+    #[tokio::test]
+    async fn a_member_that_hangs_accepts_no_stream_and_the_call_fails_in_time() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("socket");
+        // The kernel accepts the connection, but no program reads from it. This is what a paused member looks like.
+        let _member = UnixListener::bind(&socket).unwrap();
+        let settings = Settings { answer: Duration::from_millis(100), ..settings() };
+        let endpoint = format!("unix://{}", socket.display());
+        let upstream = Upstream::new(&[endpoint], false, Dial::default(), settings).unwrap();
+        let requests = Request::new(futures::stream::iter([pb::LeaseKeepAliveRequest { id: 7 }]));
+        let opened = upstream.stream::<_, pb::LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", requests);
+        let failed = tokio::time::timeout(LIMIT, opened).await.unwrap().err().unwrap();
+        assert_eq!(failed.code(), Code::Unavailable);
+    }
+
+    #[tokio::test]
+    async fn clients_that_read_nothing_hold_up_no_others() {
+        const CLIENTS: usize = 5;
+        const UNREAD_BYTES: usize = 1 << 20;
+        let folder = tempfile::tempdir().unwrap();
+        let member = connect(folder.path()).await;
+        let (mut sender, connection) = client(&settings()).handshake(TokioIo::new(member)).await.unwrap();
+        tokio::spawn(connection);
+        let mut unread = Vec::new();
+        for _ in 0..CLIENTS {
+            let (events, watch) = request(WATCH);
+            let watching = tokio::spawn(sender.send_request(watch));
+            events.send(Ok(Frame::data(vec![0; UNREAD_BYTES].into()))).await.unwrap();
+            unread.push((events, watching.await.unwrap().unwrap()));
+        }
+
+        let (events, watch) = request(WATCH);
+        let mut watched = sender.send_request(watch).await.unwrap().into_body();
+        let read = async {
+            // Meanwhile, the member sends responses that the client never reads.
+            for _ in 0..1000 {
+                events.send(Ok(Frame::data("event".into()))).await.unwrap();
+                assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "event");
+            }
+        };
+        tokio::time::timeout(LIMIT, read).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_watch_continues_when_cancelled_calls_get_late_answers() {
+        const CALLS: usize = 3000;
+        let folder = tempfile::tempdir().unwrap();
+        let (mut from_member, to_member) = connect(folder.path()).await.into_split();
+        let (proxy, held) = tokio::io::duplex(1 << 20);
+        let (from_proxy, mut to_proxy) = tokio::io::split(held);
+        release(from_proxy, to_member);
+        let (mut sender, connection) = client(&settings()).handshake(TokioIo::new(proxy)).await.unwrap();
+        tokio::spawn(connection);
+
+        let (events, watch) = request(WATCH);
+        let watching = tokio::spawn(sender.send_request(watch));
+        events.send(Ok(Frame::data("before".into()))).await.unwrap();
+        to_proxy.write_all(&frames(&mut from_member, DATA, 1).await).await.unwrap();
+        let mut watched = watching.await.unwrap().unwrap().into_body();
+        assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "before");
+
+        // The member has answered these calls, but they are cancelled before the proxy reads any of the answers.
+        let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(QUICK).1)).collect();
+        let answers = frames(&mut from_member, HEADERS, CALLS).await;
+        drop(calls);
+        to_proxy.write_all(&answers).await.unwrap();
+
+        release(from_member, to_proxy);
+        events.send(Ok(Frame::data("after".into()))).await.unwrap();
+        assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "after");
+    }
+}

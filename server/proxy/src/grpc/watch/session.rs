@@ -1,0 +1,324 @@
+//! A client's watch stream, which has any number of watchers.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures::{Stream, stream};
+use quorate_api::client::watch::pieces;
+use quorate_api::status;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
+use quorate_proto::served::etcdserverpb::watch_server::Watch;
+use quorate_proto::served::mvccpb::Event;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::hub::Hub;
+use super::seat::{Delivery, Interest, Seat, Subscriber, What};
+
+/// Maximum number of messages queued for one client, for all its watchers together.
+const QUEUED_MESSAGES: usize = 64;
+/// Watcher id in messages that belong to no single watcher.
+const NO_WATCHER: i64 = -1;
+/// Maximum size of a message for watchers that asked for fragments, unless it has only one event. This is etcd's default.
+const FRAGMENT_BYTES: usize = 2 << 20;
+
+/// The `Watch` gRPC service. Cheap to clone.
+#[derive(Clone)]
+pub struct Service {
+    pub hub: Hub,
+    /// Ends all streams when it's cancelled.
+    pub stop: CancellationToken,
+}
+
+type Replies = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl Watch for Service {
+    type WatchStream = Replies;
+
+    async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Replies>, Status> {
+        let (metadata, _, requests) = request.into_parts();
+        let header = |name: &'static str| {
+            let value = metadata.get(name)?.to_str().ok()?;
+            Some((name, value.to_owned()))
+        };
+        let headers = ["token", "authorization", "hasleader"].into_iter().filter_map(header).collect();
+        let session = Session::new(self.clone(), headers, Some(requests));
+        // The connection's task polls the session, so a client that reads slowly delays only itself.
+        let replies = stream::unfold(Box::new(session), |mut session| async move {
+            session.next().await.map(|reply| (reply, session))
+        });
+        Ok(Response::new(Box::pin(replies)))
+    }
+}
+
+struct Session {
+    service: Service,
+    headers: Vec<(&'static str, String)>,
+    /// `None` after the client has sent its last request.
+    requests: Option<Streaming<pb::WatchRequest>>,
+    queue: mpsc::Receiver<Delivery>,
+    deliveries: mpsc::Sender<Delivery>,
+    /// Watchers by [`Seat::number`].
+    watchers: HashMap<u64, Watcher>,
+    next_id: i64,
+    replies: VecDeque<pb::WatchResponse>,
+    progress: Option<Progress>,
+    /// Header of the last message from a member.
+    header: Option<pb::ResponseHeader>,
+    has_ended: bool,
+}
+
+struct Watcher {
+    id: i64,
+    seat: Arc<Seat>,
+    fragment: bool,
+}
+
+/// Pending request for the progress of the whole stream.
+struct Progress {
+    /// Watchers that haven't answered yet, by [`Seat::number`].
+    left: HashSet<u64>,
+    /// Answer with the lowest revision so far.
+    lowest: Option<pb::ResponseHeader>,
+}
+
+impl Session {
+    fn new(
+        service: Service,
+        headers: Vec<(&'static str, String)>,
+        requests: Option<Streaming<pb::WatchRequest>>,
+    ) -> Self {
+        let (deliveries, queue) = mpsc::channel(QUEUED_MESSAGES);
+        Self {
+            service,
+            headers,
+            requests,
+            queue,
+            deliveries,
+            watchers: HashMap::new(),
+            next_id: 0,
+            replies: VecDeque::new(),
+            progress: None,
+            header: None,
+            has_ended: false,
+        }
+    }
+
+    /// Returns the next message, or the status that ends the stream.
+    async fn next(&mut self) -> Option<Result<pb::WatchResponse, Status>> {
+        if self.has_ended {
+            return None;
+        }
+        let reply = self.reply().await.transpose();
+        self.has_ended = !matches!(reply, Some(Ok(_)));
+        reply
+    }
+
+    async fn reply(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
+        loop {
+            if let Some(reply) = self.replies.pop_front() {
+                return Ok(Some(reply));
+            }
+            if self.requests.is_none() && self.watchers.is_empty() {
+                return Ok(None);
+            }
+            tokio::select! {
+                () = self.service.stop.cancelled() => return Err(status::stopped()),
+                Some(delivery) = self.queue.recv() => self.take(delivery)?,
+                request = next_request(&mut self.requests) => match request? {
+                    Some(request) => self.handle(request).await?,
+                    None => self.requests = None,
+                },
+            }
+        }
+    }
+
+    async fn handle(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                let found = self.watchers.iter().find(|(_, watcher)| watcher.id == cancel.watch_id);
+                if let Some(number) = found.map(|(number, _)| *number) {
+                    self.remove(number);
+                    let canceled = pb::WatchResponse { canceled: true, ..self.message(cancel.watch_id) };
+                    self.replies.push_back(canceled);
+                }
+            }
+            Some(RequestUnion::ProgressRequest(_)) if self.watchers.is_empty() => {
+                self.header = self.service.hub.header(&self.headers).await?;
+                self.replies.push_back(self.message(NO_WATCHER));
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.progress = Some(Progress { left: self.watchers.keys().copied().collect(), lowest: None });
+                self.watchers.values().for_each(|watcher| watcher.seat.want_progress());
+            }
+            None => tracing::debug!("ignoring a watch request of unknown kind"),
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, create: pb::WatchCreateRequest) {
+        let is_used = |id: i64| self.watchers.values().any(|watcher| watcher.id == id);
+        let id = match create.watch_id {
+            0 => {
+                while is_used(self.next_id) {
+                    self.next_id += 1;
+                }
+                self.next_id
+            }
+            id if is_used(id) => {
+                let reason = "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
+                let refused = pb::WatchResponse {
+                    created: true,
+                    canceled: true,
+                    cancel_reason: reason,
+                    ..self.message(NO_WATCHER)
+                };
+                self.replies.push_back(refused);
+                return;
+            }
+            id => id,
+        };
+        if create.watch_id == 0 {
+            self.next_id += 1;
+        }
+        let pb::WatchCreateRequest { mut key, mut range_end, mut filters, prev_kv, progress_notify, .. } = create;
+        self.service.hub.namespace().enter(&mut key, &mut range_end);
+        filters.sort_unstable();
+        filters.dedup();
+        let interest = Interest { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
+        let seat = Seat::new();
+        self.watchers.insert(seat.number, Watcher { id, seat: seat.clone(), fragment: create.fragment });
+        // The answer is valid for all watchers of the stream, so it must wait until this one has its events too.
+        if let Some(progress) = &mut self.progress {
+            progress.left.insert(seat.number);
+            seat.want_progress();
+        }
+        let subscriber =
+            Subscriber { seat, from: create.start_revision, is_announced: false, deliveries: self.deliveries.clone() };
+        self.service.hub.admit(interest, subscriber).await;
+    }
+
+    fn take(&mut self, Delivery { seat, what }: Delivery) -> Result<(), Status> {
+        // The client may have cancelled the watcher in the meantime.
+        let Some(watcher) = self.watchers.get(&seat) else { return Ok(()) };
+        let (id, fragment) = (watcher.id, watcher.fragment);
+        match what {
+            What::Created(header) => {
+                self.header = header;
+                self.replies.push_back(pb::WatchResponse { created: true, ..self.message(id) });
+            }
+            What::Message { message, from } => {
+                self.header = message.header;
+                if message.canceled {
+                    self.remove(seat);
+                    let watch_id = if message.created { NO_WATCHER } else { id };
+                    self.replies.push_back(pb::WatchResponse { watch_id, ..(*message).clone() });
+                    return Ok(());
+                }
+                let events = from_revision(&message.events, from)?;
+                if events.is_empty() && !message.events.is_empty() {
+                    return Ok(());
+                }
+                let whole = pb::WatchResponse { events, ..self.message(id) };
+                match fragment {
+                    true => self.replies.extend(pieces(whole, FRAGMENT_BYTES)),
+                    false => self.replies.push_back(whole),
+                }
+            }
+            What::Progress(header) => {
+                if let Some(progress) = &mut self.progress
+                    && progress.left.remove(&seat)
+                {
+                    let lowest = [progress.lowest.take(), header].into_iter().flatten();
+                    progress.lowest = lowest.min_by_key(|header| header.revision);
+                }
+                self.answer_progress();
+            }
+            What::Failed(status) => return Err(status),
+        }
+        Ok(())
+    }
+
+    fn answer_progress(&mut self) {
+        if let Some(progress) = self.progress.take_if(|progress| progress.left.is_empty())
+            && let Some(lowest) = progress.lowest
+        {
+            let answer = pb::WatchResponse { header: Some(lowest), watch_id: NO_WATCHER, ..Default::default() };
+            self.replies.push_back(answer);
+        }
+    }
+
+    fn remove(&mut self, number: u64) {
+        if let Some(watcher) = self.watchers.remove(&number) {
+            watcher.seat.leave();
+        }
+        if let Some(progress) = &mut self.progress {
+            progress.left.remove(&number);
+            self.answer_progress();
+        }
+    }
+
+    fn message(&self, watch_id: i64) -> pb::WatchResponse {
+        pb::WatchResponse { header: self.header, watch_id, ..Default::default() }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.watchers.values().for_each(|watcher| watcher.seat.leave());
+    }
+}
+
+/// Returns the events with revision `from` or later.
+fn from_revision(events: &[Event], from: i64) -> Result<Vec<Event>, Status> {
+    let mut first = 0;
+    for event in events {
+        let pair = event.kv.as_ref().map(|pair| pair.decode()).transpose().map_err(crate::grpc::kv::damaged)?;
+        if pair.is_none_or(|pair| pair.mod_revision >= from) {
+            break;
+        }
+        first += 1;
+    }
+    Ok(events[first..].to_vec())
+}
+
+async fn next_request(requests: &mut Option<Streaming<pb::WatchRequest>>) -> Result<Option<pb::WatchRequest>, Status> {
+    match requests {
+        Some(requests) => requests.message().await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session() -> Session {
+        let service = Service { hub: Hub::without_members(), stop: CancellationToken::new() };
+        Session::new(service, Vec::new(), None)
+    }
+
+    /// Clients apply the answer to all watchers. They would skip the events that the new one hasn't received.
+    #[tokio::test]
+    async fn progress_waits_for_a_watcher_that_was_created_after_the_request() {
+        let mut session = session();
+        session.create(pb::WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
+        let asked = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        session.handle(pb::WatchRequest { request_union: Some(asked) }).await.unwrap();
+        session.create(pb::WatchCreateRequest { key: "b".into(), start_revision: 2, ..Default::default() }).await;
+
+        let mut seats: Vec<u64> = session.watchers.keys().copied().collect();
+        seats.sort_unstable();
+        for (seat, revision, answers) in [(seats[0], 9, 0), (seats[1], 8, 1)] {
+            let header = pb::ResponseHeader { revision, ..Default::default() };
+            session.take(Delivery { seat, what: What::Progress(Some(header)) }).unwrap();
+            assert_eq!(session.replies.len(), answers);
+        }
+        assert_eq!(session.replies[0].header.unwrap().revision, 8);
+    }
+}

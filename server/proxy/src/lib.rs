@@ -1,0 +1,6 @@
+//! Proxies between clients and a cluster. `etcd gateway` forwards TCP connections, `etcd grpc-proxy` forwards gRPC calls.
+
+pub mod command;
+pub mod discovery;
+pub mod gateway;
+pub mod grpc;

@@ -1,0 +1,286 @@
+//! The history of all keys, and the checks that compare it with what members and clients see.
+//!
+//! A revision is recorded when the first member has applied it. From then on, it must be the same on every member, so no acknowledged write
+//! can get lost. And because each answer has a revision, a client's answers are linearizable if two simple rules hold: the answer is right
+//! at its revision, and its revision isn't lower than that of any answer from before the request. No search for an order is needed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_store::watch::{Event, Frame, Kind, Range};
+
+/// A change of a key.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Change {
+    pub key: Bytes,
+    /// `None` if the key was deleted.
+    pub pair: Option<KeyValue>,
+}
+
+impl Change {
+    pub fn of(event: &Event) -> Result<Self, String> {
+        let pair = match event.kind {
+            Kind::Put => Some(KeyValue::decode(event.kv.clone()).map_err(|error| error.to_string())?),
+            Kind::Delete => None,
+        };
+        Ok(Self { key: event.key.clone(), pair })
+    }
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    revisions: BTreeMap<i64, Vec<Change>>,
+    /// The versions of each key with their revisions, oldest first.
+    keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
+    /// Revision at which each value was written. Clients write no value twice.
+    values: BTreeMap<Bytes, i64>,
+    /// Values of requests that had no effect, according to the answer.
+    refused: BTreeSet<Bytes>,
+    /// The highest revision of all answers so far.
+    answered: i64,
+    /// The highest compact revision of all members so far.
+    compacted: i64,
+}
+
+impl Ledger {
+    /// Returns the newest revision that any member has applied. An empty store is at revision 1.
+    pub fn newest(&self) -> i64 {
+        self.revisions.last_key_value().map_or(1, |(revision, _)| *revision)
+    }
+
+    pub fn compacted(&self) -> i64 {
+        self.compacted
+    }
+
+    pub fn note_compacted(&mut self, revision: i64) {
+        self.compacted = self.compacted.max(revision);
+    }
+
+    /// Returns the revision that the answer to a request must reach if the request is made now.
+    pub fn answered(&self) -> i64 {
+        self.answered
+    }
+
+    /// Records a revision that a member has applied.
+    pub fn record(&mut self, frame: &Frame) -> Result<(), String> {
+        let revision = frame.revision;
+        let changes = frame.events.iter().map(Change::of).collect::<Result<Vec<_>, _>>()?;
+        if let Some(known) = self.revisions.get(&revision) {
+            let is_same = *known == changes;
+            return is_same.then_some(()).ok_or_else(|| {
+                format!("it has applied {changes:?} at revision {revision}, and another member {known:?}")
+            });
+        }
+        if revision != self.newest() + 1 {
+            return Err(format!("it has applied revision {revision} after {}", self.newest()));
+        }
+        for Change { key, pair } in &changes {
+            if let Some(pair) = pair {
+                self.check_numbers(pair, revision)?;
+                // A transaction may write the same value to several keys.
+                let first = self.values.insert(pair.value.clone(), revision).filter(|first| *first != revision);
+                if let Some(first) = first {
+                    return Err(format!("{:?} was written at revision {first} and again at {revision}", pair.value));
+                }
+                if self.refused.contains(&pair.value) {
+                    return Err(format!("{:?} was written, but the client was told that it wasn't", pair.value));
+                }
+            }
+            self.keys.entry(key.clone()).or_default().push((revision, pair.clone()));
+        }
+        self.revisions.insert(revision, changes);
+        Ok(())
+    }
+
+    /// Checks what a compaction has left of a revision. Clients compact only revisions that they have seen in an answer, so it is recorded.
+    pub fn check_rest(&self, frame: &Frame) -> Result<(), String> {
+        let revision = frame.revision;
+        let known = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
+        let rest = frame.events.iter().map(Change::of).collect::<Result<Vec<_>, _>>()?;
+        rest.iter().all(|change| known.contains(change)).then_some(()).ok_or_else(|| {
+            format!("it has {rest:?} at the compacted revision {revision}, and another member {known:?}")
+        })
+    }
+
+    /// Checks the revisions and the version of a new pair. They follow from the pair before it.
+    fn check_numbers(&self, pair: &KeyValue, revision: i64) -> Result<(), String> {
+        let former = self.at(&pair.key, revision - 1);
+        let (created, version) = former.map_or((revision, 1), |former| (former.create_revision, former.version + 1));
+        let is_right = (pair.create_revision, pair.mod_revision, pair.version) == (created, revision, version);
+        is_right.then_some(()).ok_or_else(|| {
+            format!("{pair:?} was written at revision {revision}, but must have version {version}, and revision {created} as its first")
+        })
+    }
+
+    /// Returns a key's pair as it was at a revision.
+    pub fn at(&self, key: &Bytes, revision: i64) -> Option<&KeyValue> {
+        let versions = self.keys.get(key)?;
+        let count = versions.partition_point(|(at, _)| *at <= revision);
+        versions[..count].last()?.1.as_ref()
+    }
+
+    /// Checks that a client was right to be told that it has changed some keys at a revision, and nothing else. `value` is `None` for a
+    /// deletion.
+    pub fn check_written(&self, keys: &[Bytes], value: Option<&Bytes>, revision: i64) -> Result<(), String> {
+        let changes = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
+        let has_value = |change: &Change| change.pair.as_ref().map(|pair| &pair.value) == value;
+        let is_right = changes.iter().all(has_value) && changes.iter().map(|change| &change.key).eq(keys);
+        is_right.then_some(()).ok_or_else(|| {
+            format!("the answer says that revision {revision} changed {keys:?} to {value:?}, but it is {changes:?}")
+        })
+    }
+
+    /// Checks that a client has read what some keys had at a revision. So it sees a transaction completely or not at all.
+    pub fn check_found(&self, keys: &[Bytes], found: &[KeyValue], revision: i64) -> Result<(), String> {
+        let expected = keys.iter().filter_map(|key| self.at(key, revision));
+        found.iter().eq(expected.clone()).then_some(()).ok_or_else(|| {
+            let expected: Vec<&KeyValue> = expected.collect();
+            format!("the answer says that {keys:?} were {found:?} at revision {revision}, but they were {expected:?}")
+        })
+    }
+
+    /// Checks that these are all pairs that existed at a revision, in key order.
+    pub fn check_all(&self, revision: i64, pairs: &[KeyValue]) -> Result<(), String> {
+        let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
+        self.check_found(&keys, pairs, revision)
+    }
+
+    /// Checks that an answer isn't older than those from before its request, whose highest revision was `before`. A change has a new
+    /// revision.
+    pub fn check_order(&self, before: i64, revision: i64, has_changed: bool) -> Result<(), String> {
+        let least = before + i64::from(has_changed);
+        (revision >= least).then_some(()).ok_or_else(|| {
+            format!("the answer has revision {revision}, but there was one with revision {before} before the request")
+        })
+    }
+
+    /// Records the revision of an answer.
+    pub fn note_answer(&mut self, revision: i64) {
+        self.answered = self.answered.max(revision);
+    }
+
+    /// Records that a client was told that its request had no effect.
+    pub fn note_refused(&mut self, value: &Bytes) -> Result<(), String> {
+        if let Some(revision) = self.values.get(value) {
+            return Err(format!(
+                "the client was told that {value:?} wasn't written, but it was, at revision {revision}"
+            ));
+        }
+        self.refused.insert(value.clone());
+        Ok(())
+    }
+
+    /// Returns the first revision from `from` on that has changes in a range, with these changes.
+    pub fn next_in(&self, range: &Range, from: i64) -> Option<(i64, Vec<&Change>)> {
+        self.revisions.range(from..).find_map(|(revision, changes)| {
+            let changes: Vec<&Change> = changes.iter().filter(|change| range.contains(&change.key)).collect();
+            (!changes.is_empty()).then_some((*revision, changes))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bytes(text: &str) -> Bytes {
+        Bytes::copy_from_slice(text.as_bytes())
+    }
+
+    /// Returns the first version of a pair.
+    fn pair(value: &str, revision: i64) -> KeyValue {
+        let (create_revision, mod_revision) = (revision, revision);
+        KeyValue { key: bytes("k"), value: bytes(value), create_revision, mod_revision, version: 1, lease: 0 }
+    }
+
+    /// Returns a frame that puts a pair, or deletes the key.
+    fn frame(revision: i64, pair: Option<&KeyValue>) -> Frame {
+        let (kind, kv) = match pair {
+            Some(pair) => (Kind::Put, pair.encode_to_vec().into()),
+            None => (Kind::Delete, Bytes::new()),
+        };
+        Frame { revision, events: Box::new([Event { kind, key: bytes("k"), kv, create: false, prev: None }]) }
+    }
+
+    fn ledger() -> Ledger {
+        let mut ledger = Ledger::default();
+        for (revision, value) in [(2, Some("a")), (3, None), (4, Some("b")), (5, None)] {
+            let pair = value.map(|value| pair(value, revision));
+            ledger.record(&frame(revision, pair.as_ref())).unwrap();
+        }
+        ledger
+    }
+
+    #[test]
+    fn members_that_differ_leave_out_or_repeat_a_write_are_caught() {
+        let mut ledger = ledger();
+        ledger.record(&frame(3, None)).unwrap();
+        ledger.note_refused(&bytes("r")).unwrap();
+        for (revision, value, reason) in
+            [(4, "c", "another member"), (7, "c", "after 5"), (6, "a", "again"), (6, "r", "was told")]
+        {
+            let refused = ledger.record(&frame(revision, Some(&pair(value, revision)))).unwrap_err();
+            assert!(refused.contains(reason), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_compacted_revision_may_lack_changes_but_has_no_others() {
+        let ledger = ledger();
+        let (nothing, written) = (Frame { revision: 2, events: Box::new([]) }, pair("a", 2));
+        assert!(ledger.check_rest(&nothing).is_ok() && ledger.check_rest(&frame(2, Some(&written))).is_ok());
+        assert!(ledger.check_rest(&frame(2, None)).is_err() && ledger.check_rest(&frame(6, None)).is_err());
+    }
+
+    #[test]
+    fn wrong_revisions_and_versions_are_caught() {
+        let right = pair("c", 6);
+        for wrong in [
+            KeyValue { create_revision: 4, ..right.clone() },
+            KeyValue { mod_revision: 5, ..right.clone() },
+            KeyValue { version: 2, ..right.clone() },
+        ] {
+            assert!(ledger().record(&frame(6, Some(&wrong))).is_err(), "{wrong:?}");
+        }
+        let (mut ledger, next) =
+            (ledger(), KeyValue { value: bytes("d"), mod_revision: 7, version: 2, ..right.clone() });
+        ledger.record(&frame(6, Some(&right))).unwrap();
+        ledger.record(&frame(7, Some(&next))).unwrap();
+    }
+
+    #[test]
+    fn wrong_answers_are_caught() {
+        let mut ledger = ledger();
+        let (keys, other, first, second) = ([bytes("k")], [bytes("k"), bytes("l")], pair("a", 2), pair("b", 4));
+        for (found, revision, is_right) in [
+            (None, 1, true),
+            (Some(&first), 2, true),
+            (None, 3, true),
+            (Some(&second), 4, true),
+            (Some(&first), 3, false),
+            (None, 4, false),
+        ] {
+            let found: Vec<KeyValue> = found.into_iter().cloned().collect();
+            assert_eq!(ledger.check_found(&keys, &found, revision).is_ok(), is_right, "{found:?} at {revision}");
+            assert_eq!(ledger.check_all(revision, &found).is_ok(), is_right, "{found:?} at {revision}");
+        }
+        let (a, b) = (bytes("a"), bytes("b"));
+        assert!(ledger.check_written(&keys, Some(&b), 4).is_ok() && ledger.check_written(&keys, None, 3).is_ok());
+        assert!(ledger.check_written(&keys, Some(&b), 6).is_err(), "a lost write");
+        assert!(ledger.check_written(&keys, Some(&a), 4).is_err(), "another client's revision");
+        assert!(ledger.check_written(&other, Some(&b), 4).is_err(), "half of a transaction");
+        assert!(ledger.note_refused(&a).is_err(), "a write that was denied");
+        ledger.note_answer(4);
+        assert!(ledger.check_order(ledger.answered(), 4, false).is_ok());
+        assert!(ledger.check_order(ledger.answered(), 4, true).is_err() && ledger.check_order(4, 3, false).is_err());
+    }
+
+    #[test]
+    fn a_watcher_of_a_range_waits_for_the_next_change_in_it() {
+        let ledger = ledger();
+        let next = |key: &str, from| ledger.next_in(&Range::Key(bytes(key)), from).map(|(revision, _)| revision);
+        assert_eq!((next("k", 1), next("k", 3), next("k", 6), next("other", 1)), (Some(2), Some(3), None, None));
+    }
+}

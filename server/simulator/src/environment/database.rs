@@ -1,0 +1,408 @@
+//! Stands for RocksDB. It keeps a store's rows in memory, and writes them to the simulated disk only when they are flushed.
+//!
+//! Its files are like RocksDB's: changes go to tables, which are never changed afterwards, and the file `CURRENT` lists the tables that
+//! count. So snapshots consist of several files, and a power loss can take any of them that wasn't synced.
+
+use std::collections::BTreeMap;
+use std::collections::hash_map::DefaultHasher;
+use std::hash::{Hash, Hasher};
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_machine::disk::{Disk, MemoryDisk};
+use quorate_store::backend::{Backend, Batch, Engine, Family, Memory, View, Visit};
+use quorate_store::kv::row::RowKey;
+use quorate_store::{Damage, Error, Options};
+
+use crate::environment::kernel;
+
+const CURRENT: &str = "CURRENT";
+pub const TABLE: &str = ".sst";
+/// Maximum number of tables. The next flush writes all rows to a single one.
+const TABLES: usize = 8;
+
+/// The databases on a disk, for one process. Clones share them.
+#[derive(Clone)]
+pub struct Databases {
+    disk: MemoryDisk,
+    /// Rows of the database that was opened last. `None` before that.
+    newest: Arc<Mutex<Option<Memory>>>,
+    /// Whether the next copy of a database fails.
+    fails_to_copy: Arc<AtomicBool>,
+}
+
+impl Databases {
+    pub fn new(disk: MemoryDisk) -> Self {
+        Self { disk, newest: Arc::default(), fails_to_copy: Arc::default() }
+    }
+
+    /// Decides whether the next copy of a database fails. Unlike a fault of the disk, this leaves the log and the database intact.
+    pub fn fail_next_copy(&self, fails: bool) {
+        self.fails_to_copy.store(fails, Ordering::Relaxed);
+    }
+
+    /// Makes a key's row unreadable in the database that is in use. `number` chooses the row.
+    pub fn break_row(&self, number: usize) {
+        if let Some(rows) = &*self.newest.lock() {
+            rows.break_row(number);
+        }
+    }
+}
+
+impl fmt::Debug for Databases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Databases")
+    }
+}
+
+impl Engine for Databases {
+    fn disk(&self) -> Arc<dyn Disk> {
+        Arc::new(self.disk.clone())
+    }
+
+    fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error> {
+        let database = Database::read(self, folder, options.damage.clone(), true)?;
+        database.remove_leftovers().map_err(failed(folder))?;
+        *self.newest.lock() = Some(database.rows.clone());
+        Ok(Arc::new(database))
+    }
+
+    fn open_for_reading(&self, folder: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
+        // These rows may come from another member, so their damage isn't recorded as that of this store.
+        Ok(Arc::new(Database::read(self, folder, Damage::default(), false)?))
+    }
+}
+
+struct Database {
+    rows: Memory,
+    disk: MemoryDisk,
+    folder: PathBuf,
+    /// A number that no other open database has.
+    source: u64,
+    files: Mutex<Files>,
+    /// Whether a flush has failed. Then the database takes no more writes, as RocksDB does.
+    has_failed: AtomicBool,
+    is_unwanted: AtomicBool,
+    fails_to_copy: Arc<AtomicBool>,
+}
+
+struct Files {
+    /// The tables that count, oldest first.
+    tables: Vec<String>,
+    /// Number of the newest table.
+    newest: u64,
+    /// Changes since the last flush.
+    unflushed: BTreeMap<(Family, Bytes), Option<Bytes>>,
+}
+
+/// Content of a table.
+#[derive(Clone, PartialEq, Message)]
+struct Table {
+    #[prost(message, repeated, tag = "1")]
+    changes: Vec<Change>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Change {
+    /// Place in [`Family::ALL`].
+    #[prost(uint32, tag = "1")]
+    family: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    key: Bytes,
+    /// `None` if the row was removed.
+    #[prost(message, optional, tag = "3")]
+    row: Option<Row>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Row {
+    #[prost(bytes = "bytes", tag = "1")]
+    value: Bytes,
+}
+
+impl Database {
+    /// Reads the tables that count. Records in `damage` when a row is read later that was damaged meanwhile. If `creates` is set, an empty
+    /// folder is a new database.
+    fn read(databases: &Databases, folder: &Path, damage: Damage, creates: bool) -> Result<Self, Error> {
+        let Databases { disk, fails_to_copy, .. } = databases.clone();
+        let names = disk.list(folder).map_err(failed(folder))?;
+        let has_tables = names.iter().any(|name| name.ends_with(TABLE));
+        let tables: Vec<String> = match disk.read(&folder.join(CURRENT)) {
+            Ok(current) => String::from_utf8_lossy(&current).lines().map(str::to_owned).collect(),
+            Err(_) if creates && !has_tables => {
+                list_tables(&disk, folder, &[]).map_err(failed(folder))?;
+                Vec::new()
+            }
+            Err(_) => return Err(Error::Damaged(format!("{} has no file {CURRENT}", folder.display()))),
+        };
+        let rows = Memory::recording(damage);
+        for table in &tables {
+            let changes = Table::load(&disk, &folder.join(table))?.changes;
+            let others = changes.into_iter().map(Change::into_parts).collect::<Option<Vec<_>>>();
+            let others = others.ok_or_else(|| Error::Damaged(format!("the table {table} has an unknown family")))?;
+            rows.write(Batch { others, ..Batch::default() })?;
+        }
+        let numbers = names.iter().filter_map(|name| name.strip_suffix(TABLE)?.parse::<u64>().ok());
+        let files = Files { tables, newest: numbers.max().unwrap_or(0), unflushed: BTreeMap::new() };
+        Ok(Self {
+            rows,
+            disk,
+            folder: folder.to_owned(),
+            source: kernel::random(),
+            files: Mutex::new(files),
+            has_failed: AtomicBool::new(false),
+            is_unwanted: AtomicBool::new(false),
+            fails_to_copy,
+        })
+    }
+
+    /// Removes tables that an interrupted flush has left.
+    fn remove_leftovers(&self) -> io::Result<()> {
+        let files = self.files.lock();
+        let is_left = |name: &String| name.ends_with(TABLE) && !files.tables.contains(name);
+        let names = self.disk.list(&self.folder)?;
+        names.iter().filter(|name| is_left(name)).try_for_each(|name| self.disk.remove_file(&self.folder.join(name)))
+    }
+
+    /// Writes all changes since the last flush to a new table. If `is_whole` is set, the table gets all rows and replaces the others.
+    fn write_table(&self, files: &mut Files, is_whole: bool) -> io::Result<()> {
+        let changes = if is_whole { self.all_rows()? } else { files.unflushed.iter().map(Change::of).collect() };
+        files.newest += 1;
+        let name = format!("{:06}{TABLE}", files.newest);
+        Table { changes }.save(&self.disk, &self.folder.join(&name))?;
+        let mut tables = if is_whole { Vec::new() } else { files.tables.clone() };
+        tables.push(name);
+        list_tables(&self.disk, &self.folder, &tables)?;
+        let former = std::mem::replace(&mut files.tables, tables);
+        files.unflushed.clear();
+        let mut replaced = former.iter().filter(|_| is_whole);
+        replaced.try_for_each(|name| self.disk.remove_file(&self.folder.join(name)))
+    }
+
+    fn all_rows(&self) -> io::Result<Vec<Change>> {
+        let mut rows = Vec::new();
+        for family in Family::ALL {
+            let mut add = |key: &[u8], value: &[u8]| {
+                let [key, value] = [key, value].map(Bytes::copy_from_slice);
+                rows.push(Change::of((&(family, key), &Some(value))));
+                ControlFlow::<()>::Continue(())
+            };
+            View::scan(&self.rows, family, &[], None, &mut add).map_err(io::Error::other)?;
+        }
+        Ok(rows)
+    }
+
+    fn flush_with(&self, is_whole: bool) -> Result<(), Error> {
+        let mut files = self.files.lock();
+        if files.unflushed.is_empty() && !is_whole {
+            return Ok(());
+        }
+        let is_whole = is_whole || files.tables.len() == TABLES;
+        self.write_table(&mut files, is_whole).map_err(|error| {
+            self.has_failed.store(true, Ordering::Relaxed);
+            failed(&self.folder)(error)
+        })
+    }
+}
+
+/// Makes `tables` those that count. After a power loss, it was done or not.
+fn list_tables(disk: &MemoryDisk, folder: &Path, tables: &[String]) -> io::Result<()> {
+    let new = folder.join("CURRENT.new");
+    disk.write(&new, tables.join("\n").as_bytes())?.sync_all()?;
+    disk.rename(&new, &folder.join(CURRENT))?;
+    disk.sync_dir(folder)
+}
+
+impl Table {
+    /// Writes and syncs the table, with its checksum.
+    fn save(&self, disk: &MemoryDisk, path: &Path) -> io::Result<()> {
+        let content = self.encode_to_vec();
+        disk.write(path, &[&checksum(&content)[..], &content].concat())?.sync_all()
+    }
+
+    fn load(disk: &MemoryDisk, path: &Path) -> Result<Self, Error> {
+        let damaged = |reason: &str| Error::Damaged(format!("{} {reason}", path.display()));
+        let file = disk.read(path).map_err(|_| damaged("is missing"))?;
+        match file.split_first_chunk::<8>() {
+            Some((sum, content)) if *sum == checksum(content) => {
+                Self::decode(content).map_err(|_| damaged("can't be decoded"))
+            }
+            _ => Err(damaged("has a wrong checksum")),
+        }
+    }
+}
+
+fn checksum(content: &[u8]) -> [u8; 8] {
+    let mut hasher = DefaultHasher::new();
+    content.hash(&mut hasher);
+    hasher.finish().to_le_bytes()
+}
+
+impl Change {
+    fn of(((family, key), value): (&(Family, Bytes), &Option<Bytes>)) -> Self {
+        Self { family: *family as u32, key: key.clone(), row: value.clone().map(|value| Row { value }) }
+    }
+
+    fn into_parts(self) -> Option<(Family, Bytes, Option<Bytes>)> {
+        let family = Family::ALL.get(self.family as usize)?;
+        Some((*family, self.key, self.row.map(|row| row.value)))
+    }
+}
+
+fn failed(folder: &Path) -> impl FnOnce(io::Error) -> Error {
+    let path = folder.to_owned();
+    move |source| Error::File { path, source }
+}
+
+impl View for Database {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        View::get(&self.rows, family, key)
+    }
+
+    fn rows(&self, keys: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
+        View::rows(&self.rows, keys)
+    }
+
+    fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
+        View::scan(&self.rows, family, from, to, each)
+    }
+}
+
+impl Backend for Database {
+    fn snapshot(&self) -> Box<dyn View + '_> {
+        self.rows.snapshot()
+    }
+
+    fn make_room(&self) -> Result<(), Error> {
+        match self.has_failed.load(Ordering::Relaxed) {
+            true => Err(failed(&self.folder)(io::Error::other("an earlier flush has failed"))),
+            false => Ok(()),
+        }
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), Error> {
+        let key = |row: &RowKey| (Family::Key, Bytes::copy_from_slice(row.as_bytes()));
+        let mut files = self.files.lock();
+        let Files { unflushed, .. } = &mut *files;
+        unflushed.extend(batch.rows.iter().map(|(row, value)| (key(row), Some(value.clone()))));
+        unflushed.extend(batch.removed.iter().map(|row| (key(row), None)));
+        unflushed.extend(batch.others.iter().map(|(family, key, value)| ((*family, key.clone()), value.clone())));
+        self.rows.write(batch)
+    }
+
+    fn flush(&self) -> Result<(), Error> {
+        self.flush_with(false)
+    }
+
+    fn compact(&self) -> Result<(), Error> {
+        self.flush_with(true)
+    }
+
+    fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
+        self.flush()?;
+        if self.fails_to_copy.swap(false, Ordering::Relaxed) {
+            return Err(failed(folder)(io::Error::other("too many open files")));
+        }
+        let files = self.files.lock();
+        let link = |table: &String| self.disk.link(&self.folder.join(table), &folder.join(table));
+        let made = self.disk.create_dir(folder).and_then(|()| files.tables.iter().try_for_each(link));
+        made.and_then(|()| list_tables(&self.disk, folder, &files.tables)).map_err(failed(folder))?;
+        Ok(self.source)
+    }
+
+    fn discard(&self) {
+        self.is_unwanted.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        if self.is_unwanted.load(Ordering::Relaxed) {
+            // The next start removes what this leaves.
+            let _ = self.disk.remove_dir_all(&self.folder);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_format::position::Position;
+    use quorate_store::apply::{Entry, Payload};
+    use quorate_store::{Store, Writer};
+
+    use super::*;
+    use crate::random::Random;
+
+    const COPY: &str = "/member/copy";
+    const OLD: Position = Position { term: 1, index: 3 };
+    const NEW: Position = Position { term: 1, index: 9 };
+
+    fn new_disk() -> MemoryDisk {
+        let disk = MemoryDisk::default();
+        disk.create_dir(Path::new("/member")).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        disk
+    }
+
+    fn open(disk: &MemoryDisk, folder: &str) -> (Store, Writer) {
+        let options = Options { engine: Arc::new(Databases::new(disk.clone())), ..Options::default() };
+        Store::open(Path::new(folder), options).unwrap()
+    }
+
+    fn open_at(disk: &MemoryDisk, folder: &str, position: Position) -> (Store, Writer) {
+        let (store, mut writer) = open(disk, folder);
+        writer.apply(vec![Entry { position, payload: Payload::Blank }]).unwrap();
+        store.flush().unwrap();
+        (store, writer)
+    }
+
+    #[test]
+    fn a_power_loss_while_a_snapshot_is_installed_leaves_the_old_rows_or_the_new_ones() {
+        let mut installed = 0;
+        for operations in 0..30 {
+            let disk = new_disk();
+            let (store, mut writer) = open_at(&disk, "/member/store", OLD);
+            open_at(&disk, "/member/leader", NEW).0.checkpoint(Path::new(COPY)).unwrap();
+            let prepared = store.prepare(Path::new(COPY)).unwrap();
+            disk.end_after(Some(operations));
+            let is_installed = writer.replace_with(prepared).is_ok();
+            drop((store, writer));
+            let mut random = Random::new(operations);
+            let found = open(&disk.crash(|| random.chance(50)), "/member/store").0.applied();
+            assert!(found == NEW || found == OLD && !is_installed, "{operations} {found}");
+            installed += u64::from(is_installed);
+        }
+        assert!((1..30).contains(&installed), "{installed}");
+    }
+
+    #[test]
+    fn a_power_loss_while_rows_are_flushed_loses_no_earlier_flush() {
+        for operations in 0..200 {
+            let disk = new_disk();
+            let (store, mut writer) = open(&disk, "/member/store");
+            disk.end_after(Some(operations));
+            let mut flushed = 0;
+            // Begins to replace the tables by a single one.
+            for index in 1..=2 * TABLES as u64 {
+                let entry = Entry { position: Position::new(1, index), payload: Payload::Blank };
+                if writer.apply(vec![entry]).is_err() || store.flush().is_err() {
+                    break;
+                }
+                flushed = index;
+            }
+            let mut random = Random::new(operations);
+            let found = open(&disk.crash(|| random.chance(50)), "/member/store").0.applied().index;
+            assert!(found == flushed || found == flushed + 1, "{operations}: {found} instead of {flushed}");
+        }
+    }
+}

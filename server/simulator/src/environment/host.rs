@@ -1,0 +1,111 @@
+//! A simulated machine, as the product's recovery uses it.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::{listener, waiting};
+use quorate_config::{Config, Gate, Url};
+use quorate_member::process_id::ProcessId;
+use quorate_server::recovery;
+use quorate_store::backend::Engine as _;
+use quorate_store::{self as store, watch};
+use quorate_telemetry::traffic::Totals;
+use quorate_wal::{self as wal, Wal};
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+
+use crate::environment::database::Databases;
+use crate::environment::disk::{self, LogWriter};
+use crate::environment::kernel;
+use crate::environment::network::{Interface, Socket, url};
+use crate::member;
+use crate::member::process::Progress;
+
+const PING: Duration = Duration::from_secs(5);
+
+/// What a process gets from its machine.
+pub struct Host {
+    pub config: Config,
+    pub databases: Databases,
+    pub log_writer: LogWriter,
+    pub interface: Interface,
+    /// Connections to the peer port.
+    pub incoming: Mutex<mpsc::Receiver<Socket>>,
+    pub progress: Rc<RefCell<Progress>>,
+}
+
+impl Host {
+    /// Serves each connection to the peer port. Dropping the future closes them.
+    pub async fn accept<T, F: Future<Output = ()> + Send + 'static>(&self, serve: impl Fn(Socket) -> F) -> T {
+        let (mut incoming, mut connections) = (self.incoming.lock().await, JoinSet::new());
+        while let Some(socket) = incoming.recv().await {
+            while connections.try_join_next().is_some() {}
+            connections.spawn(serve(socket));
+        }
+        std::future::pending().await
+    }
+}
+
+pub fn listener_options() -> listener::Options {
+    listener::Options {
+        max_concurrent_streams: 10_000,
+        keepalive_interval: Some(PING),
+        keepalive_timeout: PING,
+        reuse_port: false,
+        drain: Duration::ZERO,
+    }
+}
+
+impl recovery::Host for Host {
+    fn wal_options(&self) -> wal::Options {
+        disk::log_options(self.databases.disk())
+    }
+
+    fn store_options(&self) -> store::Options {
+        // Few events stay in memory, and streams get few at a time, in some processes only one. So watchers often fall behind, and read the
+        // store.
+        let watch = watch::Options {
+            ring_bytes: 4 << 10,
+            max_watchers: 1000,
+            max_watchers_per_stream: 100,
+            history_readers: 2,
+            chunk_bytes: 1 << 10,
+            batch_bytes: 1 << (kernel::random() % 12),
+        };
+        let compaction_hashes = self.config.feature_gates.enabled(Gate::CompactHashCheck);
+        store::Options {
+            engine: Arc::new(self.databases.clone()),
+            watch,
+            compaction_hashes,
+            ..store::Options::default()
+        }
+    }
+
+    fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {
+        let (log, recovered, writer) = Wal::open_by_hand(dir, self.wal_options())?;
+        *self.log_writer.borrow_mut() = Some(writer);
+        Ok((log, recovered))
+    }
+
+    fn successor_of(&self, former_id: u64) -> u64 {
+        self.progress.borrow_mut().gives_up = true;
+        member::successor(former_id)
+    }
+
+    async fn listens_at(&self, peer_url: &Url) -> bool {
+        peer_url.as_str() == url(self.interface.own)
+    }
+
+    async fn answer_during<T>(&self, _: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+        let answer = waiting::answer_peers(process_id);
+        let serve =
+            |socket| listener::serve_connection(socket, listener_options(), answer.clone(), Arc::<Totals>::default());
+        tokio::select! {
+            output = work => output,
+            never = self.accept(serve) => never,
+        }
+    }
+}

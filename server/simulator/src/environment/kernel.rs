@@ -1,0 +1,150 @@
+//! Takes the place of the operating system for the thread that simulates: its clock, its random numbers and its waiting.
+//!
+//! The standard library, tokio and all other crates ask the C library for these. The linker prefers the functions of this file to those of
+//! the C library, also in the standard library's own code. So no code can get a real time or a real random number by mistake. All other
+//! threads still get the answers of the real system.
+//!
+//! Time moves only when [`set_time`] is called. A simulated machine never sleeps: when tokio would wait for its next timer, [`poll_idle`]
+//! returns the time of that timer. Programs see this time as the clocks of their [`hardware`] show it.
+
+use std::cell::Cell;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use libc::{c_int, c_uint, c_void, clockid_t, epoll_event, size_t, ssize_t, timespec};
+
+use crate::Time;
+use crate::environment::hardware;
+use crate::random::mix;
+
+/// Time since the machines were booted when a simulation begins. Some code subtracts durations from the current time.
+const BOOTED: Duration = Duration::from_secs(86_400);
+/// Time of day when a simulation begins, as time since 1970.
+pub const WALL: Duration = Duration::from_secs(1_700_000_000);
+
+thread_local! {
+    /// `None` on threads that don't simulate.
+    static NOW: Cell<Option<Time>> = const { Cell::new(None) };
+    static RANDOM: Cell<u64> = const { Cell::new(0) };
+    /// Set when the current machine has nothing to do: the time of its next timer, if it has one.
+    static IDLE: Cell<Option<Option<Time>>> = const { Cell::new(None) };
+    /// Wakes the caller of [`poll_idle`].
+    static WAITING: Cell<Option<Waker>> = const { Cell::new(None) };
+}
+
+/// Begins to answer this thread's questions from `seed`.
+pub fn simulate(seed: u64) {
+    RANDOM.set(seed);
+    NOW.set(Some(Time::ZERO));
+}
+
+pub fn set_time(now: Time) {
+    NOW.set(Some(now));
+}
+
+pub fn now() -> Time {
+    NOW.get().unwrap_or_default()
+}
+
+/// Returns the next random number of all code that isn't part of the simulator.
+pub fn random() -> u64 {
+    let (state, number) = mix(RANDOM.get());
+    RANDOM.set(state);
+    number
+}
+
+/// Completes when no task of the current machine can continue. Returns the time of its next timer, if it has one.
+pub fn poll_idle(context: &mut Context<'_>) -> Poll<Option<Time>> {
+    match IDLE.take() {
+        Some(next) => Poll::Ready(next),
+        None => {
+            WAITING.set(Some(context.waker().clone()));
+            Poll::Pending
+        }
+    }
+}
+
+/// Reads a clock.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
+    let Some(now) = NOW.get() else {
+        // SAFETY: passes the caller's arguments on to the system call that this function stands for.
+        return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int };
+    };
+    let is_wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
+    let own = hardware::current();
+    let now = own.measure(now) + if is_wall { own.wall } else { BOOTED };
+    // SAFETY: the caller passes a valid place for the result.
+    unsafe { time.write(timespec { tv_sec: now.as_secs() as i64, tv_nsec: i64::from(now.subsec_nanos()) }) };
+    0
+}
+
+/// Fills a buffer with random bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
+    if NOW.get().is_none() {
+        // SAFETY: passes the caller's arguments on to the system call that this function stands for.
+        return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as ssize_t };
+    }
+    for at in 0..length {
+        // SAFETY: the caller passes a buffer of this length.
+        unsafe { buffer.cast::<u8>().add(at).write(random() as u8) };
+    }
+    length as ssize_t
+}
+
+/// Waits for events, such as a wake-up from another machine. tokio calls this when no task can continue.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, most: c_int, timeout_ms: c_int) -> c_int {
+    let Some(now) = NOW.get() else {
+        let no_mask: *const c_void = std::ptr::null();
+        // SAFETY: passes the caller's arguments on to the system call that this function stands for. It reads no signal mask.
+        return unsafe {
+            libc::syscall(libc::SYS_epoll_pwait, queue, events, most, timeout_ms, no_mask, 0_usize) as c_int
+        };
+    };
+    // A simulated machine has no files for which it could wait. tokio calls this with a timeout only when no task can continue.
+    if timeout_ms != 0 {
+        // A negative timeout means that there is no timer.
+        let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
+        IDLE.set(Some(timeout.map(|timeout| now + hardware::current().wait(timeout))));
+        if let Some(waiting) = WAITING.take() {
+            waiting.wake();
+        }
+    }
+    0
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::thread;
+    use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+    use super::*;
+
+    /// Returns what code of other crates sees in a simulation.
+    fn sights(seed: u64) -> (Duration, Duration, Vec<u32>, u64) {
+        let simulated = thread::spawn(move || {
+            simulate(seed);
+            let begun = Instant::now();
+            set_time(Duration::from_secs(7));
+            let order = (0..20).map(|number| (number, ())).collect::<HashMap<u32, ()>>().into_keys().collect();
+            (begun.elapsed(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap(), order, rand::random())
+        });
+        simulated.join().unwrap()
+    }
+
+    #[test]
+    fn a_simulated_thread_sees_only_values_that_follow_from_its_seed() {
+        let (passed, wall, order, number) = sights(1);
+        assert_eq!((passed, wall), (Duration::from_secs(7), WALL + Duration::from_secs(7)));
+        assert_eq!(sights(1), (passed, wall, order.clone(), number));
+        let other = sights(2);
+        assert!(other.2 != order && other.3 != number);
+        assert!(
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap() > 2 * BOOTED + WALL,
+            "this thread sees the real time"
+        );
+    }
+}

@@ -1,0 +1,246 @@
+//! The network between the simulated machines.
+//!
+//! Connections behave like those of TCP: bytes arrive completely and in order, or the connection ends. So if a packet is lost, it arrives
+//! later, and so does everything after it on the same connection, while other connections overtake it. While a link is cut or the receiver
+//! has no power, everything on it waits. A process that has ended refuses connections, and a machine without power doesn't answer at all.
+//! Behind a closed link, only one side can open connections.
+//!
+//! No single message is repeated. But a connection may break after a request has arrived and before its answer has. A caller that tries again
+//! then sends the same request twice.
+
+mod socket;
+mod state;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_tls::net::dial;
+pub use socket::Socket;
+use state::{Answer, Freight, Landed, State};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::random::Random;
+use crate::{Id, Time};
+
+/// Maximum number of connections that wait to be accepted by a process.
+const BACKLOG: usize = 1024;
+
+/// Handle to the network. Clones share it.
+#[derive(Clone)]
+pub struct Network(Arc<Mutex<State>>);
+
+/// State of a link in one direction.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Link {
+    pub is_cut: bool,
+    /// Time that everything needs in addition to the usual one.
+    pub delay: Duration,
+    /// Percentage of packets that get lost, so that the sender has to repeat them.
+    pub lost_percent: u64,
+    /// Percentage of packets that break their connection, as a router does that has forgotten it.
+    pub breaking_percent: u64,
+    /// Whether no connections can be opened in this direction, as through a firewall. Breaks those that were.
+    pub is_closed: bool,
+}
+
+impl Network {
+    pub fn new(random: Random) -> Self {
+        Self(Arc::new(Mutex::new(State::new(random))))
+    }
+
+    /// Gives a machine power. From now on, it refuses connections.
+    pub fn power_on(&self, host: Id) {
+        let mut state = self.0.lock();
+        state.hosts.entry(host).or_default();
+        state.release();
+    }
+
+    /// Takes a machine from the network without a word to the others. Call it before the machine's program is dropped.
+    pub fn power_off(&self, host: Id) {
+        // Drops what waits to be accepted after the lock.
+        let _unaccepted = self.0.lock().hosts.remove(&host);
+    }
+
+    /// Begins to accept connections to a machine.
+    pub fn listen(&self, host: Id) -> mpsc::Receiver<Socket> {
+        let (accepted, incoming) = mpsc::channel(BACKLOG);
+        let _former = self.0.lock().hosts.insert(host, Some(accepted));
+        incoming
+    }
+
+    /// Refuses connections from now on, because the process has ended.
+    pub fn stop_listening(&self, host: Id) {
+        let _former = self.0.lock().hosts.get_mut(&host).and_then(Option::take);
+    }
+
+    /// Returns the number of connections that a machine has open.
+    pub fn connections(&self, host: Id) -> usize {
+        self.0.lock().connections_of(host)
+    }
+
+    pub fn set_link(&self, from: Id, to: Id, link: Link) {
+        self.0.lock().set_link(from, to, link);
+    }
+
+    /// Sets the time that everything needs from one machine to another, in addition to the usual one. No repair changes it.
+    pub fn set_latency(&self, from: Id, to: Id, latency: Duration) {
+        self.0.lock().latencies.insert((from, to), latency);
+    }
+
+    /// Repairs all links.
+    pub fn heal(&self) {
+        self.0.lock().heal();
+    }
+
+    /// Returns the next time when something arrives.
+    pub fn next(&self) -> Option<Time> {
+        self.0.lock().next()
+    }
+
+    /// Delivers everything that arrives by `now`.
+    pub fn deliver(&self, now: Time) {
+        loop {
+            let landed = self.0.lock().land(now);
+            match landed {
+                Landed::Nothing => return,
+                Landed::Woken(wakers) => wakers.into_iter().flatten().for_each(Waker::wake),
+                Landed::Call { from, to, answer } => self.accept(from, to, answer),
+                // If the caller has stopped waiting, this closes the connection.
+                Landed::Answer(answer, accepted) => drop(answer.send(accepted)),
+            }
+        }
+    }
+
+    /// Returns the machines that have to run because of what others did.
+    pub fn take_stirred(&self) -> BTreeSet<Id> {
+        std::mem::take(&mut self.0.lock().stirred)
+    }
+
+    /// Returns a hash of everything that was delivered so far.
+    pub fn digest(&self) -> u64 {
+        self.0.lock().digest()
+    }
+
+    /// Connects two machines. Waits forever if the other one has no power, so the caller has to limit the time.
+    async fn connect(&self, from: Id, to: Id) -> io::Result<Socket> {
+        let (answer, answered) = oneshot::channel();
+        self.0.lock().send(from, to, Freight::Call(answer));
+        match answered.await {
+            Ok(Some(socket)) => Ok(socket),
+            Ok(None) => Err(io::ErrorKind::ConnectionRefused.into()),
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Answers a call that has reached a machine. Without power, there is no answer.
+    fn accept(&self, from: Id, to: Id, answer: Answer) {
+        let mut state = self.0.lock();
+        let Some(listener) = state.hosts.get(&to).cloned() else { return };
+        let Some(listener) = listener else { return state.send(to, from, Freight::Answer(answer, None)) };
+        let number = state.open(from, to);
+        // Sockets lock the state when they are dropped.
+        drop(state);
+        let (near, far) = (Socket::new(self.clone(), number, 0), Socket::new(self.clone(), number, 1));
+        let accepted = listener.try_send(far).is_ok().then_some(near);
+        self.0.lock().send(to, from, Freight::Answer(answer, accepted));
+    }
+}
+
+/// A machine's connection to the network.
+#[derive(Clone)]
+pub struct Interface {
+    pub network: Network,
+    pub own: Id,
+}
+
+impl dial::Network for Interface {
+    fn connect(&self, host: &str, _: u16) -> BoxFuture<'static, io::Result<Box<dyn dial::Io>>> {
+        let (network, own, to) = (self.network.clone(), self.own, host_id(host));
+        Box::pin(async move {
+            let to = to.ok_or_else(|| io::Error::other("no machine has this name"))?;
+            let socket = network.connect(own, to).await?;
+            Ok(Box::new(socket) as Box<dyn dial::Io>)
+        })
+    }
+}
+
+/// Returns the URL at which a machine listens.
+pub fn url(host: Id) -> String {
+    format!("http://member-{host}:2380")
+}
+
+fn host_id(name: &str) -> Option<Id> {
+    name.strip_prefix("member-")?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+    use futures::executor::block_on;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[test]
+    fn a_broken_connection_loses_data_in_flight_and_ends_on_both_sides() {
+        let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
+        network.power_on(1);
+        let mut incoming = network.listen(2);
+        block_on(async {
+            let mut connecting = pin!(network.connect(1, 2));
+            assert!((&mut connecting).now_or_never().is_none());
+            network.deliver(later);
+            let (mut near, mut far) = (connecting.await.unwrap(), incoming.recv().await.unwrap());
+            near.write_all(b"first").await.unwrap();
+            network.deliver(later);
+            network.set_link(1, 2, Link { breaking_percent: 100, ..Link::default() });
+            near.write_all(b"second").await.unwrap();
+            network.deliver(later);
+            let mut heard = Vec::new();
+            far.read_to_end(&mut heard).await.unwrap();
+            assert_eq!(heard, b"first");
+            assert!(near.write_all(b"third").await.is_err());
+        });
+    }
+
+    #[test]
+    fn a_call_that_was_given_up_behind_a_cut_never_arrives() {
+        let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
+        let mut incoming = network.listen(2);
+        network.set_link(1, 2, Link { is_cut: true, ..Link::default() });
+        assert!(network.connect(1, 2).now_or_never().is_none());
+        network.deliver(later);
+        network.heal();
+        network.deliver(later);
+        assert!(incoming.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_closed_link_carries_only_connections_from_the_other_side() {
+        let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
+        let mut incoming = [1, 2].map(|host| network.listen(host));
+        network.set_link(1, 2, Link { is_closed: true, ..Link::default() });
+        let mut refused = pin!(network.connect(1, 2));
+        let mut connecting = pin!(network.connect(2, 1));
+        assert!((&mut refused).now_or_never().is_none() && (&mut connecting).now_or_never().is_none());
+        network.deliver(later);
+        network.deliver(later);
+        let mut near = block_on(connecting).unwrap();
+        assert!((&mut refused).now_or_never().is_none() && incoming[1].try_recv().is_err());
+        network.set_link(2, 1, Link { is_closed: true, ..Link::default() });
+        network.deliver(later);
+        assert!(block_on(near.write_all(b"late")).is_err());
+        // The caller has tried again and again.
+        network.heal();
+        network.deliver(later);
+        network.deliver(later);
+        assert!(block_on(refused).is_ok());
+    }
+}

@@ -1,0 +1,124 @@
+//! A disk that returns to an older state, because an administrator has restored a copy of its machine, or because it has lost synced
+//! writes.
+//!
+//! The member has lost entries that it acknowledged. The leader remembers them, so the member must notice that and let the others replace
+//! it. This happens in the last calm, because the members promise it only while the same leader continues. Sometimes only the log
+//! returns. If the store has flushed newer entries, the member must notice the loss without help.
+//!
+//! In half of all cases, all members lose power at the same time, some of them lag, and the disk may be the leader's. Then the member needn't
+//! notice anything, but no entry may be lost for the cluster.
+
+use crate::Id;
+use crate::agenda::Event;
+use crate::member::process::Parts;
+use crate::member::{Death, Member, machine_of};
+use crate::random::Random;
+use crate::trace::Actor;
+use crate::world::{RELAPSE, World};
+
+pub struct Relapse {
+    random: Random,
+    copied: Option<Copied>,
+    has_happened: bool,
+}
+
+/// The copy of a disk.
+#[derive(Clone, Copy)]
+struct Copied {
+    /// Number of the machine.
+    host: Id,
+    member: Id,
+    /// Index of the last entry that the member had applied by then.
+    applied: u64,
+    /// Index of the last entry in its log by then.
+    logged: u64,
+    /// Whether all machines lose power when the disk returns to this copy.
+    is_for_blackout: bool,
+}
+
+impl Relapse {
+    pub fn new(random: Random) -> Self {
+        Self { random, copied: None, has_happened: false }
+    }
+
+    /// Returns whether a machine's disk has returned to its copy.
+    pub fn is_of(&self, host: Id) -> bool {
+        self.has_happened && self.copied.is_some_and(|copied| copied.host == host)
+    }
+}
+
+impl World {
+    /// Copies a disk in most simulations.
+    pub fn copy_disk(&mut self) {
+        // If another member has lost its data too, there may be no quorum without this one.
+        let whole = self.most_advanced().filter(|_| self.is_whole());
+        let Some(status) = whole.map(|parts| parts.raft.status()) else { return };
+        let is_for_blackout = self.relapse.random.chance(50);
+        let ids = status.members.iter().map(|member| member.id);
+        let ids: Vec<Id> = ids.filter(|id| is_for_blackout || *id != status.leader).collect();
+        let chosen = self.relapse.random.pick(&ids).filter(|_| self.relapse.random.chance(70));
+        let Some((id, member)) = chosen.and_then(|id| Some((id, self.members.get_mut(&machine_of(id))?))) else {
+            return;
+        };
+        let Some(parts) = member.parts() else { return };
+        member.disk.copy();
+        let host = machine_of(id);
+        let (applied, logged) = (parts.store.applied().index, parts.log.last().index);
+        self.relapse.copied = Some(Copied { host, member: id, applied, logged, is_for_blackout });
+        self.trace.log(self.now, Actor::Fate, format_args!("the disk of member {host} is copied"));
+        self.agenda.add(self.now + RELAPSE, Event::Relapse);
+        if is_for_blackout {
+            self.let_some_lag([host, machine_of(status.leader)]);
+        }
+    }
+
+    /// Stops as many voters as the cluster can spare, except two machines.
+    fn let_some_lag(&mut self, without: [Id; 2]) {
+        let others = self.voters().machines().into_iter().filter(|id| !without.contains(id));
+        for id in others.take(self.spare_voters() as usize).collect::<Vec<Id>>() {
+            self.log_fault(format_args!("member {id} stops until a disk returns to its copy"));
+            self.end_process(id, Death::Killed);
+        }
+    }
+
+    /// Lets the disk return to its copy, if the member has applied entries since then. Starts all members that don't run.
+    pub fn relapse(&mut self) -> Result<(), String> {
+        let Some(Copied { host, member: id, applied, logged, is_for_blackout }) = self.relapse.copied else {
+            return Ok(());
+        };
+        let parts = self.members.get(&host).and_then(Member::parts);
+        let has_progressed = parts.as_ref().is_some_and(|parts| parts.store.applied().index > applied);
+        let has_proof = parts.is_some_and(|parts| has_flushed_after(&parts, logged));
+        if has_progressed {
+            let keeps_store = has_proof && !is_for_blackout && self.relapse.random.chance(50);
+            let part = if keeps_store { "log" } else { "disk" };
+            self.log_fault(format_args!("the {part} of member {host} returns to its copy"));
+            self.relapse.has_happened = true;
+            self.fate.count(if is_for_blackout { "relapsed disks in blackouts" } else { "relapsed disks" });
+            let ended = if is_for_blackout { self.used_machines() } else { vec![host] };
+            ended.into_iter().for_each(|id| self.end_process(id, Death::PowerLoss));
+            match self.members.get_mut(&host) {
+                Some(member) if keeps_store => member.disk.restore_log().map_err(|error| error.to_string())?,
+                Some(member) => {
+                    member.disk.restore_copy();
+                    self.checks.excuse_loss(id);
+                }
+                None => {}
+            }
+        }
+        self.used_machines().into_iter().try_for_each(|id| self.restart(id))
+    }
+
+    /// Checks that the member has noticed what it lacks.
+    pub fn check_relapse(&self) -> Result<(), String> {
+        let copied = self.relapse.copied.filter(|copied| self.relapse.has_happened && !copied.is_for_blackout);
+        let Some(Copied { host, member, .. }) = copied else { return Ok(()) };
+        let is_same = self.members.get(&host).is_some_and(|machine| machine.id == member);
+        if is_same { Err(format!("member {host} has not noticed that its disk has lost entries")) } else { Ok(()) }
+    }
+}
+
+/// Returns whether the store has applied and flushed entries after `index` by itself. The log deletes only flushed entries.
+fn has_flushed_after(Parts { log, store, .. }: &Parts, index: u64) -> bool {
+    log.purged().index > index && store.installed().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))
+}

@@ -1,0 +1,334 @@
+//! Storms whose faults follow a plan. Each one leads to a state that random faults hardly ever reach.
+
+use std::time::Duration;
+
+use quorate_consensus::Change;
+
+use crate::Id;
+use crate::agenda::Event;
+use crate::environment::disk::Lost;
+use crate::environment::network::url;
+use crate::faults::fate::{MS, SECOND};
+use crate::member::Death;
+use crate::world::World;
+
+static PLANS: [Plan; 7] = [
+    Plan {
+        name: "former leaders that wake up",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), pause_leader),
+            (Cue::Election, write_at_leader),
+            (Cue::Within(Duration::from_millis(100)), ask_former_leader),
+        ],
+    },
+    Plan {
+        name: "leaders that commit nothing",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), write_at_isolated_leader),
+            (Cue::Within(Duration::from_millis(100)), restart_all),
+            (Cue::Election, read_beside_slow_followers),
+            (Cue::Within(Duration::from_millis(100)), restart_followers_without_leader),
+            (Cue::Election, write_at_leader),
+        ],
+    },
+    // Figure 8 of the Raft paper.
+    Plan {
+        name: "discarded entries that return",
+        voters: 5,
+        steps: &[
+            (Cue::Within(MS), write_in_minority),
+            (Cue::Election, connect_leaders_only),
+            (Cue::Within(SECOND), connect_witness),
+            (Cue::Election, write_at_leader),
+        ],
+    },
+    Plan {
+        name: "failed copies for snapshots",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), leave_witness_behind),
+            (Cue::Within(FALLING_BEHIND), restart_witness_and_fail_copy),
+            (Cue::Within(SECOND), depend_on_witness),
+        ],
+    },
+    Plan {
+        name: "transfers to members that lag",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), leave_witness_behind),
+            (Cue::Within(FALLING_BEHIND), hand_over_to_witness),
+            (Cue::Within(SECOND), depend_on_witness),
+        ],
+    },
+    Plan {
+        name: "stores lost after snapshots",
+        voters: 3,
+        steps: &[
+            (Cue::Within(MS), let_witness_begin_anew),
+            (Cue::Snapshot, write_at_leader),
+            (Cue::Within(Duration::from_millis(100)), take_store_from_witness),
+        ],
+    },
+    Plan {
+        name: "removals before the first entry",
+        voters: 3,
+        steps: &[(Cue::Within(MS), add_isolated_newcomer), (Cue::Within(SECOND), remove_newcomer)],
+    },
+];
+
+/// Time in which the clients write so much that a member needs a snapshot afterwards.
+const FALLING_BEHIND: Duration = Duration::from_secs(4);
+/// Number of writes that an isolated leader appends. The log of its successor stays shorter until the calm's reads are checked.
+const UNCOMMITTED: usize = 40;
+
+struct Plan {
+    /// Name of the fault in reports.
+    name: &'static str,
+    /// Fewest voters with which the plan works.
+    voters: usize,
+    steps: &'static [Step],
+}
+
+type Step = (Cue, fn(&mut World, &Roles) -> Result<(), String>);
+
+/// What a step waits for.
+enum Cue {
+    /// Between half of this time and all of it has passed.
+    Within(Duration),
+    /// A member has become the leader, and the others don't know it yet.
+    Election,
+    /// The witness has installed a snapshot.
+    Snapshot,
+}
+
+/// A plan that is being carried out.
+pub struct Scenario {
+    name: &'static str,
+    /// The steps that are left.
+    steps: &'static [Step],
+    roles: Roles,
+}
+
+/// The machines of a scenario.
+#[derive(Clone)]
+struct Roles {
+    voters: Vec<Id>,
+    /// The leader at the beginning, and one of its followers.
+    former: Id,
+    witness: Id,
+    /// The leader that was elected last.
+    leader: Id,
+    /// A machine that has no member yet.
+    newcomer: Id,
+}
+
+impl Roles {
+    fn except(&self, some: &[Id]) -> Vec<Id> {
+        self.voters.iter().copied().filter(|id| !some.contains(id)).collect()
+    }
+}
+
+impl World {
+    /// Begins a scenario. Returns false if the cluster isn't ready for one.
+    pub fn begin_scenario(&mut self) -> bool {
+        let (voters, running) = (Vec::from_iter(self.voters().machines()), self.running());
+        let Some(leader) = self.known_leader().filter(|leader| voters.contains(leader)) else { return false };
+        if !self.is_whole() || !voters.iter().all(|id| running.contains(id)) {
+            return false;
+        }
+        let plans: Vec<&Plan> = PLANS.iter().filter(|plan| plan.voters <= voters.len()).collect();
+        let followers: Vec<Id> = voters.iter().copied().filter(|id| *id != leader).collect();
+        let random = &mut self.fate.random;
+        let (Some(plan), Some(witness)) = (random.pick(&plans), random.pick(&followers)) else { return false };
+        self.log_fault(format_args!("a scenario begins with leader {leader} and witness {witness}: {}", plan.name));
+        let roles = Roles { voters, former: leader, witness, leader, newcomer: self.administrator.next_id() };
+        self.fate.scenario = Some(Scenario { name: plan.name, steps: plan.steps, roles });
+        self.plan_step();
+        true
+    }
+
+    /// Tells the scenario that the member on this machine has won an election.
+    pub fn note_election(&mut self, leader: Id) {
+        let Some(scenario) = &mut self.fate.scenario else { return };
+        scenario.roles.leader = leader;
+        if let [(Cue::Election, _), ..] = scenario.steps {
+            self.agenda.add(self.now, Event::Step);
+        }
+    }
+
+    /// Returns the machine whose snapshot a scenario waits for.
+    pub fn awaited_snapshot(&self) -> Option<Id> {
+        let scenario = self.fate.scenario.as_ref()?;
+        matches!(scenario.steps, [(Cue::Snapshot, _), ..]).then_some(scenario.roles.witness)
+    }
+
+    /// Tells the scenario that the member on this machine has installed a snapshot.
+    pub fn note_snapshot(&mut self, host: Id) {
+        if self.awaited_snapshot() == Some(host) {
+            self.agenda.add(self.now, Event::Step);
+        }
+    }
+
+    pub fn take_step(&mut self) -> Result<(), String> {
+        let Some(scenario) = &mut self.fate.scenario else { return Ok(()) };
+        let Some(((_, act), rest)) = scenario.steps.split_first() else { return Ok(()) };
+        scenario.steps = rest;
+        let roles = scenario.roles.clone();
+        act(self, &roles)?;
+        self.plan_step();
+        Ok(())
+    }
+
+    /// Plans the next step, or the calm after the last one. Only a scenario that gets so far counts as a fault.
+    fn plan_step(&mut self) {
+        let Some(Scenario { name, steps, .. }) = self.fate.scenario else { return };
+        match steps {
+            [(Cue::Within(time), _), ..] => {
+                self.agenda.add(self.now + self.fate.random.time(*time / 2, *time), Event::Step);
+            }
+            [(Cue::Election | Cue::Snapshot, _), ..] => {}
+            [] => {
+                self.fate.count(name);
+                self.agenda.add(self.now + self.fate.random.time(100 * MS, SECOND), Event::Calm);
+            }
+        }
+    }
+}
+
+fn pause_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.separate(&[roles.former], &roles.except(&[roles.former]));
+    if let Some(member) = world.members.get_mut(&roles.former) {
+        member.pause();
+    }
+    Ok(())
+}
+
+fn write_at_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.put_as_guest(roles.leader);
+    Ok(())
+}
+
+/// The former leader reaches a quorum, but not its successor. Only the followers can tell it that it was replaced.
+fn ask_former_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.connect(roles.former, &roles.except(&[roles.former, roles.leader]));
+    world.resume(roles.former);
+    world.get_as_guest(roles.former);
+    world.renew_leases(roles.former);
+    Ok(())
+}
+
+fn write_at_isolated_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.clients.is_quiet = true;
+    world.separate(&[roles.former], &roles.except(&[roles.former]));
+    (0..UNCOMMITTED).for_each(|_| world.put_as_guest(roles.former));
+    Ok(())
+}
+
+/// The former leader has the longest log, so it mostly wins again.
+fn restart_all(world: &mut World, roles: &Roles) -> Result<(), String> {
+    roles.voters.iter().for_each(|id| world.end_process(*id, Death::Killed));
+    world.connect(roles.former, &roles.except(&[roles.former]));
+    roles.voters.iter().try_for_each(|id| world.restart(*id))
+}
+
+/// The followers confirm the leader, but write nothing yet. So the read waits for the leader's first entry.
+fn read_beside_slow_followers(world: &mut World, roles: &Roles) -> Result<(), String> {
+    for id in roles.except(&[roles.leader]) {
+        if let Some(member) = world.members.get_mut(&id) {
+            member.disk.set_pace(2 * SECOND);
+        }
+    }
+    world.get_as_guest(roles.leader);
+    Ok(())
+}
+
+/// The followers forget the leader's entries, and elect one of themselves.
+fn restart_followers_without_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+    let followers = roles.except(&[roles.leader]);
+    world.separate(&[roles.leader], &followers);
+    followers.into_iter().try_for_each(|id| {
+        world.end_process(id, Death::Killed);
+        world.mend_disk(id);
+        world.restart(id)
+    })
+}
+
+/// The witness forwards a write. Only the leader and the witness get its entry.
+fn write_in_minority(world: &mut World, roles: &Roles) -> Result<(), String> {
+    let minority = [roles.former, roles.witness];
+    world.separate(&minority, &roles.except(&minority));
+    world.put_as_guest(roles.witness);
+    Ok(())
+}
+
+/// The new leader replaces the entry in the log of the former one, and nowhere else.
+fn connect_leaders_only(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.separate(&[roles.leader], &roles.except(&[roles.leader, roles.former]));
+    world.connect(roles.leader, &[roles.former]);
+    Ok(())
+}
+
+/// Without the two leaders, the witness has the longest log. It wins, and commits the entry that the former leader has discarded.
+fn connect_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.separate(&[roles.witness], &[roles.former]);
+    world.connect(roles.witness, &roles.except(&[roles.witness, roles.former, roles.leader]));
+    Ok(())
+}
+
+fn leave_witness_behind(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.clients.is_quiet = false;
+    world.end_process(roles.witness, Death::Killed);
+    Ok(())
+}
+
+fn restart_witness_and_fail_copy(world: &mut World, roles: &Roles) -> Result<(), String> {
+    if let Some(member) = world.members.get(&roles.leader) {
+        member.disk.fail_next_copy();
+    }
+    world.restart(roles.witness)
+}
+
+/// The witness doesn't run, and the other followers can't replace the leader because they end too.
+fn hand_over_to_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    roles.except(&[roles.leader]).into_iter().for_each(|id| world.end_process(id, Death::Killed));
+    world.move_leader(roles.witness);
+    Ok(())
+}
+
+/// The others replace the witness by a member with an empty log. Its disk is so slow that the log shows nothing of its snapshot for a while.
+fn let_witness_begin_anew(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.take_files(roles.witness, Lost::Log)?;
+    if let Some(member) = world.members.get_mut(&roles.witness) {
+        member.disk.set_steady_pace(300 * MS);
+    }
+    world.restart(roles.witness)
+}
+
+/// The witness looks like a new member again. Only the leader knows that it has acknowledged a snapshot.
+fn take_store_from_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    match world.have_their_data(roles.except(&[roles.witness])) {
+        true => world.take_files(roles.witness, Lost::Store),
+        false => Ok(()),
+    }
+}
+
+fn add_isolated_newcomer(world: &mut World, roles: &Roles) -> Result<(), String> {
+    let id = roles.newcomer;
+    world.separate(&[id], &roles.voters);
+    world.ask_for_change(Change::Add { id, peer_urls: vec![url(id)], learner: true });
+    Ok(())
+}
+
+/// No leader calls the newcomer any more, and it knows no member's id. It must find out by itself that it was removed.
+fn remove_newcomer(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.ask_for_change(Change::Remove(roles.newcomer));
+    Ok(())
+}
+
+/// Other followers stay away in the calm, so writes succeed only when the witness has caught up.
+fn depend_on_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
+    world.fate.absent = roles.except(&[roles.leader, roles.witness]);
+    Ok(())
+}

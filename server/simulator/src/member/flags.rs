@@ -1,0 +1,72 @@
+//! The command line of a simulated member.
+
+use std::time::Duration;
+
+use quorate_config::{Command, Config, Sources};
+
+use crate::Id;
+use crate::environment::disk::ROOT;
+use crate::environment::network::url;
+
+/// etcd's defaults.
+pub const HEARTBEAT: Duration = Duration::from_millis(100);
+pub const ELECTION: Duration = Duration::from_secs(1);
+
+/// With the first two, a member that was away for a few seconds needs a snapshot.
+const ALWAYS: [&str; 3] = ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
+/// Jobs that are off by default. They run every few seconds, so that faults meet them.
+const PERIODIC_JOBS: [&str; 4] = [
+    "--auto-compaction-retention=10s",
+    "--corrupt-check-time=7s",
+    "--compact-hash-check-time=5s",
+    "--feature-gates=CompactHashCheck=true",
+];
+
+#[derive(Debug, Clone, Copy)]
+pub struct Flags {
+    pub heartbeat: Duration,
+    pub election: Duration,
+    pub has_periodic_jobs: bool,
+    pub forces_new_cluster: bool,
+    /// The machine whose peer URL the member advertises, if that isn't its own.
+    pub advertised: Option<Id>,
+}
+
+impl Default for Flags {
+    fn default() -> Self {
+        Self {
+            heartbeat: HEARTBEAT,
+            election: ELECTION,
+            has_periodic_jobs: false,
+            forces_new_cluster: false,
+            advertised: None,
+        }
+    }
+}
+
+impl Flags {
+    /// Returns the configuration of a member on a machine.
+    pub fn config(self, host: Id) -> Result<Config, String> {
+        let mut args = vec![
+            format!("--name=member-{host}"),
+            format!("--data-dir={ROOT}"),
+            format!("--initial-advertise-peer-urls={}", url(self.advertised.unwrap_or(host))),
+            format!("--heartbeat-interval={}", self.heartbeat.as_millis()),
+            format!("--election-timeout={}", self.election.as_millis()),
+            format!("--force-new-cluster={}", self.forces_new_cluster),
+        ];
+        let jobs = PERIODIC_JOBS.into_iter().filter(|_| self.has_periodic_jobs);
+        args.extend(ALWAYS.into_iter().chain(jobs).map(str::to_owned));
+        let sources = Sources {
+            args,
+            variables: Vec::new(),
+            read_file: Box::new(|_| Err(std::io::ErrorKind::NotFound.into())),
+            default_host: Box::new(|| None),
+            exists: Box::new(|_| false),
+        };
+        match Command::read(&sources) {
+            Command::Serve { config, .. } => Ok(*config),
+            refused => Err(format!("the server refuses its flags: {refused:?}")),
+        }
+    }
+}

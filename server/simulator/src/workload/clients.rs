@@ -1,0 +1,247 @@
+//! Clients that make one request after the other, and compare the answers with the ledger.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::agenda::Event;
+use crate::checks::ledger::Ledger;
+use crate::random::Random;
+use crate::trace::Actor;
+use crate::workload::operation::{Answer, Failure, KEYS, Operation, Outcome};
+use crate::world::World;
+use crate::{Id, Time};
+
+/// Number of regular clients. Those with higher numbers are guests, which make only one request.
+const CLIENTS: usize = 4;
+/// Percentage of reads.
+const READS: u64 = 37;
+/// Longest pauses between two requests of a client, of which each simulation has one. Requests take most of a simulation's time, so only some
+/// clusters are busy.
+const PAUSES_MS: [u64; 4] = [60, 120, 120, 180];
+
+pub struct Clients {
+    random: Random,
+    clients: Vec<Client>,
+    longest_pause: Duration,
+    /// Answers that have arrived.
+    answers: Arc<Mutex<Vec<Arrived>>>,
+    /// Number of requests with an answer.
+    pub answered: u64,
+    /// Time of the newest request that has changed a key.
+    pub last_change: Option<Time>,
+    /// Whether the clients hardly write for a while, so that nothing hides what depends on the next write.
+    pub is_quiet: bool,
+    /// Whether no more requests are made.
+    pub is_silent: bool,
+}
+
+#[derive(Default)]
+struct Client {
+    /// Number of the last request.
+    last: u64,
+    waiting: Option<Request>,
+}
+
+struct Request {
+    number: u64,
+    member: Id,
+    operation: Operation,
+    /// The highest revision of all answers from before this request.
+    before: i64,
+    begun: Time,
+}
+
+struct Arrived {
+    client: usize,
+    number: u64,
+    result: Result<Answer, Failure>,
+}
+
+impl Clients {
+    pub fn new(mut random: Random) -> Self {
+        let clients = (0..CLIENTS).map(|_| Client::default()).collect();
+        Self {
+            longest_pause: Duration::from_millis(random.pick(&PAUSES_MS).unwrap_or(PAUSES_MS[0])),
+            random,
+            clients,
+            answers: Arc::default(),
+            answered: 0,
+            last_change: None,
+            is_quiet: false,
+            is_silent: false,
+        }
+    }
+
+    pub fn numbers(&self) -> Range<usize> {
+        0..self.clients.len()
+    }
+}
+
+impl World {
+    /// Makes a client's next request, unless no member runs.
+    pub fn request(&mut self, client: usize) {
+        let running = self.running();
+        let Some(id) = self.clients.random.pick(&running) else { return self.continue_soon(client) };
+        let number = self.clients.clients[client].last + 1;
+        let Clients { random, is_quiet, .. } = &mut self.clients;
+        let may_write = !*is_quiet || !self.fate.is_calm() && random.chance(3);
+        let operation = choose(random, &self.checks.ledger, format!("{client}-{number}"), may_write);
+        self.send_request(client, number, id, operation);
+    }
+
+    /// Lets a guest put a value at any running member.
+    pub fn put_anywhere(&mut self) {
+        let running = self.running();
+        if let Some(id) = self.clients.random.pick(&running) {
+            self.put_as_guest(id);
+        }
+    }
+
+    pub fn put_as_guest(&mut self, id: Id) {
+        let value = Bytes::from(format!("{}-1", self.clients.clients.len()));
+        self.request_as_guest(id, Operation::Put { key: KEYS[0].clone(), value });
+    }
+
+    pub fn get_as_guest(&mut self, id: Id) {
+        self.request_as_guest(id, Operation::Get { key: None, is_serializable: false });
+    }
+
+    fn request_as_guest(&mut self, id: Id, operation: Operation) {
+        self.clients.clients.push(Client::default());
+        self.send_request(self.clients.clients.len() - 1, 1, id, operation);
+    }
+
+    fn send_request(&mut self, client: usize, number: u64, id: Id, operation: Operation) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        let Some(parts) = member.parts() else { return };
+        self.trace.log(self.now, Actor::Client(client), format_args!("asks member {id}: {operation}"));
+        let (asked, answers) = (operation.clone(), self.clients.answers.clone());
+        member.spawn(async move {
+            let result = asked.perform(&parts).await;
+            answers.lock().push(Arrived { client, number, result });
+        });
+        let before = self.checks.ledger.answered();
+        let waiting = Some(Request { number, member: id, operation, before, begun: self.now });
+        self.clients.clients[client] = Client { last: number, waiting };
+        // Each client tries several times before the time is up in which writes must succeed again.
+        let longest = Duration::from_secs(if self.fate.is_calm() { 2 } else { 8 });
+        let patience = self.clients.random.time(Duration::from_secs(1), longest);
+        self.agenda.add(self.now + patience, Event::GiveUp(client, number));
+    }
+
+    /// Ends all requests for good.
+    pub fn silence(&mut self) {
+        self.clients.is_silent = true;
+        self.end_requests(|_| true);
+        self.agenda.cancel(|event| matches!(event, Event::Request(_)));
+    }
+
+    /// Lets a client make its next request after a short pause.
+    fn continue_soon(&mut self, client: usize) {
+        if self.clients.is_silent || client >= CLIENTS {
+            return;
+        }
+        let pause = self.clients.random.time(Duration::from_millis(2), self.clients.longest_pause);
+        self.agenda.add(self.now + pause, Event::Request(client));
+    }
+
+    /// Checks the answers that have arrived.
+    pub fn take_answers(&mut self) -> Result<(), String> {
+        let arrived = std::mem::take(&mut *self.clients.answers.lock());
+        for Arrived { client, number, result } in arrived {
+            // A client that has stopped waiting doesn't learn the result.
+            let waiting = self.clients.clients[client].waiting.take_if(|waiting| waiting.number == number);
+            let Some(request) = waiting else { continue };
+            self.check_answer(client, &request, result)
+                .map_err(|reason| format!("client {client} asked for {}: {reason}", request.operation))?;
+            self.continue_soon(client);
+        }
+        Ok(())
+    }
+
+    fn check_answer(
+        &mut self,
+        client: usize,
+        Request { operation, before, begun, .. }: &Request,
+        result: Result<Answer, Failure>,
+    ) -> Result<(), String> {
+        let actor = Actor::Client(client);
+        let ledger = &mut self.checks.ledger;
+        match result {
+            Ok(answer) => {
+                self.trace.log(self.now, actor, format_args!("gets {answer}"));
+                operation.check(&answer, *before, ledger)?;
+                ledger.note_answer(answer.revision);
+                self.clients.answered += 1;
+                if matches!(answer.outcome, Outcome::Changed) {
+                    self.clients.last_change = self.clients.last_change.max(Some(*begun));
+                }
+            }
+            Err(Failure::NoEffect(reason)) => {
+                self.trace.log(self.now, actor, format_args!("is refused: {reason}"));
+                if let Some(value) = operation.value() {
+                    ledger.note_refused(value)?;
+                }
+            }
+            Err(Failure::Unknown(reason)) => {
+                self.trace.log(self.now, actor, format_args!("doesn't know the outcome: {reason}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a request that has no answer yet. It may take effect nevertheless.
+    pub fn give_up(&mut self, client: usize, number: u64) {
+        if self.clients.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
+            self.trace.log(self.now, Actor::Client(client), "stops waiting");
+            self.continue_soon(client);
+        }
+    }
+
+    /// Ends the requests to a member whose process has ended.
+    pub fn lose_requests(&mut self, member: Id) {
+        self.end_requests(|request| request.member == member);
+    }
+
+    /// Ends all requests, so that each client makes a new one.
+    pub fn renew_requests(&mut self) {
+        self.end_requests(|_| true);
+    }
+
+    fn end_requests(&mut self, is_ended: impl Fn(&Request) -> bool) {
+        for client in self.clients.numbers() {
+            if self.clients.clients[client].waiting.take_if(|waiting| is_ended(waiting)).is_some() {
+                self.continue_soon(client);
+            }
+        }
+    }
+}
+
+fn choose(random: &mut Random, ledger: &Ledger, value: String, may_write: bool) -> Operation {
+    let (at, distance) = (random.below(KEYS.len() as u64) as usize, 1 + random.below(KEYS.len() as u64 - 1) as usize);
+    let (key, value) = (KEYS[at].clone(), Bytes::from(value));
+    let recently = |random: &mut Random, longest| ledger.newest() - random.below(longest) as i64;
+    match random.below(if may_write { 100 } else { READS }) {
+        0..20 => Operation::Get { key: Some(key), is_serializable: false },
+        20..25 => Operation::Get { key: Some(key), is_serializable: true },
+        25..32 => Operation::Get { key: None, is_serializable: false },
+        32..READS => Operation::Get { key: None, is_serializable: true },
+        READS..67 => Operation::Put { key, value },
+        67..77 => Operation::Delete { key },
+        // Sometimes expects an old version, so that the transaction reads.
+        number @ 77..99 => {
+            let keys = if number < 87 { vec![key] } else { vec![key, KEYS[(at + distance) % KEYS.len()].clone()] };
+            let revision = recently(random, 4);
+            let expect = |key: Bytes| {
+                let written = ledger.at(&key, revision).map_or(0, |pair| pair.mod_revision);
+                (key, written)
+            };
+            Operation::Exchange { expected: keys.into_iter().map(expect).collect(), value }
+        }
+        _ => Operation::Compact { revision: recently(random, 50).max(1) },
+    }
+}

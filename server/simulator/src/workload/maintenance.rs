@@ -1,0 +1,144 @@
+//! The simulated administrator looks after running members: defragments them, takes backups, and moves the leadership.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_machine::background;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_store::kv::row::RowKey;
+use quorate_store::{self as store, Bucket, MemberRows, Store};
+
+use crate::Id;
+use crate::agenda::Event;
+use crate::member::Member;
+use crate::member::process::Parts;
+use crate::random::Random;
+use crate::trace::Actor;
+use crate::world::World;
+
+pub struct Maintenance {
+    random: Random,
+    finished: Arc<Mutex<Vec<Finished>>>,
+}
+
+enum Finished {
+    /// Describes how other work has ended.
+    Work(String),
+    Backup(Backup),
+}
+
+/// The keys in a backup.
+struct Backup {
+    /// The newest revision in it.
+    revision: i64,
+    pairs: BTreeMap<Bytes, KeyValue>,
+}
+
+impl Maintenance {
+    pub fn new(random: Random) -> Self {
+        Self { random, finished: Arc::default() }
+    }
+}
+
+impl World {
+    /// Begins some work on a member.
+    pub fn maintain(&mut self) {
+        if self.clients.is_silent {
+            return;
+        }
+        let pause = self.maintenance.random.time(Duration::from_secs(1), Duration::from_secs(6));
+        self.agenda.add(self.now + pause, Event::Maintain);
+        let running = self.running();
+        let Some(id) = self.maintenance.random.pick(&running) else { return };
+        match self.maintenance.random.below(3) {
+            0 => self.work_on(id, "is defragmented", defragment),
+            1 => self.work_on(id, "is copied", copy),
+            _ => self.move_leader(id),
+        }
+    }
+
+    /// Moves the leadership to the member on a machine. In a calm, clients would notice that.
+    pub fn move_leader(&mut self, to: Id) {
+        let Some(to) = self.members.get(&to).map(|member| member.id) else { return };
+        let leads = |member: &Member| member.parts().is_some_and(|parts| parts.raft.is_leader());
+        let leader = self.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id);
+        if let Some(leader) = leader.filter(|_| !self.fate.is_calm()) {
+            self.work_on(leader, "hands over", move |Parts { raft, .. }| async move {
+                let moved = raft.move_leader(to, raft.request_timeout()).await;
+                Finished::Work(format!("moving the leadership to member {to}: {moved:?}"))
+            });
+        }
+    }
+
+    fn work_on<F>(&mut self, id: Id, what: &str, work: impl FnOnce(Parts) -> F)
+    where
+        F: Future<Output = Finished> + Send + 'static,
+    {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        let Some(parts) = member.parts() else { return };
+        self.trace.log(self.now, Actor::Administrator, format_args!("member {id} {what}"));
+        let (finished, work) = (self.maintenance.finished.clone(), work(parts));
+        member.spawn(async move {
+            let result = work.await;
+            finished.lock().push(result);
+        });
+    }
+
+    /// Checks the backups that are finished.
+    pub fn take_backups(&mut self) -> Result<(), String> {
+        let finished = std::mem::take(&mut *self.maintenance.finished.lock());
+        for finished in finished {
+            match finished {
+                Finished::Work(result) => self.trace.log(self.now, Actor::Administrator, result),
+                Finished::Backup(Backup { revision, pairs }) => {
+                    self.trace.log(
+                        self.now,
+                        Actor::Administrator,
+                        format_args!("gets revision {revision} as a backup"),
+                    );
+                    let pairs: Vec<KeyValue> = pairs.into_values().collect();
+                    let checked = self.checks.ledger.check_all(revision, &pairs);
+                    checked.map_err(|reason| format!("a backup is wrong: {reason}"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn defragment(Parts { store, .. }: Parts) -> Finished {
+    let defragmented = background::run("maintenance", move || store.defragment()).await;
+    Finished::Work(format!("defragmentation: {defragmented:?}"))
+}
+
+async fn copy(Parts { store, .. }: Parts) -> Finished {
+    match background::run("snapshot", move || read_all(&store)).await {
+        Ok(Ok(backup)) => Finished::Backup(backup),
+        failed => Finished::Work(format!("no backup: {:?}", failed.map(|read| read.map(drop)))),
+    }
+}
+
+/// Reads the keys as the backup service does, and keeps the newest version of each.
+fn read_all(store: &Store) -> Result<Backup, store::Error> {
+    let mut backup = Backup { revision: 1, pairs: BTreeMap::new() };
+    let keep = |bucket: Bucket, key: &[u8], value: &[u8]| -> Result<(), store::Error> {
+        if bucket != Bucket::Key {
+            return Ok(());
+        }
+        let damaged = || store::Error::Damaged("a backup has a row that can't be read".to_owned());
+        let (row, pair) = (RowKey::parse(key).ok_or_else(damaged)?, KeyValue::decode(value).map_err(|_| damaged())?);
+        backup.revision = row.revision().main;
+        if row.is_tombstone() {
+            backup.pairs.remove(&pair.key);
+        } else {
+            backup.pairs.insert(pair.key.clone(), pair);
+        }
+        Ok(())
+    };
+    store.export(|_| MemberRows::default(), keep)?;
+    Ok(backup)
+}

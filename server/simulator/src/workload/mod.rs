@@ -1,0 +1,10 @@
+//! The clients and the administrator of the simulated cluster.
+
+pub(crate) mod administrator;
+pub(crate) mod clients;
+pub(crate) mod leases;
+pub(crate) mod maintenance;
+pub(crate) mod operation;
+pub(crate) mod stream;
+pub(crate) mod voters;
+pub(crate) mod watchers;

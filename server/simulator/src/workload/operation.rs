@@ -1,0 +1,267 @@
+//! What clients ask for, and what they learn from the answers.
+
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_consensus as consensus;
+use quorate_proto::EncodedKeyValue;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::served::etcdserverpb as pb;
+use quorate_proto::served::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::served::etcdserverpb::request_op::Request;
+use quorate_proto::served::etcdserverpb::response_op::Response;
+use quorate_store::apply;
+
+use crate::checks::ledger::Ledger;
+use crate::member::process::Parts;
+
+/// The keys of all clients, in order. They are few, so that the clients compete for them.
+pub static KEYS: [Bytes; 5] = [
+    Bytes::from_static(b"a"),
+    Bytes::from_static(b"b"),
+    Bytes::from_static(b"c"),
+    Bytes::from_static(b"d"),
+    Bytes::from_static(b"e"),
+];
+/// End of the range of these keys.
+const END: &[u8] = b"f";
+
+#[derive(Debug, Clone)]
+pub enum Operation {
+    Put {
+        key: Bytes,
+        value: Bytes,
+    },
+    Delete {
+        key: Bytes,
+    },
+    /// Reads a key, or all keys, unless `is_serializable` is set with a quorum's confirmation.
+    Get {
+        key: Option<Bytes>,
+        is_serializable: bool,
+    },
+    /// Writes a value to some keys if each was last changed at its revision, which is 0 for a missing key. Otherwise reads all keys.
+    Exchange {
+        expected: Vec<(Bytes, i64)>,
+        value: Bytes,
+    },
+    Compact {
+        revision: i64,
+    },
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        match self {
+            Self::Put { key, value } => write!(f, "put {} = {}", text(key), text(value)),
+            Self::Delete { key } => write!(f, "delete {}", text(key)),
+            Self::Get { key, is_serializable } => {
+                let manner = if *is_serializable { ", serializable" } else { "" };
+                write!(f, "get {}{manner}", key.as_ref().map_or("everything".to_owned(), text))
+            }
+            Self::Exchange { expected, value } => {
+                let expected: Vec<String> =
+                    expected.iter().map(|(key, revision)| format!("{} of revision {revision}", text(key))).collect();
+                write!(f, "replace {} by {}", expected.join(" and "), text(value))
+            }
+            Self::Compact { revision } => write!(f, "compact revision {revision}"),
+        }
+    }
+}
+
+/// A successful answer.
+#[derive(Debug)]
+pub struct Answer {
+    pub revision: i64,
+    pub outcome: Outcome,
+}
+
+#[derive(Debug)]
+pub enum Outcome {
+    /// The operation has changed its keys at the revision of the answer.
+    Changed,
+    /// These are the pairs of all keys that the operation has read.
+    Found(Vec<KeyValue>),
+    Compacted,
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { revision, outcome } = self;
+        match outcome {
+            Outcome::Changed => write!(f, "revision {revision}"),
+            Outcome::Found(pairs) => {
+                let values = pairs.iter().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
+                write!(f, "[{}] at revision {revision}", values.collect::<Vec<_>>().join(", "))
+            }
+            Outcome::Compacted => write!(f, "a compaction at revision {revision}"),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub enum Failure {
+    /// The operation has changed nothing, and never will.
+    NoEffect(String),
+    /// The operation may have taken effect, or may do so later.
+    Unknown(String),
+}
+
+impl From<consensus::Error> for Failure {
+    fn from(error: consensus::Error) -> Self {
+        use consensus::Error;
+        match error {
+            Error::Refused(_) | Error::TooLarge { .. } | Error::Overloaded => Self::NoEffect(error.to_string()),
+            _ => Self::Unknown(error.to_string()),
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the value that the operation may write.
+    pub fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { value, .. } | Self::Exchange { value, .. } => Some(value),
+            Self::Delete { .. } | Self::Get { .. } | Self::Compact { .. } => None,
+        }
+    }
+
+    /// Carries the operation out on a member, as its client services do.
+    pub async fn perform(&self, Parts { raft, store, .. }: &Parts) -> Result<Answer, Failure> {
+        let is_local = matches!(self, Self::Get { is_serializable: true, .. });
+        if raft.is_learner() && !is_local {
+            return Err(Failure::NoEffect("a learner answers only serializable reads".to_owned()));
+        }
+        let Some(request) = self.request() else {
+            if !is_local {
+                raft.read_barrier().await?;
+            }
+            let reply = store.range(&self.range()).map_err(|error| Failure::NoEffect(error.to_string()))?;
+            return answer(reply.header, found(&reply.kvs)?);
+        };
+        match raft.propose(request).await? {
+            apply::Response::Put(reply) => answer(reply.header, Outcome::Changed),
+            apply::Response::DeleteRange(reply) if reply.deleted == 0 => answer(reply.header, found(&[])?),
+            apply::Response::DeleteRange(reply) => answer(reply.header, Outcome::Changed),
+            apply::Response::Compaction(reply) => answer(reply.header, Outcome::Compacted),
+            apply::Response::Txn(reply) if reply.succeeded => answer(reply.header, Outcome::Changed),
+            apply::Response::Txn(reply) => match reply.responses.first().and_then(|first| first.response.as_ref()) {
+                Some(Response::ResponseRange(range)) => answer(reply.header, found(&range.kvs)?),
+                other => Err(Failure::Unknown(format!("a transaction that reads has the reply {other:?}"))),
+            },
+            other => Err(Failure::Unknown(format!("the reply {other:?} doesn't belong to the request"))),
+        }
+    }
+
+    /// Returns the request for the keys that the operation reads.
+    fn range(&self) -> pb::RangeRequest {
+        let (key, range_end) = match self {
+            Self::Get { key: Some(key), .. } => (key.clone(), Bytes::new()),
+            _ => (KEYS[0].clone(), Bytes::from_static(END)),
+        };
+        pb::RangeRequest { key, range_end, ..Default::default() }
+    }
+
+    /// Returns the request for the log, or `None` for a read.
+    fn request(&self) -> Option<pb::InternalRaftRequest> {
+        let put = |key: &Bytes, value: &Bytes| pb::PutRequest {
+            key: key.clone(),
+            value: value.clone(),
+            ..Default::default()
+        };
+        let mut request = pb::InternalRaftRequest::default();
+        match self {
+            Self::Get { .. } => return None,
+            Self::Put { key, value } => request.put = Some(put(key, value)),
+            Self::Delete { key } => {
+                request.delete_range = Some(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() });
+            }
+            Self::Compact { revision } => {
+                request.compaction = Some(pb::CompactionRequest { revision: *revision, physical: false });
+            }
+            Self::Exchange { expected, value } => {
+                let compare = |(key, revision): &(Bytes, i64)| pb::Compare {
+                    result: CompareResult::Equal as i32,
+                    target: CompareTarget::Mod as i32,
+                    key: key.clone(),
+                    range_end: Bytes::new(),
+                    target_union: Some(TargetUnion::ModRevision(*revision)),
+                };
+                let puts = expected.iter().map(|(key, _)| Request::RequestPut(put(key, value)));
+                request.txn = Some(pb::TxnRequest {
+                    compare: expected.iter().map(compare).collect(),
+                    success: puts.map(|put| pb::RequestOp { request: Some(put) }).collect(),
+                    failure: vec![pb::RequestOp { request: Some(Request::RequestRange(self.range())) }],
+                });
+            }
+        }
+        Some(request)
+    }
+
+    /// Checks an answer. `before` is the highest revision of all answers from before the request.
+    pub fn check(&self, answer: &Answer, before: i64, ledger: &Ledger) -> Result<(), String> {
+        let revision = answer.revision;
+        let has_changed = matches!(answer.outcome, Outcome::Changed);
+        if !matches!(self, Self::Get { is_serializable: true, .. }) {
+            ledger.check_order(before, revision, has_changed)?;
+        }
+        match &answer.outcome {
+            Outcome::Compacted => return Ok(()),
+            Outcome::Changed => ledger.check_written(&self.written(), self.value(), revision)?,
+            Outcome::Found(pairs) => ledger.check_found(&self.read(), pairs, revision)?,
+        }
+        let Self::Exchange { expected, .. } = self else { return Ok(()) };
+        // The state that the transaction has compared.
+        let compared = |key| ledger.at(key, revision - i64::from(has_changed)).map_or(0, |pair| pair.mod_revision);
+        match has_changed == expected.iter().all(|(key, revision)| compared(key) == *revision) {
+            true => Ok(()),
+            false => Err(format!("the transaction has decided wrongly about {expected:?}")),
+        }
+    }
+
+    /// Returns the keys that the operation writes if it succeeds.
+    fn written(&self) -> Vec<Bytes> {
+        match self {
+            Self::Put { key, .. } | Self::Delete { key } => vec![key.clone()],
+            Self::Exchange { expected, .. } => expected.iter().map(|(key, _)| key.clone()).collect(),
+            Self::Get { .. } | Self::Compact { .. } => Vec::new(),
+        }
+    }
+
+    /// Returns the keys that the operation reads if it writes nothing.
+    fn read(&self) -> Vec<Bytes> {
+        match self {
+            Self::Delete { key } | Self::Get { key: Some(key), .. } => vec![key.clone()],
+            _ => KEYS.to_vec(),
+        }
+    }
+}
+
+fn answer(header: Option<pb::ResponseHeader>, outcome: Outcome) -> Result<Answer, Failure> {
+    let header = header.ok_or_else(|| Failure::Unknown("the reply has no header".to_owned()))?;
+    Ok(Answer { revision: header.revision, outcome })
+}
+
+fn found(pairs: &[EncodedKeyValue]) -> Result<Outcome, Failure> {
+    let pairs = pairs.iter().map(EncodedKeyValue::decode).collect::<Result<Vec<KeyValue>, _>>();
+    pairs.map(Outcome::Found).map_err(|error| Failure::Unknown(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_that_took_the_wrong_branch_is_caught() {
+        let exchange = |revisions: [i64; 2]| {
+            let expected = KEYS.iter().cloned().zip(revisions).collect();
+            Operation::Exchange { expected, value: "v".into() }
+        };
+        let missing = Answer { revision: 1, outcome: Outcome::Found(Vec::new()) };
+        for (revisions, is_right) in [([5, 6], true), ([0, 5], true), ([0, 0], false)] {
+            let checked = exchange(revisions).check(&missing, 1, &Ledger::default());
+            assert_eq!(checked.is_ok(), is_right, "{revisions:?}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The members that have a vote, as one of them knows them.
+
+use std::collections::BTreeSet;
+
+use prost::Message;
+use quorate_proto::peer::Membership;
+use quorate_proto::raftpb::ConfChangeV2;
+use quorate_store::Store;
+
+use crate::Id;
+use crate::member::machine_of;
+
+/// The sets of voters. There are two while the members change, and a quorum of each is needed.
+#[derive(Debug, Default)]
+pub struct Voters(Vec<BTreeSet<Id>>);
+
+impl Voters {
+    /// Returns the voters after the last entry that a store has applied.
+    pub fn of(store: &Store) -> Self {
+        let data = store.membership().map(|(_, data)| data).unwrap_or_default();
+        let context = ConfChangeV2::decode(data).ok().and_then(|change| change.context).unwrap_or_default();
+        let membership = Membership::decode(context).unwrap_or_default();
+        Self(membership.configs.into_iter().map(|config| config.ids.into_iter().collect()).collect())
+    }
+
+    /// Returns whether a change of the voters has only begun.
+    pub fn are_changing(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// Returns how many voters may be missing, no matter which, while the others still have a quorum.
+    pub fn spare(&self) -> u64 {
+        self.0.iter().map(|voters| (voters.len() as u64).saturating_sub(1) / 2).min().unwrap_or_default()
+    }
+
+    /// Returns the voters that stay when some have left.
+    pub fn without(mut self, leaves: impl Fn(Id) -> bool) -> Self {
+        self.0.iter_mut().for_each(|voters| voters.retain(|id| !leaves(*id)));
+        self
+    }
+
+    /// Returns the machines of all voters.
+    pub fn machines(&self) -> BTreeSet<Id> {
+        self.0.iter().flatten().map(|id| machine_of(*id)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn while_the_voters_change_both_sets_need_a_quorum_without_the_missing_ones() {
+        for (sets, expected) in [
+            (vec![], 0),
+            (vec![vec![1, 3]], 0),
+            (vec![vec![1, 2, 3]], 1),
+            (vec![vec![1, 3], vec![1, 3, 10_002]], 0),
+            (vec![vec![1, 3, 4, 5], vec![1, 3, 4, 5, 10_002]], 1),
+            (vec![vec![1, 3, 4, 5, 10_002]], 2),
+        ] {
+            let voters = Voters(sets.into_iter().map(BTreeSet::from_iter).collect());
+            assert_eq!(voters.spare(), expected, "{voters:?}");
+        }
+    }
+}

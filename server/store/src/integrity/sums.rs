@@ -1,0 +1,145 @@
+//! A running checksum of all key rows that log entries have written. Members compare it to detect at once that they
+//! have written different rows.
+//!
+//! The sum is stored with the applied position. Two members can compare their sums only if these have the same lineage,
+//! which means that both started from the same value. A member whose data has no sum adopts the leader's sum and
+//! lineage. This is the case if an older release wrote the data, or if it was restored from a snapshot file.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use twox_hash::XxHash3_64;
+
+use crate::backend::{Family, View};
+use crate::error::Error;
+use crate::kv::row::RowKey;
+use crate::state::meta;
+
+/// Number of entries whose sums are kept, so that members that have applied different entries can compare an earlier one.
+const REMEMBERED: usize = 1 << 16;
+
+/// Lineage of stores that started empty.
+const FIRST_LINEAGE: u64 = 1;
+/// Lineage of a store whose sums can't be compared yet.
+const NO_LINEAGE: u64 = 0;
+
+/// The sum of a member after it applied the entry at `index`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sum {
+    pub index: u64,
+    pub lineage: u64,
+    pub sum: u64,
+}
+
+#[derive(Debug)]
+pub struct Sums {
+    lineage: u64,
+    /// Index of the last applied entry.
+    index: u64,
+    /// The sums after each of the latest entries, oldest first. Never empty.
+    recent: VecDeque<u64>,
+}
+
+/// Returns the amount by which an entry that wrote `rows` increases the sum.
+pub(crate) fn of_rows(rows: &[(RowKey, Bytes)]) -> u64 {
+    let each =
+        rows.iter().map(|(key, value)| XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key.as_bytes()), value));
+    each.fold(0, u64::wrapping_add)
+}
+
+impl Sums {
+    /// Reads the stored sum. Ignores a sum that doesn't belong to the last applied entry.
+    pub(crate) fn restore(view: &(impl View + ?Sized), applied: u64) -> Result<Self, Error> {
+        let stored = view.get(Family::Meta, meta::SUM.as_bytes())?.map(|row| meta::decode_sum(&row)).transpose()?;
+        let known = stored.filter(|stored| stored.index == applied);
+        let Sum { index, lineage, sum } = known.unwrap_or(Sum {
+            index: applied,
+            lineage: if applied == 0 { FIRST_LINEAGE } else { NO_LINEAGE },
+            sum: 0,
+        });
+        Ok(Self { lineage, index, recent: VecDeque::from([sum]) })
+    }
+
+    pub(crate) fn add(&mut self, index: u64, rows: u64) {
+        let sum = self.last().sum.wrapping_add(rows);
+        if index != self.index + 1 {
+            self.recent.clear();
+        } else if self.recent.len() == REMEMBERED {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(sum);
+        self.index = index;
+    }
+
+    pub fn last(&self) -> Sum {
+        Sum { index: self.index, lineage: self.lineage, sum: self.recent.back().copied().unwrap_or_default() }
+    }
+
+    /// Returns the sum after the entry at `index`. `None` if the entry isn't applied yet, or if its sum was dropped.
+    fn at(&self, index: u64) -> Option<Sum> {
+        let back = usize::try_from(self.index.checked_sub(index)?).ok()?;
+        let place = self.recent.len().checked_sub(back + 1)?;
+        Some(Sum { index, lineage: self.lineage, sum: self.recent[place] })
+    }
+
+    /// Returns this member's sum after the entry of `theirs`, the leader's sum. `None` if it isn't known. If the
+    /// lineages differ, this member first adopts the leader's sum and lineage.
+    pub fn compare(&mut self, theirs: Sum) -> Option<Sum> {
+        let own = self.at(theirs.index)?;
+        if own.lineage == theirs.lineage || theirs.lineage == NO_LINEAGE {
+            return Some(own);
+        }
+        let difference = theirs.sum.wrapping_sub(own.sum);
+        self.recent.iter_mut().for_each(|sum| *sum = sum.wrapping_add(difference));
+        self.lineage = theirs.lineage;
+        Some(theirs)
+    }
+
+    pub fn has_lineage(&self) -> bool {
+        self.lineage != NO_LINEAGE
+    }
+
+    /// Starts a new lineage, so that the other members adopt this member's sum. No other member may use the same `lineage`.
+    pub fn begin_lineage(&mut self, lineage: u64) {
+        self.lineage = lineage.max(FIRST_LINEAGE + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sums(lineage: u64) -> Sums {
+        Sums { lineage, index: 0, recent: VecDeque::from([0]) }
+    }
+
+    #[test]
+    fn members_that_wrote_the_same_agree_at_every_entry_that_both_remember() {
+        let (mut ahead, mut behind) = (sums(FIRST_LINEAGE), sums(FIRST_LINEAGE));
+        for index in 1..=REMEMBERED as u64 + 10 {
+            ahead.add(index, index * 7);
+        }
+        for index in 1..=500 {
+            behind.add(index, index * 7);
+        }
+        assert_eq!(ahead.at(500), behind.at(500));
+        assert_eq!((ahead.at(9), behind.at(501)), (None, None));
+        assert_eq!(behind.compare(ahead.at(499).unwrap()), ahead.at(499));
+        behind.add(501, 1);
+        assert_ne!(behind.compare(ahead.at(501).unwrap()), ahead.at(501));
+    }
+
+    #[test]
+    fn a_member_of_another_lineage_agrees_from_then_on() {
+        let (mut leader, mut follower) = (sums(7), sums(NO_LINEAGE));
+        leader.add(1, 100);
+        follower.add(1, 3);
+        follower.add(2, 5);
+        assert_eq!(follower.compare(leader.at(1).unwrap()), leader.at(1));
+        leader.add(2, 5);
+        assert_eq!(follower.compare(leader.last()), Some(leader.last()));
+        leader.add(3, 1);
+        follower.add(3, 2);
+        assert_ne!(follower.compare(leader.last()), Some(leader.last()));
+    }
+}

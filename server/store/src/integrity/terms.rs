@@ -1,0 +1,83 @@
+//! The terms of the applied log entries. If two members have entries of different terms at the same index, their
+//! histories differ: one of them lacks entries that the other knows to be committed.
+
+use bytes::Bytes;
+use quorate_format::position::Position;
+
+use crate::backend::{Family, View};
+use crate::error::Error;
+use crate::state::meta;
+
+/// Maximum number of terms that are remembered.
+const REMEMBERED: usize = 4096;
+
+/// The first entry of each term, oldest term first. For the oldest term, this may be a later entry.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms(Vec<Position>);
+
+impl Terms {
+    /// Reads the stored terms. Ignores them if an older release, which doesn't update them, has applied entries of a later term.
+    pub(crate) fn restore(view: &(impl View + ?Sized), applied: Position) -> Result<Self, Error> {
+        let stored = view.get(Family::Meta, meta::TERMS.as_bytes())?.map(|row| Self::decode(&row)).transpose()?;
+        let is_current = |terms: &Self| terms.0.last().is_some_and(|last| last.term == applied.term);
+        let begun = || Self(if applied.index == 0 { Vec::new() } else { vec![applied] });
+        Ok(stored.filter(is_current).unwrap_or_else(begun))
+    }
+
+    /// Records an applied entry. Returns true if it is the first of its term.
+    pub(crate) fn add(&mut self, entry: Position) -> bool {
+        if self.0.last().is_some_and(|last| last.term == entry.term) {
+            return false;
+        }
+        if self.0.len() == REMEMBERED {
+            self.0.remove(0);
+        }
+        self.0.push(entry);
+        true
+    }
+
+    /// Returns the term of the entry at `index`. `None` if the entry is older than all that are known.
+    pub fn at(&self, index: u64) -> Option<u64> {
+        let after = self.0.partition_point(|first| first.index <= index);
+        Some(self.0[after.checked_sub(1)?].term)
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        self.0.iter().flat_map(|first| [first.term, first.index]).flat_map(u64::to_be_bytes).collect()
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, Error> {
+        let (words, []) = row.as_chunks() else { return Err(meta::damaged(meta::TERMS)) };
+        let (pairs, []) = words.as_chunks() else { return Err(meta::damaged(meta::TERMS)) };
+        let first = |&[term, index]: &[[u8; 8]; 2]| Position::new(u64::from_be_bytes(term), u64::from_be_bytes(index));
+        Ok(Self(pairs.iter().map(first).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_entry_has_the_term_that_it_was_written_in() {
+        let mut terms = Terms::default();
+        let begins =
+            [(2, 5), (2, 6), (4, 7), (4, 9), (7, 10)].map(|(term, index)| terms.add(Position::new(term, index)));
+        assert_eq!(begins, [true, false, true, false, true]);
+        assert_eq!(
+            [4, 5, 6, 7, 9, 10, 99].map(|index| terms.at(index)),
+            [None, Some(2), Some(2), Some(4), Some(4), Some(7), Some(7)]
+        );
+        assert_eq!(Terms::decode(&terms.encode()).unwrap(), terms);
+        assert!(Terms::decode(&[0; 24]).is_err());
+    }
+
+    #[test]
+    fn the_oldest_terms_go_first() {
+        let mut terms = Terms::default();
+        for term in 1..=REMEMBERED as u64 + 1 {
+            terms.add(Position::new(term, term));
+        }
+        assert_eq!((terms.at(1), terms.at(2)), (None, Some(2)));
+    }
+}

@@ -1,0 +1,103 @@
+//! Log lines for tests.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use quorate_config::{Log, LogFormat, LogLevel, LogOutput};
+use tempfile::TempDir;
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
+use tracing::{Dispatch, Event, Subscriber};
+use tracing_subscriber::Registry;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+
+use super::{EtcdLayer, Handle};
+
+/// Gives this thread's lines to `layer`, until the result is dropped.
+fn subscribe(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
+    // tracing decides once for each logging statement whether any subscriber wants it. If the process has only one subscriber, it asks that of
+    // the thread which reaches the statement first. The thread of another test has no subscriber, and would switch the statement off.
+    static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
+    LazyLock::force(&SECOND);
+    tracing::subscriber::set_default(Registry::default().with(layer))
+}
+
+/// Captures what one thread logs, until it is dropped.
+pub struct Capture {
+    folder: TempDir,
+    pub handle: Handle,
+    _subscriber: DefaultGuard,
+}
+
+impl Capture {
+    /// Captures this thread's lines as JSON.
+    pub fn begin() -> Self {
+        Self::of(LogLevel::Info, LogFormat::Json)
+    }
+
+    pub fn of(level: LogLevel, format: LogFormat) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let outputs = vec![LogOutput::File(folder.path().join("log"))];
+        let layer = EtcdLayer::new(&Log { level, format, outputs, rotation: None }).unwrap();
+        let handle = Handle { level: Arc::clone(&layer.level) };
+        Self { folder, handle, _subscriber: subscribe(layer) }
+    }
+
+    /// Returns the lines so far, without time and caller.
+    pub fn lines(&self) -> Vec<String> {
+        let text = std::fs::read_to_string(self.folder.path().join("log")).unwrap();
+        text.lines().map(|line| without(without(line, "\"ts\":\"", "\","), "\"caller\":\"", "\",")).collect()
+    }
+}
+
+/// Returns the JSON lines that `scene` writes on this thread, without time and caller.
+pub fn lines(scene: impl FnOnce()) -> Vec<String> {
+    let capture = Capture::begin();
+    scene();
+    capture.lines()
+}
+
+/// Runs `check` on another thread whenever `scene` writes a line, and only continues after that. So `check` fails if it needs a lock that
+/// `scene` holds. Returns the number of lines.
+pub fn during_lines(check: impl Fn() + Send + Sync + 'static, scene: impl FnOnce()) -> usize {
+    let lines = Arc::new(AtomicUsize::new(0));
+    let _subscriber = subscribe(During { check: Arc::new(check), lines: lines.clone() });
+    scene();
+    lines.load(Ordering::Relaxed)
+}
+
+struct During {
+    check: Arc<dyn Fn() + Send + Sync>,
+    lines: Arc<AtomicUsize>,
+}
+
+impl<S: Subscriber> Layer<S> for During {
+    fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
+        let (check, (done, ended)) = (self.check.clone(), sync_channel(1));
+        std::thread::spawn(move || {
+            check();
+            done.send(())
+        });
+        ended.recv_timeout(Duration::from_secs(30)).unwrap();
+        self.lines.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+fn without(line: impl AsRef<str>, from: &str, to: &str) -> String {
+    let line = line.as_ref();
+    match line.split_once(from) {
+        Some((before, rest)) => format!("{before}{}", rest.split_once(to).unwrap().1),
+        None => line.to_owned(),
+    }
+}
+
+#[test]
+fn a_line_is_captured_although_another_thread_reached_its_statement_first() {
+    let log = || tracing::warn!("twice");
+    let captured = lines(|| {
+        std::thread::spawn(log).join().unwrap();
+        log();
+    });
+    assert_eq!(captured, [r#"{"level":"warn","msg":"twice"}"#]);
+}

@@ -1,0 +1,44 @@
+//! The command line of this process, for its log and for observers.
+
+use std::ffi::OsString;
+
+use quorate_format::secret;
+
+/// Logs the arguments without their secrets. The first one is the program.
+pub fn announce(arguments: impl IntoIterator<Item = OsString>) {
+    tracing::info!(args = ?shown(arguments), "Running: ");
+}
+
+/// Returns the arguments without their secrets.
+pub fn shown(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
+    secret::arguments(arguments.into_iter().map(|argument| argument.to_string_lossy().into_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::capture;
+
+    #[test]
+    fn arguments_are_logged_without_passwords() {
+        let arguments = [
+            "etcd",
+            "--name=a@b",
+            "--discovery-user=me:secret",
+            "-discovery-password",
+            "secret",
+            "--discovery-passwords=secret",
+            "--discovery-proxy=http://me:secret@proxy:3128",
+            "--debug",
+        ];
+        let lines = capture::lines(|| announce(arguments.map(OsString::from)));
+        assert_eq!(
+            lines,
+            [concat!(
+                r#"{"level":"info","msg":"Running: ","args":["etcd","--name=a@b","--discovery-user=me:***","#,
+                r#""-discovery-password","***","--discovery-passwords=***","#,
+                r#""--discovery-proxy=http://***@proxy:3128","--debug"]}"#
+            )]
+        );
+    }
+}

@@ -1,0 +1,425 @@
+//! Log in etcd's format, so that log collectors for etcd can read it.
+//!
+//! Write lines with `tracing`'s macros. The fields are formatted as follows:
+//! - `message` becomes `msg`. Underscores in field names become dashes. Quoted names may contain dashes: `"member-id" = id`.
+//! - Numbers and booleans keep their type, and a `&str` is always text.
+//! - `%value` and `?value` are text, unless the text is a JSON array or object. For example, `?urls` prints a list of
+//!   strings as a JSON array.
+//! - Each entry of a JSON object with the name `settings` becomes a field, because a line can have only 32 fields otherwise.
+//! - `fatal = true` on an error changes the level to `fatal`. The caller has to end the process.
+//!
+//! Lines have no passwords of URLs. Other secrets must not be logged: `quorate_format::secret` removes them from settings.
+//!
+//! A message that repeats quickly is written less often ([`sampler`]).
+//!
+//! Other crates write only warnings and errors. openraft writes only errors, unless the level is debug.
+
+#[doc(hidden)]
+#[allow(clippy::unwrap_used, clippy::panic, reason = "only tests call it, also those of other crates")]
+pub mod capture;
+pub mod command_line;
+pub mod gzip;
+mod journal;
+mod line;
+pub mod metrics;
+pub mod profile;
+mod sampler;
+mod sink;
+pub mod traces;
+pub mod traffic;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use quorate_config::{Log, LogFormat, LogLevel};
+use sampler::Sampler;
+use sink::Sink;
+use tracing::level_filters::LevelFilter;
+use tracing::subscriber::Interest;
+use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
+
+/// Prefix of the crates whose lines follow the configured level.
+const OWN_TARGETS: &str = "quorate";
+
+/// Prefix of openraft's lines. It warns at every heartbeat if a member doesn't answer, while `raft` logs this only once.
+const REPEATING_TARGET: &str = "openraft";
+
+/// Modules in which openraft logs each call after its end, also during a normal stop. The callers get these errors too.
+const CALL_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot open {path} of --log-outputs")]
+    Open { path: String, source: std::io::Error },
+    #[error("can't find journal ({} of --log-outputs=systemd/journal)", journal::SOCKET)]
+    Journal(#[source] std::io::Error),
+    #[error("a log is already open in this process")]
+    Twice,
+}
+
+/// Handle to read and change the log level of the running process.
+#[derive(Debug, Clone, Default)]
+pub struct Handle {
+    level: Arc<AtomicU8>,
+}
+
+/// Opens the log of the process. Fails if an output can't be opened, or if a log is open already.
+pub fn init(log: &Log) -> Result<Handle, Error> {
+    let layer = EtcdLayer::new(log)?;
+    let handle = Handle { level: Arc::clone(&layer.level) };
+    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer)).map_err(|_| Error::Twice)?;
+    Ok(handle)
+}
+
+/// Writes panics to the log. By default, Rust prints them to standard error, in a format that log collectors can't parse.
+pub fn log_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let reason = panic.payload_as_str().unwrap_or("panic");
+        tracing::error!(fatal = true, place, reason, "panicked");
+    }));
+}
+
+impl Handle {
+    pub fn level(&self) -> LogLevel {
+        decode(self.level.load(Ordering::Relaxed))
+    }
+
+    pub fn set_level(&self, level: LogLevel) {
+        self.level.store(encode(level), Ordering::Relaxed);
+        tracing::callsite::rebuild_interest_cache();
+    }
+}
+
+struct EtcdLayer {
+    level: Arc<AtomicU8>,
+    format: LogFormat,
+    sampler: Sampler,
+    sinks: Vec<Sink>,
+}
+
+impl EtcdLayer {
+    fn new(log: &Log) -> Result<Self, Error> {
+        let sinks = log.outputs.iter().map(|output| Sink::open(output, log.rotation)).collect::<Result<_, _>>()?;
+        let level = Arc::new(AtomicU8::new(encode(log.level)));
+        Ok(Self { level, format: log.format, sampler: Sampler::default(), sinks })
+    }
+
+    fn lets_through(&self, metadata: &Metadata<'_>) -> bool {
+        let own = metadata.target().starts_with(OWN_TARGETS);
+        let least = match self.level.load(Ordering::Relaxed) {
+            0 if own => Level::DEBUG,
+            1 if own => Level::INFO,
+            1..=3 if CALL_TARGETS.contains(&metadata.target()) => return false,
+            1..=2 if metadata.target().starts_with(REPEATING_TARGET) => Level::ERROR,
+            0..=2 => Level::WARN,
+            3 => Level::ERROR,
+            // `Panic` and `Fatal`: only lines that end the process.
+            _ => return *metadata.level() == Level::ERROR && metadata.fields().field("fatal").is_some(),
+        };
+        *metadata.level() <= least
+    }
+}
+
+fn encode(level: LogLevel) -> u8 {
+    match level {
+        LogLevel::Debug => 0,
+        LogLevel::Info => 1,
+        LogLevel::Warn => 2,
+        LogLevel::Error => 3,
+        LogLevel::Panic => 4,
+        LogLevel::Fatal => 5,
+    }
+}
+
+fn decode(level: u8) -> LogLevel {
+    match level {
+        0 => LogLevel::Debug,
+        1 => LogLevel::Info,
+        2 => LogLevel::Warn,
+        3 => LogLevel::Error,
+        4 => LogLevel::Panic,
+        _ => LogLevel::Fatal,
+    }
+}
+
+impl<S: Subscriber> Layer<S> for EtcdLayer {
+    /// Called once for each call site. `tracing` keeps the result until the level changes.
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if metadata.is_event() && self.lets_through(metadata) { Interest::always() } else { Interest::never() }
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
+        metadata.is_event() && self.lets_through(metadata)
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(match self.level.load(Ordering::Relaxed) {
+            0 => LevelFilter::DEBUG,
+            1 => LevelFilter::INFO,
+            2 => LevelFilter::WARN,
+            _ => LevelFilter::ERROR,
+        })
+    }
+
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        if !self.sampler.admits(event.metadata().callsite()) {
+            return;
+        }
+        let line = line::render(event, self.format, jiff::Timestamp::now());
+        for sink in &self.sinks {
+            sink.write(&line);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_config::Notice;
+    use quorate_format::position::Position;
+    use quorate_proto::authpb::{Permission, UserAddOptions, permission};
+    use quorate_proto::membershippb::ClusterVersionSetRequest;
+    use quorate_proto::served::etcdserverpb as pb;
+    use quorate_store::apply::{Entry, Payload};
+    use quorate_store::auth::Refusal::UserNotFound;
+    use quorate_store::backend::Memory;
+    use quorate_store::{self as store, Store};
+    use serde_json::{Value, json};
+
+    use super::capture::Capture;
+    use super::{capture, *};
+
+    fn lines_of(level: LogLevel, format: LogFormat, scene: impl FnOnce(&Handle)) -> Vec<String> {
+        let capture = Capture::of(level, format);
+        scene(&capture.handle);
+        capture.lines()
+    }
+
+    #[test]
+    fn lines_have_etcds_json() {
+        let lines = lines_of(LogLevel::Info, LogFormat::Json, |_| {
+            let urls = vec!["http://a:1".to_owned(), "http://b:2".to_owned()];
+            tracing::info!(target: "quorate_server::x", count = 3, "peer-urls" = ?urls, ok = true, "added \"member\"");
+            tracing::error!(target: "quorate_server::x", fatal = true, error = %"[broken", text = "[1]", "failed");
+            tracing::warn!(target: "quorate_server::x", took = ?std::time::Duration::from_millis(15), share = 0.5, "slow");
+        });
+        assert_eq!(
+            lines,
+            [
+                r#"{"level":"info","msg":"added \"member\"","count":3,"peer-urls":["http://a:1","http://b:2"],"ok":true}"#,
+                r#"{"level":"fatal","msg":"failed","error":"[broken","text":"[1]"}"#,
+                r#"{"level":"warn","msg":"slow","took":"15ms","share":0.5}"#,
+            ]
+        );
+    }
+
+    #[test]
+    fn a_message_that_repeats_quickly_is_written_less_often() {
+        let lines = capture::lines(|| (0..1000).for_each(|n| tracing::warn!(target: "quorate_server::x", n, "again")));
+        assert!(lines.len() >= 100 && lines.len() < 1000, "{}", lines.len());
+    }
+
+    #[test]
+    fn a_call_after_the_end_of_raft_is_no_error_but_a_failure_of_raft_is() {
+        let lines = lines_of(LogLevel::Info, LogFormat::Json, |_| {
+            tracing::error!(target: "openraft::raft::raft_inner", "raft stopped");
+            tracing::error!(target: "openraft::core::raft_core", "the disk failed");
+        });
+        assert_eq!(lines, [r#"{"level":"error","msg":"the disk failed"}"#]);
+    }
+
+    #[test]
+    fn settings_are_fields_of_their_line() {
+        let settings = serde_json::json!({ "cors": ["*"], "pre-vote": true, "wal-dir": "/wal" });
+        let lines = capture::lines(|| tracing::info!(target: "quorate_server::x", %settings, n = 1, "starting"));
+        assert_eq!(lines, [r#"{"level":"info","msg":"starting","cors":["*"],"pre-vote":true,"wal-dir":"/wal","n":1}"#]);
+    }
+
+    #[test]
+    fn console_lines_have_tabs_and_fields_at_the_end() {
+        let lines = lines_of(LogLevel::Info, LogFormat::Console, |_| {
+            tracing::info!(target: "quorate_server::x", args = ?["a", "b"], n = 1, "Running: ");
+            tracing::info!(target: "quorate_server::x", "ready");
+        });
+        let columns: Vec<Vec<&str>> = lines.iter().map(|line| line.split('\t').collect()).collect();
+        assert!(columns[0][0].ends_with('Z') && columns[0][2].starts_with("telemetry/mod.rs:"));
+        assert_eq!(
+            (columns[0][1], &columns[0][3..]),
+            ("info", ["Running: ", r#"{"args": ["a", "b"], "n": 1}"#].as_slice())
+        );
+        assert_eq!(columns[1][3..], ["ready"]);
+    }
+
+    #[test]
+    fn the_level_changes_while_running_and_other_crates_are_quiet() {
+        let lines = lines_of(LogLevel::Warn, LogFormat::Json, |handle| {
+            let burst = || {
+                tracing::debug!(target: "quorate_server::x", "own debug");
+                tracing::info!(target: "quorate_server::x", "own info");
+                tracing::info!(target: "h2", "other info");
+                tracing::error!(target: "quorate_server::x", "own error");
+                tracing::error!(target: "quorate_server::x", fatal = true, "own fatal");
+            };
+            for level in [LogLevel::Warn, LogLevel::Debug, LogLevel::Fatal] {
+                handle.set_level(level);
+                burst();
+            }
+        });
+        let messages: Vec<&str> =
+            lines.iter().map(|line| line.split("\"msg\":\"").nth(1).unwrap().trim_end_matches("\"}")).collect();
+        assert_eq!(
+            messages,
+            ["own error", "own fatal", "own debug", "own info", "own error", "own fatal", "own fatal"]
+        );
+    }
+
+    /// Applies requests to an empty store. Returns the lines without their levels and durations.
+    fn lines_of_applied(requests: Vec<pb::InternalRaftRequest>) -> Vec<Value> {
+        let (_store, mut writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
+        let entries = (1..).zip(requests).map(|(index, request)| Entry {
+            position: Position::new(1, index),
+            payload: Payload::Request(Box::new(request)),
+        });
+        let entries = entries.collect();
+        let lines = capture::lines(|| drop(writer.apply(entries).unwrap()));
+        let parsed = lines.iter().map(|line| {
+            let mut line: Value = serde_json::from_str(line).unwrap();
+            let fields = line.as_object_mut().unwrap();
+            fields.remove("level");
+            fields.remove("took");
+            line
+        });
+        parsed.collect()
+    }
+
+    #[test]
+    fn changes_of_users_and_roles_are_logged() {
+        let role = || "reader".to_owned();
+        let name = || "ann".to_owned();
+        let read = Permission { perm_type: permission::Type::Read as i32, key: "a".into(), range_end: "b".into() };
+        let rest = pb::InternalRaftRequest::default;
+        let lines = lines_of_applied(vec![
+            pb::InternalRaftRequest {
+                auth_user_add: Some(pb::AuthUserAddRequest {
+                    name: name(),
+                    options: Some(UserAddOptions { no_password: true }),
+                    ..Default::default()
+                }),
+                ..rest()
+            },
+            pb::InternalRaftRequest { auth_role_add: Some(pb::AuthRoleAddRequest { name: role() }), ..rest() },
+            pb::InternalRaftRequest {
+                auth_role_grant_permission: Some(pb::AuthRoleGrantPermissionRequest { name: role(), perm: Some(read) }),
+                ..rest()
+            },
+            pb::InternalRaftRequest {
+                auth_user_grant_role: Some(pb::AuthUserGrantRoleRequest { user: name(), role: role() }),
+                ..rest()
+            },
+            pb::InternalRaftRequest {
+                auth_user_revoke_role: Some(pb::AuthUserRevokeRoleRequest { name: name(), role: role() }),
+                ..rest()
+            },
+            pb::InternalRaftRequest { auth_user_delete: Some(pb::AuthUserDeleteRequest { name: name() }), ..rest() },
+            pb::InternalRaftRequest { auth_user_delete: Some(pb::AuthUserDeleteRequest { name: name() }), ..rest() },
+        ]);
+        assert_eq!(
+            lines,
+            [
+                json!({ "msg": "added a user", "user-name": "ann" }),
+                json!({ "msg": "created a role", "role-name": "reader" }),
+                json!({
+                    "msg": "granted/updated a permission to a user",
+                    "user-name": "reader",
+                    "permission-name": "READ",
+                    "key": "a",
+                    "range-end": "b",
+                }),
+                json!({
+                    "msg": "granted a role to a user",
+                    "user-name": "ann",
+                    "user-roles": ["reader"],
+                    "added-role-name": "reader",
+                }),
+                json!({
+                    "msg": "revoked a role from a user",
+                    "user-name": "ann",
+                    "old-user-roles": ["reader"],
+                    "new-user-roles": [],
+                    "revoked-role-name": "reader",
+                }),
+                json!({ "msg": "deleted a user", "user-name": "ann", "user-roles": [] }),
+                json!({
+                    "msg": "failed to apply request",
+                    "request": "AuthUserDelete",
+                    "response": "",
+                    "error": UserNotFound.to_string(),
+                }),
+            ]
+        );
+    }
+
+    /// The output of the log may be slow, so nothing may wait for a lock that the writer holds meanwhile.
+    #[test]
+    fn the_store_can_be_read_while_a_refusal_is_logged() {
+        let (store, mut writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
+        let unknown = pb::AuthUserDeleteRequest { name: "ann".to_owned() };
+        let request = pb::InternalRaftRequest { auth_user_delete: Some(unknown), ..Default::default() };
+        let entry = Entry { position: Position::new(1, 1), payload: Payload::Request(Box::new(request)) };
+        let lines = capture::during_lines(move || drop(store.leases()), || drop(writer.apply(vec![entry]).unwrap()));
+        assert!(lines > 0);
+    }
+
+    #[test]
+    fn deprecated_flags_are_logged_with_the_text_of_etcd() {
+        let renamed = |flag: &str, successor: &str| Notice::Renamed { flag: flag.into(), successor: successor.into() };
+        let notices = [
+            renamed("experimental-compact-hash-check-enabled", "feature-gates=CompactHashCheck"),
+            renamed("experimental-corrupt-check-time", "corrupt-check-time"),
+            renamed("log-output", "log-outputs"),
+            Notice::NoEffect { flag: "max-snapshots".to_owned(), reason: "one is kept" },
+            Notice::Ignored { flag: "proxy".to_owned() },
+        ];
+        let texts = [
+            "--experimental-compact-hash-check-enabled is deprecated in 3.6 and will be decommissioned in 3.7. \
+         Use '--feature-gates=CompactHashCheck=true' instead.",
+            "--experimental-corrupt-check-time is deprecated in 3.6 and will be decommissioned in 3.7. \
+         Use '--corrupt-check-time' instead.",
+            "--log-output is deprecated. Use '--log-outputs' instead.",
+            "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
+            "flag is no longer supported - ignoring",
+        ];
+        let renamed = "flag has a new name; please use the successor";
+        let notes = [
+            renamed,
+            renamed,
+            renamed,
+            "flag has no effect in this server",
+            "flag is no longer supported, so it was ignored",
+        ];
+        let lines = capture::lines(|| notices.iter().for_each(Notice::log));
+        assert_eq!(lines.len(), texts.len());
+        for (line, (text, note)) in lines.iter().zip(texts.into_iter().zip(notes)) {
+            let line: Value = serde_json::from_str(line).unwrap();
+            assert_eq!((&line["msg"], &line["note"]), (&json!(text), &json!(note)));
+        }
+    }
+
+    #[test]
+    fn changes_of_the_cluster_version_are_logged() {
+        let set = |version: &str| pb::InternalRaftRequest {
+            cluster_version_set: Some(ClusterVersionSetRequest { ver: version.to_owned() }),
+            ..Default::default()
+        };
+        assert_eq!(
+            lines_of_applied(vec![set("3.6.0"), set("3.7.0")]),
+            [
+                json!({ "msg": "set initial cluster version", "cluster-version": "3.6" }),
+                json!({ "msg": "updated cluster version", "from": "3.6", "to": "3.7" }),
+            ]
+        );
+    }
+}

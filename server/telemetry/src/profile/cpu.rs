@@ -1,0 +1,100 @@
+//! CPU profiles. A signal interrupts the process 100 times per second of CPU time, and its handler records the stack.
+
+use std::time::Duration;
+
+use pprof::{ProfilerGuard, ProfilerGuardBuilder};
+use quorate_machine::background;
+use tokio::sync::SemaphorePermit;
+
+use super::message::{self, Stack};
+use super::{Error, TURN, nanos, zip};
+
+/// Sampling frequency, the same as Go's.
+const FREQUENCY_HZ: i32 = 100;
+const PERIOD_NANOS: i64 = 1_000_000_000 / FREQUENCY_HZ as i64;
+/// Number of frames above the interrupted function: the signal handler, and the kernel's code that returns from it.
+const HANDLER_FRAMES: usize = 2;
+
+struct Running {
+    // Must be before `_turn`. Fields are dropped in order, and this profiler must have stopped before another one starts.
+    profiler: ProfilerGuard<'static>,
+    _turn: SemaphorePermit<'static>,
+}
+
+/// Records a CPU profile for the given time. Stops early if the future is dropped.
+pub async fn cpu(time: Duration) -> Result<Vec<u8>, Error> {
+    let turn = TURN.try_acquire().map_err(|_| Error::InUse)?;
+    let running = background::run("profile-start", move || start(turn)).await.map_err(Error::Thread)??;
+    tokio::time::sleep(time).await;
+    background::run("profile", move || finish(&running.profiler, time)).await.map_err(Error::Thread)?
+}
+
+fn start(turn: SemaphorePermit<'static>) -> Result<Running, Error> {
+    // A sample taken in the unwinder would make the unwinder unwind itself.
+    let profiler = ProfilerGuardBuilder::default().frequency(FREQUENCY_HZ).blocklist(&["libgcc"]).build();
+    Ok(Running { profiler: profiler.map_err(Error::Start)?, _turn: turn })
+}
+
+fn finish(profiler: &ProfilerGuard<'_>, time: Duration) -> Result<Vec<u8>, Error> {
+    let handler = signal_handler();
+    let samples = profiler.report().build_unresolved().map_err(Error::Read)?;
+    let stacks = samples.data.iter().map(|(sample, count)| {
+        let handled = sample.frames.iter().position(|frame| frame.symbol_address() as usize == handler);
+        let interrupted = handled.map_or(0, |at| at + HANDLER_FRAMES);
+        let instructions = sample.frames.iter().skip(interrupted).map(|frame| frame.ip() as usize).enumerate();
+        // All addresses except the first are return addresses. The call itself is before the return address.
+        let addresses = instructions.map(|(at, address)| address.saturating_sub(usize::from(at > 0))).collect();
+        Stack { addresses, value: *count as i64 * PERIOD_NANOS }
+    });
+    let mut profile = message::profile(stacks.collect(), ("cpu", "nanoseconds"), |_, _| true);
+    (profile.duration_nanos, profile.period) = (nanos(time), PERIOD_NANOS);
+    zip(&profile)
+}
+
+/// Returns the address of the current `SIGPROF` handler, which takes the samples. Returns 0 if no handler is set.
+fn signal_handler() -> usize {
+    // SAFETY: all zeroes is a valid value of this plain C structure.
+    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+    // SAFETY: the call sets no action. It writes the current one to a structure of the right type.
+    unsafe { libc::sigaction(libc::SIGPROF, std::ptr::null(), &raw mut action) };
+    action.sa_sigaction
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    /// Function that must appear in the profile.
+    #[inline(never)]
+    fn spins_until_told(stop: &AtomicBool) -> u64 {
+        let mut turns = 0_u64;
+        while !stop.load(Ordering::Relaxed) {
+            turns = std::hint::black_box(turns.wrapping_add(1));
+        }
+        turns
+    }
+
+    /// One test checks both, because a process can have only one profiler.
+    #[tokio::test]
+    async fn a_profile_names_the_running_functions_and_one_is_taken_at_a_time() {
+        let _alone = crate::profile::TEST.lock().await;
+        let stop = Arc::new(AtomicBool::new(false));
+        let spinning = stop.clone();
+        let thread = std::thread::spawn(move || spins_until_told(&spinning));
+
+        let (first, second) = futures::future::join(cpu(Duration::from_secs(1)), cpu(Duration::from_secs(1))).await;
+        let profile = first.unwrap();
+        assert!(matches!(second, Err(Error::InUse)), "{second:?}");
+        stop.store(true, Ordering::Relaxed);
+        assert!(thread.join().unwrap() > 0);
+        let mut message = Vec::new();
+        flate2::read::MultiGzDecoder::new(profile.as_slice()).read_to_end(&mut message).unwrap();
+        let has = |text: &str| message.windows(text.len()).any(|part| part == text.as_bytes());
+        assert!(has("spins_until_told") && has("nanoseconds"));
+        assert!(!has("perf_signal_handler"), "the profiler is in its own profile");
+    }
+}

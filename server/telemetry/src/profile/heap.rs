@@ -1,0 +1,274 @@
+//! Heap profiles: memory that was allocated while the profile ran, and is still in use at its end.
+//!
+//! While a profile runs, the allocator records a stack for every [`PERIOD_BYTES`]. Memory of RocksDB isn't included,
+//! because its C++ code doesn't use Rust's allocator.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::ffi::c_void;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_machine::background;
+use tokio::sync::SemaphorePermit;
+
+use super::message::{self, Stack};
+use super::{Error, TURN, nanos, zip};
+
+/// Number of bytes that a thread allocates between two samples. Go's interval is eight times as long, because Go
+/// samples all the time.
+const PERIOD_BYTES: usize = 64 << 10;
+/// Maximum number of frames recorded for a stack, starting with the innermost.
+const MOST_FRAMES: usize = 128;
+
+/// Allocator that can be profiled. `A` manages the memory.
+pub struct Profiled<A>(pub A);
+
+static IS_RUNNING: AtomicBool = AtomicBool::new(false);
+static SAMPLES: LazyLock<Mutex<HashMap<usize, Stack>>> = LazyLock::new(Mutex::default);
+/// Number of samples for each hash of an address. If it's 0 for freed memory, that memory has no sample, and `SAMPLES`
+/// needn't be locked.
+static SAMPLED: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
+
+thread_local! {
+    /// Bytes allocated since the last sample. `None` while a sample is taken, because that allocates memory too.
+    static UNSEEN: Cell<Option<usize>> = const { Cell::new(Some(0)) };
+}
+
+/// Records a heap profile for the given time. Stops early if the future is dropped.
+pub async fn heap(time: Duration) -> Result<Vec<u8>, Error> {
+    let running = Running::start(TURN.try_acquire().map_err(|_| Error::Busy)?);
+    tokio::time::sleep(time).await;
+    let stacks = running.finish();
+    let written = background::run("profile", move || {
+        let mut profile = message::profile(stacks, ("inuse_space", "bytes"), is_told);
+        (profile.duration_nanos, profile.period) = (nanos(time), PERIOD_BYTES as i64);
+        zip(&profile)
+    });
+    written.await.map_err(Error::Thread)?
+}
+
+/// Returns false for the standard library's functions, so that the profile shows their callers. The names of inlined
+/// functions lack the module path, so the file is checked too.
+fn is_told(function: &str, file: &str) -> bool {
+    !file.starts_with("/rustc/") && !function.starts_with("alloc::")
+}
+
+struct Running {
+    _turn: SemaphorePermit<'static>,
+}
+
+impl Running {
+    fn start(turn: SemaphorePermit<'static>) -> Self {
+        IS_RUNNING.store(true, Ordering::Relaxed);
+        Self { _turn: turn }
+    }
+
+    fn finish(self) -> Vec<Stack> {
+        IS_RUNNING.store(false, Ordering::Relaxed);
+        std::mem::take(&mut *samples()).into_values().collect()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        IS_RUNNING.store(false, Ordering::Relaxed);
+        let mut samples = samples();
+        samples.clear();
+        SAMPLED.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+    }
+}
+
+// SAFETY: the inner allocator manages all memory, and gets every call unchanged.
+unsafe impl<A: GlobalAlloc> GlobalAlloc for Profiled<A> {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller guarantees what the inner allocator requires.
+        let memory = unsafe { self.0.alloc(layout) };
+        allocated(memory, layout.size());
+        memory
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as above.
+        let memory = unsafe { self.0.alloc_zeroed(layout) };
+        allocated(memory, layout.size());
+        memory
+    }
+
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        // Must happen before `dealloc`, because then another thread may get the same address.
+        freed(memory);
+        // SAFETY: as above.
+        unsafe { self.0.dealloc(memory, layout) }
+    }
+
+    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        freed(memory);
+        // SAFETY: as above.
+        let memory = unsafe { self.0.realloc(memory, layout, new_size) };
+        allocated(memory, new_size);
+        memory
+    }
+}
+
+#[inline]
+fn allocated(memory: *mut u8, bytes: usize) {
+    if IS_RUNNING.load(Ordering::Relaxed) && !memory.is_null() {
+        count(memory as usize, bytes);
+    }
+}
+
+#[inline]
+fn freed(memory: *mut u8) {
+    if IS_RUNNING.load(Ordering::Relaxed) && sampled(memory as usize).load(Ordering::Relaxed) > 0 {
+        forget(memory as usize);
+    }
+}
+
+fn samples() -> MutexGuard<'static, HashMap<usize, Stack>> {
+    SAMPLES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn sampled(address: usize) -> &'static AtomicU8 {
+    // Addresses are multiples of at least 8, and their upper halves hardly differ.
+    &SAMPLED[(address >> 3 ^ address >> 19) % SAMPLED.len()]
+}
+
+/// Runs `call`, unless this thread is already in such a call, or is ending.
+fn once(call: impl FnOnce(usize) -> usize) {
+    let unseen = UNSEEN.try_with(Cell::take).ok().flatten();
+    if let Some(unseen) = unseen {
+        let left = call(unseen);
+        let _ = UNSEEN.try_with(|cell| cell.set(Some(left)));
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn count(address: usize, bytes: usize) {
+    once(|unseen| {
+        let unseen = unseen.saturating_add(bytes);
+        if unseen < PERIOD_BYTES {
+            return unseen;
+        }
+        // The sample represents all bytes since the previous sample.
+        let stack = Stack { addresses: callers(), value: i64::try_from(unseen).unwrap_or(i64::MAX) };
+        let mut samples = samples();
+        // The profile may have ended in the meantime. The sample would then appear in the next profile, even if its
+        // memory was freed before that.
+        if IS_RUNNING.load(Ordering::Relaxed) && samples.insert(address, stack).is_none() {
+            // A count that has reached its maximum never changes again. This costs some needless lookups, but the
+            // profile stays correct.
+            let _ = sampled(address).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_add(1));
+        }
+        0
+    });
+}
+
+#[cold]
+fn forget(address: usize) {
+    once(|unseen| {
+        let mut samples = samples();
+        if samples.remove(&address).is_some() {
+            let _ = sampled(address)
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < u8::MAX).then(|| count - 1));
+        }
+        unseen
+    });
+}
+
+/// Returns the addresses of the calls that led to the allocator, innermost first. Skips the frame of [`count`] and that
+/// of the allocator.
+fn callers() -> Vec<usize> {
+    let mut addresses = Vec::with_capacity(MOST_FRAMES);
+    let mut own_frames = None;
+    // SAFETY: the omitted lock protects only the lookup of function names on Windows, and this call looks up no names.
+    unsafe {
+        backtrace::trace_unsynchronized(|frame| {
+            match own_frames {
+                // The frame has the return address, which is after the call.
+                Some(0) => addresses.push((frame.ip() as usize).saturating_sub(1)),
+                Some(left) => own_frames = Some(left - 1),
+                None if frame.symbol_address() == count as *mut c_void => own_frames = Some(1),
+                None => {}
+            }
+            addresses.len() < MOST_FRAMES
+        });
+    }
+    addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use std::alloc::System;
+    use std::hint::black_box;
+    use std::io::Read;
+
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Profiled<System> = Profiled(System);
+
+    const BYTES: usize = 8 << 20;
+
+    /// Allocates memory for the two functions below. Otherwise, the allocator could be inlined into them, and their
+    /// names would be missing in the profile.
+    #[inline(never)]
+    fn kilobyte() -> Vec<u8> {
+        black_box(vec![1; 1 << 10])
+    }
+
+    #[inline(never)]
+    fn keeps_what_it_allocates() -> Vec<Vec<u8>> {
+        (0..BYTES >> 10).map(|_| kilobyte()).collect()
+    }
+
+    #[inline(never)]
+    fn frees_what_it_allocates() -> usize {
+        (0..BYTES >> 10).map(|_| kilobyte().len()).sum()
+    }
+
+    #[tokio::test]
+    async fn a_profile_has_kept_memory_and_no_freed_memory() {
+        let _alone = crate::profile::TEST.lock().await;
+        let work = async {
+            tokio::task::yield_now().await;
+            (keeps_what_it_allocates(), frees_what_it_allocates())
+        };
+        let (profile, kept) = tokio::join!(heap(Duration::from_millis(200)), work);
+        assert_eq!(kept.0.len(), BYTES >> 10);
+        let mut message = Vec::new();
+        flate2::read::MultiGzDecoder::new(profile.unwrap().as_slice()).read_to_end(&mut message).unwrap();
+        let has = |text: &str| message.windows(text.len()).any(|part| part == text.as_bytes());
+        assert!(has("keeps_what_it_allocates") && has("inuse_space"));
+        assert!(!has("frees_what_it_allocates"), "what was freed is told as in use");
+        assert!(samples().is_empty());
+    }
+
+    #[tokio::test]
+    async fn memory_allocated_at_the_end_of_a_profile_is_not_in_the_next_one() {
+        let _alone = crate::profile::TEST.lock().await;
+        let is_over = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| {
+                    while !is_over.load(Ordering::Relaxed) {
+                        black_box(vec![1_u8; PERIOD_BYTES]);
+                    }
+                });
+            }
+            for _ in 0..1000 {
+                let running = Running::start(TURN.try_acquire().unwrap());
+                while samples().is_empty() {
+                    std::thread::yield_now();
+                }
+                drop(running);
+            }
+            is_over.store(true, Ordering::Relaxed);
+        });
+        assert!(samples().is_empty());
+        assert!(SAMPLED.iter().all(|count| count.load(Ordering::Relaxed) == 0));
+    }
+}

@@ -1,0 +1,53 @@
+//! Limits lines that repeat quickly, by the rule of etcd's logger. Otherwise, each refused request of a busy client would write one.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::callsite::Identifier;
+
+/// Number of lines with the same message that are written in a second. Of the others, one in [`RATE`] is written.
+const FIRST: u32 = 100;
+const RATE: u32 = 100;
+
+/// The latest second of each place in the code that writes lines.
+#[derive(Default)]
+pub(crate) struct Sampler(Mutex<HashMap<Identifier, Second>>);
+
+struct Second {
+    begun: Instant,
+    lines: u32,
+}
+
+impl Sampler {
+    /// Returns true if a line from this place may be written.
+    pub(crate) fn admits(&self, place: Identifier) -> bool {
+        let now = Instant::now();
+        self.0.lock().entry(place).or_insert(Second { begun: now, lines: 0 }).admits(now)
+    }
+}
+
+impl Second {
+    fn admits(&mut self, now: Instant) -> bool {
+        if now.duration_since(self.begun) >= Duration::from_secs(1) {
+            *self = Self { begun: now, lines: 0 };
+        }
+        self.lines = self.lines.saturating_add(1);
+        self.lines <= FIRST || (self.lines - FIRST).is_multiple_of(RATE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_and_some_other_lines_of_a_busy_second_are_written() {
+        let begun = Instant::now();
+        let mut second = Second { begun, lines: 0 };
+        let mut admitted = |now| (1..=350).filter(|_| second.admits(now)).collect::<Vec<_>>();
+        let expected: Vec<i32> = (1..=100).chain([200, 300]).collect();
+        assert_eq!(admitted(begun), expected);
+        assert_eq!(admitted(begun + Duration::from_secs(1)), expected);
+    }
+}

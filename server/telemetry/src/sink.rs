@@ -1,0 +1,272 @@
+//! Outputs of the log. A line that can't be written is dropped, because the log must not stop the server.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use jiff::tz::TimeZone;
+use parking_lot::Mutex;
+use quorate_config::{LogOutput, LogRotation};
+
+use super::Error;
+use super::journal::{self, Journal};
+use super::line::Line;
+
+/// Suffix of compressed log files.
+const COMPRESSED: &str = ".gz";
+/// Longest time to wait for the program that reads standard error or output.
+const PATIENCE_MS: i32 = 50;
+/// Size of a write that doesn't block if the output has room at all (`PIPE_BUF`).
+const PIECE_BYTES: usize = 4096;
+
+pub(crate) enum Sink {
+    Stderr,
+    Stdout,
+    Journal(Journal),
+    File(Mutex<RotatedFile>),
+}
+
+impl Sink {
+    pub(crate) fn open(output: &LogOutput, rotation: Option<LogRotation>) -> Result<Self, Error> {
+        Ok(match output {
+            LogOutput::Stderr => Self::Stderr,
+            LogOutput::Stdout => Self::Stdout,
+            LogOutput::Journal => Self::Journal(Journal::open(journal::SOCKET.as_ref()).map_err(Error::Journal)?),
+            LogOutput::File(path) => {
+                let opened = RotatedFile::open(path, rotation);
+                let fail = |source| Error::Open { path: path.display().to_string(), source };
+                Self::File(Mutex::new(opened.map_err(fail)?))
+            }
+        })
+    }
+
+    pub(crate) fn write(&self, line: &Line) {
+        static STDERR_HANGS: AtomicBool = AtomicBool::new(false);
+        static STDOUT_HANGS: AtomicBool = AtomicBool::new(false);
+        let text = line.text.as_bytes();
+        let to_stderr = || write_in_time(&mut io::stderr().lock(), &STDERR_HANGS, text);
+        let _ = match self {
+            Self::Stderr => to_stderr(),
+            // If journald doesn't take the line, it goes to standard error, as in etcd.
+            Self::Journal(journal) => journal.write(line).or_else(|_| to_stderr()),
+            Self::Stdout => write_in_time(&mut io::stdout().lock(), &STDOUT_HANGS, text),
+            Self::File(file) => file.lock().write(text),
+        };
+    }
+}
+
+/// Writes a line to an output that another program reads. If that program hangs and the output is full, fails after
+/// [`PATIENCE_MS`], because the caller may be a thread that answers heartbeats. As long as `hangs` is true, fails at once.
+fn write_in_time(output: &mut (impl Write + AsFd), hangs: &AtomicBool, text: &[u8]) -> io::Result<()> {
+    for piece in text.chunks(PIECE_BYTES) {
+        let patience_ms = if hangs.load(Ordering::Relaxed) { 0 } else { PATIENCE_MS };
+        let mut room = libc::pollfd { fd: output.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };
+        // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
+        unsafe { libc::poll(&raw mut room, 1, patience_ms) };
+        // Not the result of the call: if a signal interrupts it, the output can be full too.
+        let is_full = room.revents == 0;
+        hangs.store(is_full, Ordering::Relaxed);
+        if is_full {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        output.write_all(piece)?;
+    }
+    output.flush()
+}
+
+/// Log file that is renamed when it's full.
+pub(crate) struct RotatedFile {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+    rotation: Option<LogRotation>,
+}
+
+impl RotatedFile {
+    fn open(path: &Path, rotation: Option<LogRotation>) -> std::io::Result<Self> {
+        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let bytes = file.metadata()?.len();
+        Ok(Self { path: path.to_owned(), file, bytes, rotation })
+    }
+
+    fn write(&mut self, line: &[u8]) -> std::io::Result<()> {
+        let bytes = line.len() as u64;
+        if let Some(rotation) = self.rotation
+            && self.bytes > 0
+            && self.bytes + bytes > rotation.max_size_bytes
+        {
+            // If this fails, for example for want of file descriptors, the file grows and the next line tries again.
+            let _ = self.rotate(rotation);
+        }
+        self.file.write_all(line)?;
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    /// Renames `name.log` to `name-<time>.log`, opens a new file, and deletes old files that exceed the limits.
+    fn rotate(&mut self, rotation: LogRotation) -> std::io::Result<()> {
+        let (stem, extension) = self.name_parts();
+        let zone = if rotation.in_local_time { TimeZone::system() } else { TimeZone::UTC };
+        let time = jiff::Timestamp::now().to_zoned(zone).strftime("%Y-%m-%dT%H-%M-%S%.3f").to_string();
+        let aside = self.path.with_file_name(format!("{stem}-{time}{extension}"));
+        match std::fs::rename(&self.path, &aside) {
+            // Another program has moved the file, or an earlier rotation failed after this step.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            renamed => renamed?,
+        }
+        *self = Self::open(&self.path, Some(rotation))?;
+        if rotation.compresses && aside.exists() {
+            // Runs in the background, so that log lines don't wait.
+            std::thread::Builder::new().name("log-compression".to_owned()).spawn(move || compress(&aside))?;
+        }
+        self.delete_old(rotation)
+    }
+
+    fn delete_old(&self, rotation: LogRotation) -> std::io::Result<()> {
+        let (stem, extension) = self.name_parts();
+        let folder = match self.path.parent() {
+            Some(folder) if !folder.as_os_str().is_empty() => folder,
+            _ => Path::new("."),
+        };
+        let prefix = format!("{stem}-");
+        let mut old: Vec<(String, PathBuf)> = std::fs::read_dir(folder)?
+            .filter_map(Result::ok)
+            .map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
+            .filter(|(name, _)| {
+                let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
+                name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&extension)).is_some_and(is_time)
+            })
+            .collect();
+        // The names end with the time, so the reverse order by name puts the newest first.
+        old.sort_by(|a, b| b.0.cmp(&a.0));
+        let now = SystemTime::now();
+        for (at, (_, path)) in old.iter().enumerate() {
+            // The compression may have replaced the file.
+            let Ok(age) = std::fs::metadata(path).and_then(|file| file.modified()) else { continue };
+            let age = now.duration_since(age).unwrap_or_default();
+            let too_many = rotation.max_backups.is_some_and(|most| at >= most);
+            if too_many || rotation.max_age.is_some_and(|most| age > most) {
+                std::fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn name_parts(&self) -> (String, String) {
+        let part = |part: Option<&std::ffi::OsStr>| part.map(|text| text.to_string_lossy().into_owned());
+        let extension = part(self.path.extension()).map(|text| format!(".{text}")).unwrap_or_default();
+        (part(self.path.file_stem()).unwrap_or_default(), extension)
+    }
+}
+
+/// Replaces a file by its compressed form. If that fails, the file stays, so no lines are lost.
+fn compress(path: &Path) {
+    let named = |suffix: &str| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(suffix);
+        PathBuf::from(name)
+    };
+    let part = named(".part");
+    let written = || -> std::io::Result<()> {
+        let mut file = GzEncoder::new(File::create(&part)?, Compression::default());
+        std::io::copy(&mut File::open(path)?, &mut file)?;
+        file.finish()?.sync_all()?;
+        std::fs::rename(&part, named(COMPRESSED))?;
+        std::fs::remove_file(path)
+    };
+    if let Err(error) = written() {
+        tracing::warn!(path = %path.display(), %error, "failed to compress an old log file");
+        let _ = std::fs::remove_file(&part);
+    }
+}
+
+fn is_time(text: &str) -> bool {
+    text.len() == "2006-01-02T15-04-05.000".len()
+        && text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'T' | b'.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    #[test]
+    fn a_hanging_reader_of_the_log_delays_no_caller_and_gets_later_lines() {
+        let (mut reader, mut writer) = io::pipe().unwrap();
+        let (hangs, line) = (AtomicBool::new(false), [b'x'; 1000]);
+        let mut written = 0;
+        while write_in_time(&mut writer, &hangs, &line).is_ok() {
+            written += line.len();
+        }
+        let begun = Instant::now();
+        assert!((0..1000).all(|_| write_in_time(&mut writer, &hangs, &line).is_err()));
+        assert!(begun.elapsed() < Duration::from_secs(25), "each line has waited");
+        reader.read_exact(&mut vec![0; written]).unwrap();
+        write_in_time(&mut writer, &hangs, &line).unwrap();
+    }
+
+    #[test]
+    fn a_full_file_is_set_aside_and_only_so_many_are_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("etcd.log");
+        std::fs::write(folder.path().join("etcd-notes.log"), "not ours").unwrap();
+        let rotation = LogRotation {
+            max_size_bytes: 10,
+            max_age: None,
+            max_backups: Some(2),
+            in_local_time: false,
+            compresses: false,
+        };
+        let mut file = RotatedFile::open(&path, Some(rotation)).unwrap();
+        let mut rotated = 0;
+        while rotated < 4 {
+            let before = file.bytes;
+            file.write(b"12345678").unwrap();
+            rotated += u32::from(before == 8);
+        }
+        let names: Vec<String> = std::fs::read_dir(folder.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
+            .collect();
+        assert!(names.len() <= 4 && names.contains(&"etcd.log".to_owned()), "{names:?}");
+        assert!(names.contains(&"etcd-notes.log".to_owned()), "{names:?}");
+    }
+
+    #[test]
+    fn a_full_file_that_was_moved_away_loses_no_line() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("etcd.log");
+        let rotation = LogRotation {
+            max_size_bytes: 10,
+            max_age: None,
+            max_backups: None,
+            in_local_time: false,
+            compresses: true,
+        };
+        let mut file = RotatedFile::open(&path, Some(rotation)).unwrap();
+        file.write(b"12345678").unwrap();
+        std::fs::rename(&path, folder.path().join("moved")).unwrap();
+        file.write(b"next line").unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"next line");
+    }
+
+    #[test]
+    fn an_old_file_is_compressed_whole() {
+        let folder = tempfile::tempdir().unwrap();
+        let old = folder.path().join("etcd-2026-01-02T03-04-05.678.log");
+        std::fs::write(&old, "a line\n".repeat(1000)).unwrap();
+        compress(&old);
+        let packed = std::fs::read(folder.path().join("etcd-2026-01-02T03-04-05.678.log.gz")).unwrap();
+        let mut text = String::new();
+        std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(packed.as_slice()), &mut text).unwrap();
+        assert_eq!(text, "a line\n".repeat(1000));
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "the file itself is gone");
+    }
+}

@@ -1,0 +1,316 @@
+//! Spans of clients' calls, exported by OTLP.
+//!
+//! The span of a traced call is in the OpenTelemetry context that the call's future runs in. Spans never contain keys,
+//! values or user names, because people with access to the traces may have no access to the data.
+
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use http::HeaderMap;
+use opentelemetry::propagation::{Extractor, TextMapPropagator};
+use opentelemetry::trace::{SpanKind, Status, TraceContextExt, Tracer, TracerProvider};
+use opentelemetry::{Context, InstrumentationScope, KeyValue};
+use opentelemetry_otlp::{ExporterBuildError, WithExportConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::propagation::TraceContextPropagator;
+use opentelemetry_sdk::resource::EnvResourceDetector;
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span, SpanData, SpanExporter};
+use quorate_config::Tracing;
+use tonic::Code;
+
+/// Time limit for exporting the remaining spans when the process ends.
+const LAST_EXPORT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot export traces to {address} of --distributed-tracing-address")]
+pub struct Error {
+    address: String,
+    source: ExporterBuildError,
+}
+
+/// Source of the spans of calls. Cheap to clone.
+#[derive(Clone)]
+pub struct Traces {
+    provider: SdkTracerProvider,
+    tracer: SdkTracer,
+}
+
+/// Tracer in the context of a call, for spans within that call.
+struct Within(SdkTracer);
+
+impl Traces {
+    /// Starts exporting spans. Needs a Tokio runtime, because it exports in the background. Spans are dropped if the
+    /// collector is too slow.
+    pub fn start(settings: &Tracing) -> Result<Self, Error> {
+        let Tracing { address, service_name, instance_id, sampling_rate_per_million } = settings;
+        let exporter =
+            opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(format!("http://{address}")).build();
+        let exporter = exporter.map_err(|source| Error { address: address.clone(), source })?;
+        let mut resource = Resource::builder_empty()
+            .with_detector(Box::new(EnvResourceDetector::new()))
+            .with_attribute(KeyValue::new("service.name", service_name.clone()));
+        if !instance_id.is_empty() {
+            resource = resource.with_attribute(KeyValue::new("service.instance.id", instance_id.clone()));
+        }
+        let exporter = Announced { exporter, address: address.clone(), fails: AtomicBool::new(false) };
+        let provider = SdkTracerProvider::builder()
+            .with_batch_exporter(exporter)
+            .with_resource(resource.build())
+            .with_sampler(sampler(*sampling_rate_per_million))
+            .build();
+        tracing::info!(
+            address,
+            "service-name" = service_name,
+            "service-instance-id" = instance_id,
+            "sampling-rate" = sampling_rate_per_million,
+            note = "distributed tracing enabled",
+            "distributed tracing setup enabled"
+        );
+        Ok(Self::of(provider))
+    }
+
+    fn of(provider: SdkTracerProvider) -> Self {
+        let scope = InstrumentationScope::builder("quorate").with_version(env!("CARGO_PKG_VERSION")).build();
+        Self { tracer: provider.tracer_with_scope(scope), provider }
+    }
+
+    /// Starts the span of a call. `path` is its HTTP path, such as `/etcdserverpb.KV/Put`. If the headers name a span
+    /// of the caller, that is the parent.
+    pub fn call(&self, path: &str, headers: &HeaderMap) -> Call {
+        let method = path.trim_start_matches('/').to_owned();
+        let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
+        let attributes = [KeyValue::new("rpc.system.name", "grpc"), KeyValue::new("rpc.method", method.clone())];
+        let builder = self.tracer.span_builder(method).with_kind(SpanKind::Server).with_attributes(attributes);
+        let span = builder.start_with_context(&self.tracer, &parent);
+        Call(parent.with_span(span).with_value(Within(self.tracer.clone())))
+    }
+
+    /// Exports the remaining spans.
+    pub async fn stop(self) {
+        let last = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(LAST_EXPORT));
+        if let Ok(Err(error)) = last.await {
+            tracing::debug!(%error, "the last traces were not exported");
+        }
+    }
+}
+
+/// Returns etcd's rule for sampling: the caller's decision is kept, and `rate_per_million` decides about all other calls.
+fn sampler(rate_per_million: u32) -> Sampler {
+    let own = match rate_per_million {
+        0 => Sampler::AlwaysOff,
+        rate => Sampler::TraceIdRatioBased(f64::from(rate) / 1e6),
+    };
+    Sampler::ParentBased(Box::new(own))
+}
+
+/// Span of a call. [`Call::end`] ends it.
+pub struct Call(Context);
+
+impl Call {
+    /// Returns the context that the call's future has to run in.
+    pub fn context(&self) -> Context {
+        self.0.clone()
+    }
+
+    pub fn end(&self, code: Code) {
+        let span = self.0.span();
+        span.set_attribute(KeyValue::new("rpc.response.status_code", name(code)));
+        if is_failure(code) {
+            // The description stays empty, because the error message may contain keys of the request.
+            span.set_status(Status::Error { description: Cow::Borrowed("") });
+        }
+        span.end();
+    }
+}
+
+/// Starts a span within the call that this thread serves. The span ends when it's dropped. Returns `None` unless the
+/// thread serves a traced call.
+pub fn within(name: &'static str, attributes: impl FnOnce() -> Vec<KeyValue>) -> Option<Span> {
+    Context::map_current(|context| {
+        let Within(tracer) = context.get()?;
+        if !context.span().is_recording() {
+            return None;
+        }
+        Some(tracer.span_builder(name).with_attributes(attributes()).start_with_context(tracer, context))
+    })
+}
+
+/// Returns whether the status code is an error of the server. By OpenTelemetry's rule for servers, errors of the caller don't count.
+fn is_failure(code: Code) -> bool {
+    use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
+    matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)
+}
+
+fn name(code: Code) -> &'static str {
+    match code {
+        Code::Ok => "OK",
+        Code::Cancelled => "CANCELLED",
+        Code::Unknown => "UNKNOWN",
+        Code::InvalidArgument => "INVALID_ARGUMENT",
+        Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+        Code::NotFound => "NOT_FOUND",
+        Code::AlreadyExists => "ALREADY_EXISTS",
+        Code::PermissionDenied => "PERMISSION_DENIED",
+        Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+        Code::FailedPrecondition => "FAILED_PRECONDITION",
+        Code::Aborted => "ABORTED",
+        Code::OutOfRange => "OUT_OF_RANGE",
+        Code::Unimplemented => "UNIMPLEMENTED",
+        Code::Internal => "INTERNAL",
+        Code::Unavailable => "UNAVAILABLE",
+        Code::DataLoss => "DATA_LOSS",
+        Code::Unauthenticated => "UNAUTHENTICATED",
+    }
+}
+
+struct Headers<'a>(&'a HeaderMap);
+
+impl Extractor for Headers<'_> {
+    fn get(&self, key: &str) -> Option<&str> {
+        self.0.get(key)?.to_str().ok()
+    }
+
+    fn keys(&self) -> Vec<&str> {
+        self.0.keys().map(http::HeaderName::as_str).collect()
+    }
+}
+
+/// Exporter that logs only the first of several failures, and logs when the collector works again.
+#[derive(Debug)]
+struct Announced {
+    exporter: opentelemetry_otlp::SpanExporter,
+    address: String,
+    fails: AtomicBool,
+}
+
+impl SpanExporter for Announced {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let exported = self.exporter.export(batch).await;
+        let failed = self.fails.swap(exported.is_err(), Ordering::Relaxed);
+        let address = self.address.as_str();
+        match &exported {
+            Err(error) if !failed => tracing::warn!(address, %error, "failed to export traces; they are dropped"),
+            Ok(()) if failed => tracing::info!(address, "traces are exported again"),
+            _ => {}
+        }
+        exported
+    }
+
+    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
+        self.exporter.shutdown_with_timeout(timeout)
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        self.exporter.set_resource(resource);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use opentelemetry::context::FutureExt as _;
+    use opentelemetry::trace::{SpanId, TraceId};
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// Exporter that keeps all spans.
+    #[derive(Debug, Clone, Default)]
+    struct Kept(Arc<Mutex<Vec<SpanData>>>);
+
+    impl SpanExporter for Kept {
+        async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+            self.0.lock().extend(batch);
+            Ok(())
+        }
+    }
+
+    const PATH: &str = "/etcdserverpb.KV/Put";
+    const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
+    const PARENT: &str = "b7ad6b7169203331";
+
+    fn traces(rate_per_million: u32) -> (Traces, Kept) {
+        let kept = Kept::default();
+        let provider = SdkTracerProvider::builder()
+            .with_simple_exporter(kept.clone())
+            .with_sampler(sampler(rate_per_million))
+            .build();
+        (Traces::of(provider), kept)
+    }
+
+    /// Returns the headers of a caller with these trace flags. `01` means that the caller records the trace. Empty flags
+    /// mean that the header is missing.
+    fn headers(flags: &str) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        if !flags.is_empty() {
+            headers.insert("traceparent", format!("00-{TRACE}-{PARENT}-{flags}").parse().unwrap());
+        }
+        headers
+    }
+
+    #[test]
+    fn the_callers_decision_takes_precedence_over_the_sampling_rate() {
+        for (rate, flags, exported) in
+            [(0, "", 0), (1_000_000, "", 1), (0, "01", 1), (1_000_000, "01", 1), (1_000_000, "00", 0), (0, "zz", 0)]
+        {
+            let (traces, kept) = traces(rate);
+            traces.call(PATH, &headers(flags)).end(Code::Ok);
+            assert_eq!(kept.0.lock().len(), exported, "{rate} {flags}");
+        }
+    }
+
+    #[test]
+    fn a_call_is_a_part_of_its_callers_trace() {
+        let (traces, kept) = traces(0);
+        traces.call(PATH, &headers("01")).end(Code::Ok);
+        let spans = kept.0.lock();
+        assert_eq!(spans[0].name, "etcdserverpb.KV/Put");
+        assert_eq!(spans[0].span_kind, SpanKind::Server);
+        assert_eq!(spans[0].span_context.trace_id(), TraceId::from_hex(TRACE).unwrap());
+        assert_eq!(spans[0].parent_span_id, SpanId::from_hex(PARENT).unwrap());
+    }
+
+    #[test]
+    fn the_servers_failures_are_errors_and_the_callers_are_not() {
+        for (code, name, is_error) in
+            [(Code::Ok, "OK", false), (Code::NotFound, "NOT_FOUND", false), (Code::Unavailable, "UNAVAILABLE", true)]
+        {
+            let (traces, kept) = traces(1_000_000);
+            traces.call(PATH, &headers("")).end(code);
+            let spans = kept.0.lock();
+            assert_eq!(matches!(spans[0].status, Status::Error { .. }), is_error, "{name}");
+            assert!(spans[0].attributes.contains(&KeyValue::new("rpc.response.status_code", name)), "{name}");
+        }
+    }
+
+    #[tokio::test]
+    async fn spans_belong_to_their_call_and_other_work_has_none() {
+        let (traces, kept) = traces(1_000_000);
+        let call = traces.call(PATH, &headers(""));
+        async {
+            let span = within("propose", || vec![KeyValue::new("rev", 7)]);
+            tokio::task::yield_now().await;
+            drop(span);
+        }
+        .with_context(call.context())
+        .await;
+        assert!(within("elsewhere", || unreachable!("nobody asks for attributes")).is_none());
+        call.end(Code::Ok);
+        let spans = kept.0.lock();
+        assert_eq!(spans.iter().map(|span| span.name.as_ref()).collect::<Vec<_>>(), ["propose", "etcdserverpb.KV/Put"]);
+        assert_eq!(spans[0].parent_span_id, spans[1].span_context.span_id());
+        assert_eq!(spans[0].span_context.trace_id(), spans[1].span_context.trace_id());
+    }
+
+    #[tokio::test]
+    async fn a_call_that_is_not_traced_has_no_spans_within() {
+        let (traces, kept) = traces(0);
+        let call = traces.call(PATH, &headers(""));
+        let inner = async { within("propose", Vec::new).is_none() }.with_context(call.context()).await;
+        call.end(Code::Ok);
+        assert!(inner && kept.0.lock().is_empty());
+    }
+}

@@ -1,0 +1,87 @@
+use std::io;
+
+use quorate_format::protobuf::take_varint;
+use quorate_format::wal::{Encoder, Record};
+
+use crate::disk::File;
+
+/// The bytes after the last record of the last segment. After a clean end they are all zero.
+#[derive(Debug)]
+pub(crate) struct Leftovers {
+    start: u64,
+    /// End of the last byte that isn't zero.
+    pub(crate) end: u64,
+    /// Offset of the first sync mark after `start`.
+    pub(crate) sync_mark: Option<u64>,
+}
+
+/// Alignment of frames: they begin at multiples of this.
+const ALIGNMENT: usize = 8;
+/// The longest frame of a crc record: length field, type, tag and five bytes of crc.
+const MARK_BYTES_MAX: usize = 16;
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
+
+impl Leftovers {
+    pub(crate) fn find(file: &dyn File, start: u64, size: u64) -> io::Result<Self> {
+        let mut found = Self { start, end: start, sync_mark: None };
+        let mut chunk = vec![0; size.saturating_sub(start).min(CHUNK_BYTES as u64) as usize];
+        let mut at = start;
+        while at < size {
+            let filled = fill(file, &mut chunk, at)?;
+            let bytes = &chunk[..filled];
+            if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+                found.end = at + last as u64 + 1;
+                if found.sync_mark.is_none() {
+                    let offsets = (0..=last).step_by(ALIGNMENT).filter(|offset| at + *offset as u64 > start);
+                    found.sync_mark = offsets
+                        .into_iter()
+                        .find(|offset| is_sync_mark(&bytes[*offset..]))
+                        .map(|offset| at + offset as u64);
+                }
+            }
+            if filled < chunk.len() || at + filled as u64 >= size {
+                break;
+            }
+            // Chunks overlap, so that the next one contains a mark that crosses the boundary.
+            at += (filled - MARK_BYTES_MAX) as u64;
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn zero(&self, file: &dyn File) -> io::Result<()> {
+        let zeros = vec![0; (self.end - self.start).min(CHUNK_BYTES as u64) as usize];
+        let mut at = self.start;
+        while at < self.end {
+            let count = (self.end - at).min(CHUNK_BYTES as u64) as usize;
+            file.write_all_at(&zeros[..count], at)?;
+            at += count as u64;
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the bytes begin with the frame of a crc record. A client could store such bytes in a value. If the write of exactly that
+/// value is torn, the member refuses to start, which is safe.
+fn is_sync_mark(bytes: &[u8]) -> bool {
+    // Checks the fixed bytes first, because that is fast: a length field of 4 to 8, then type 4 and the tag of the crc.
+    let [4..=8, 0, 0, 0, 0, 0, 0, _, 8, 4, 16, crc @ ..] = bytes else { return false };
+    let mut rest = crc;
+    let Some(crc) = take_varint(&mut rest).and_then(|crc| u32::try_from(crc).ok()) else { return false };
+    let mut frame = Vec::with_capacity(MARK_BYTES_MAX);
+    Encoder::new(crc).append(&Record::Crc(crc), &mut frame);
+    bytes.starts_with(&frame)
+}
+
+/// Reads until the buffer is full or the file ends. Returns the number of bytes read.
+pub(crate) fn fill(file: &dyn File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(filled)
+}

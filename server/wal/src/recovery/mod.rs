@@ -1,0 +1,361 @@
+//! Opens a log: reads every segment once, in order, and checks everything in it.
+//!
+//! There are two kinds of faults:
+//! - **A torn write at the end.** The machine stopped while the last batch was being written, so parts of it are missing: some sectors
+//!   are zero, or the file ends inside a record. Nothing in that batch was acknowledged. It is cut off, and its remaining bytes are
+//!   overwritten with zeros.
+//! - **Damage.** Data that was durable has changed, and the member must not start, because it may have lost entries that it
+//!   acknowledged. An apparently torn write is also damage if its batch is known to have been durable. This is so if a sync mark follows
+//!   it (see `writer`), or if it begins before the recorded end of the last sync (see `synced`). Logs written by etcd have neither, so
+//!   for them only etcd's own rule applies.
+//!
+//! A record's type isn't covered by its checksum, so one flipped bit can change it. The codec refuses data that doesn't have the form of
+//! its type. [`Replay`] refuses what Raft never writes: a gap between entries, a term or a state that goes back, a replaced committed
+//! entry, and a commit index without an entry.
+
+pub(crate) mod leftovers;
+pub(crate) mod replay;
+pub(crate) mod rewrite;
+pub(crate) mod salvage;
+
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use leftovers::Leftovers;
+use parking_lot::{Condvar, Mutex};
+use quorate_format::position::Position;
+use quorate_format::wal::{self as format, Decoder, Encoder, Record, SegmentName};
+use replay::{Replay, Replayed};
+use rewrite::Unproven;
+use tokio::sync::{Notify, watch};
+
+use super::catalog::{Catalog, Marking, Segment};
+use super::disk::{Disk, File};
+use super::entry::{HardState, Metadata};
+use super::error::Error;
+use super::options::Options;
+use super::read::FileReader;
+use super::shared::{Shared, State};
+use super::writer::segment::TEMPORARY_SUFFIX;
+use super::writer::spare::Spare;
+use super::writer::synced::{self, Place, Synced};
+use super::writer::{Active, Writer, create};
+
+/// The content of an opened log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recovered {
+    pub metadata: Metadata,
+    /// The state that was saved last, with the highest commit index written.
+    pub state: Option<HardState>,
+    /// Position directly before the first entry. It is that of the oldest snapshot marker after which all entries exist.
+    pub purged: Position,
+    /// Position of the last entry; `purged` if the log is empty.
+    pub last: Position,
+    /// Position of the newest snapshot marker.
+    pub snapshot: Position,
+    /// Size of the torn write that was cut off.
+    pub torn_bytes: u64,
+}
+
+impl Recovered {
+    /// Returns the index of the first entry. If the log is empty, returns the index that its first entry will have.
+    pub fn first_index(&self) -> u64 {
+        self.purged.index + 1
+    }
+}
+
+/// Every segment begins with a crc record and its metadata.
+const HEAD_RECORDS_MIN: usize = 2;
+/// Name of a folder beside the segments for the log of an etcd whose data was imported. Its database gets this name as a suffix.
+pub const PUT_ASIDE: &str = "before-import";
+/// Folder that the root of a file system has.
+const LOST_AND_FOUND: &str = "lost+found";
+/// Bytes that one read takes during the scan.
+const SCAN_BYTES: u64 = 1 << 20;
+
+pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shared>, Writer), Error> {
+    let disk = &*options.disk;
+    // Must come before anything is removed or written.
+    let lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
+    let names = segment_names(disk, dir)?;
+    let Some(first) = names.first() else { return Err(Error::Missing(dir.to_owned())) };
+    let synced = Place::read(disk, dir)?;
+    let unproven = Unproven::note(disk, dir)?;
+
+    let mut replay = Replay::new(first.first_index, options.tail_bytes);
+    let mut catalog = Catalog::default();
+    let mut marking = Marking::default();
+    let newest = scan_segments(disk, dir, &names, &unproven, &mut replay, &mut catalog, &mut marking)?;
+    let metadata = replay.metadata().ok_or_else(|| Error::NoStart(dir.to_owned()))?;
+    newest.check_size(options.segment_bytes)?;
+    newest.check_end(synced)?;
+    let torn_bytes = cut(&newest.path, &*newest.file, &newest.scanned)?;
+    newest.reserve_space(options.segment_bytes);
+    newest.make_durable(disk, dir)?;
+    unproven.end(disk);
+
+    let last_index = replay.last_index();
+    let replayed = replay.finish().ok_or_else(|| Error::NoStart(dir.to_owned()))?;
+    let recovered = Recovered {
+        metadata,
+        state: replayed.state,
+        purged: replayed.purged,
+        last: replayed.last,
+        snapshot: replayed.snapshot,
+        torn_bytes,
+    };
+    let shared = Arc::new(share(replayed, catalog, options));
+    let Newest { name, path, file, scanned } = newest;
+    let mut writer = Writer {
+        _lock: lock,
+        shared: shared.clone(),
+        spare: Spare::new(options.disk.clone(), options.patience.clone(), dir.to_owned(), options.segment_bytes),
+        options: options.clone(),
+        dir: dir.to_owned(),
+        metadata,
+        active: Active { name, path, file, offset: scanned.end, begun: true, highest_index: scanned.highest_index },
+        encoder: Encoder::new(scanned.crc),
+        buffer: Vec::new(),
+        marking,
+        marks: Vec::new(),
+        state: recovered.state,
+        last_index,
+        durable_ticket: 0,
+        sealed: scanned.sealed,
+        synced: Synced::open(disk, dir),
+        purge_sequence: 0,
+    };
+    writer.note_start(scanned.size)?;
+    Ok((recovered, shared, writer))
+}
+
+/// Reads all segments in order. Returns the last one, in which the log continues.
+fn scan_segments(
+    disk: &dyn Disk,
+    dir: &Path,
+    names: &[SegmentName],
+    unproven: &Unproven,
+    replay: &mut Replay,
+    catalog: &mut Catalog,
+    marking: &mut Marking,
+) -> Result<Newest, Error> {
+    let mut chain = None;
+    let mut newest = None;
+    for (at, name) in names.iter().enumerate() {
+        let path = dir.join(name.to_string());
+        let file = disk.open(&path).map_err(Error::io("open", &path))?;
+        let last_segment = at + 1 == names.len();
+        if last_segment {
+            unproven.rewrite(&file, chain).map_err(Error::io("rewrite the end of", &path))?;
+        }
+        let mut scan = Scan { path, file, name: *name, last_segment, catalog: &mut *catalog, marking: &mut *marking };
+        let scanned = scan.run(replay, chain)?;
+        chain = Some(scanned.crc);
+        newest = Some(Newest { name: *name, path: scan.path, file: scan.file, scanned });
+    }
+    newest.ok_or_else(|| Error::Missing(dir.to_owned()))
+}
+
+/// Returns what the handles and the log's thread share.
+fn share(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
+    Shared {
+        state: Mutex::new(State {
+            purged: replayed.purged,
+            last: replayed.last,
+            terms: replayed.terms,
+            tail: replayed.tail,
+            hard_state: replayed.state,
+            marked_index: replayed.snapshot.index,
+            catalog,
+            last_on_disk: replayed.last.index,
+            is_complete: replayed.purged.index == 0,
+            queue: Default::default(),
+            queued_bytes: 0,
+            ticket: 0,
+            closed: false,
+            failure: None,
+        }),
+        work: Condvar::new(),
+        room: Notify::new(),
+        failure: watch::Sender::new(None),
+        queue_bytes_max: options.queue_bytes,
+        queue_commands_max: options.queue_commands,
+    }
+}
+
+/// The last segment of the log, in which it continues.
+struct Newest {
+    name: SegmentName,
+    path: PathBuf,
+    file: Arc<dyn File>,
+    scanned: Scanned,
+}
+
+impl Newest {
+    /// Checks that the segment isn't shorter than it was made. A segment gets its full size before its name, so a crash can't have
+    /// shortened it: the disk has lost its end.
+    fn check_size(&self, segment_bytes: u64) -> Result<(), Error> {
+        let Scanned { end, size, .. } = self.scanned;
+        if size < segment_bytes {
+            let reason = format!("it has {size} bytes, but was created with {segment_bytes}");
+            return Err(Error::Damaged { file: self.path.clone(), offset: end, reason });
+        }
+        Ok(())
+    }
+
+    /// Checks that the log reaches the end of the last sync.
+    fn check_end(&self, synced: Option<Place>) -> Result<(), Error> {
+        let found = Place { sequence: self.name.sequence, offset: self.scanned.end };
+        let Some(Place { sequence, offset }) = synced.filter(|synced| *synced > found) else { return Ok(()) };
+        Err(Error::EndLost { file: self.path.clone(), end: found.offset, sequence, offset })
+    }
+
+    /// Extends the segment to its full size. This can fail on a full disk, which only makes syncs slower.
+    fn reserve_space(&self, segment_bytes: u64) {
+        if let Err(error) = self.file.allocate(segment_bytes) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot reserve space for the current log segment");
+        }
+    }
+
+    /// Makes the segment, its name and the log folder's name durable. From here on, Raft relies on everything that was read, even if
+    /// an earlier process wrote it.
+    fn make_durable(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+        self.file.sync_all().map_err(Error::io("sync", &self.path))?;
+        disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
+        // The process that created the log may have ended before it did this.
+        create::sync_name(disk, dir)
+    }
+}
+
+/// Returns the names of the segments in order, and checks that they have no gap. Removes unfinished files and ignores other files.
+fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
+    let listed = match disk.list(dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(Error::Missing(dir.to_owned())),
+        listed => listed.map_err(Error::io("list log folder", dir))?,
+    };
+    let mut names = Vec::new();
+    for file in listed {
+        let path = dir.join(&file);
+        if let Ok(name) = file.parse::<SegmentName>() {
+            names.push(name);
+        } else if file.ends_with(".wal") {
+            return Err(Error::BadName(path));
+        } else if rewrite::is_note(&file) || synced::is_note(&file) {
+            // A crash doesn't leave these files, so they stay.
+        } else if file.ends_with(TEMPORARY_SUFFIX) {
+            disk.remove_file(&path).map_err(Error::io("remove unfinished log segment", &path))?;
+        } else if ![PUT_ASIDE, salvage::DAMAGED, LOST_AND_FOUND].contains(&file.as_str()) {
+            tracing::warn!(path = %path.display(), "ignoring a file in the log folder that is not a log segment");
+        }
+    }
+    names.sort_unstable();
+    for pair in names.windows(2) {
+        let [before, after] = pair else { continue };
+        if after.sequence != before.sequence + 1 {
+            let missing = before.sequence + 1;
+            return Err(Error::MissingSegment { missing, before: dir.join(after.to_string()) });
+        }
+    }
+    Ok(names)
+}
+
+/// Scan of one segment.
+struct Scan<'a> {
+    path: PathBuf,
+    file: Arc<dyn File>,
+    name: SegmentName,
+    last_segment: bool,
+    catalog: &'a mut Catalog,
+    marking: &'a mut Marking,
+}
+
+struct Scanned {
+    /// End of the last whole record.
+    end: u64,
+    size: u64,
+    crc: u32,
+    highest_index: u64,
+    /// Whether the last whole record is a sync mark.
+    sealed: bool,
+    /// Why the record at `end` counts as torn, if it does.
+    torn: Option<&'static str>,
+}
+
+impl Scan<'_> {
+    fn run(&mut self, replay: &mut Replay, chain: Option<u32>) -> Result<Scanned, Error> {
+        let size = self.file.size().map_err(Error::io("read", &self.path))?;
+        let mut highest_index = replay.last_index();
+        self.catalog.push_segment(Segment {
+            name: self.name,
+            path: self.path.clone(),
+            file: self.file.clone(),
+            highest_index,
+        });
+
+        let reader = BufReader::with_capacity(size.min(SCAN_BYTES) as usize, FileReader::new(self.file.clone(), 0));
+        let mut decoder = Decoder::new(reader, size, chain, self.last_segment);
+        let (mut torn, mut sealed) = (None, false);
+        let mut records = 0;
+        loop {
+            let (offset, crc) = (decoder.offset(), decoder.crc());
+            let record = match decoder.next() {
+                Ok(Some(record)) => record,
+                Ok(None) => break,
+                Err(format::Error::Torn { reason, .. }) => {
+                    torn = Some(reason);
+                    break;
+                }
+                Err(format::Error::Damaged { offset, reason }) => return Err(self.damaged(offset, reason.to_owned())),
+                Err(format::Error::Read { source, .. }) => return Err(Error::io("read", &self.path)(source)),
+            };
+            records += 1;
+            sealed = matches!(record, Record::Crc(_));
+            if let Record::Entry(entry) = &record {
+                highest_index = highest_index.max(entry.index);
+                if let Some(mark) = self.marking.entry(entry.index, self.name.sequence, offset, crc) {
+                    self.catalog.push_mark(mark);
+                }
+            }
+            match replay.record(record) {
+                Ok(false) => {}
+                // The marker has replaced all earlier entries.
+                Ok(true) => self.marking.reset(),
+                Err(reason) => return Err(self.damaged(offset, reason)),
+            }
+        }
+        // A segment gets its name only when its head is durable, so a crash can't tear the head.
+        if records < HEAD_RECORDS_MIN {
+            return Err(self.damaged(decoder.offset(), torn.unwrap_or("its head is missing").to_owned()));
+        }
+        self.catalog.raise(self.name.sequence, highest_index);
+        Ok(Scanned { end: decoder.offset(), size, crc: decoder.crc(), highest_index, sealed, torn })
+    }
+
+    fn damaged(&self, offset: u64, reason: String) -> Error {
+        Error::Damaged { file: self.path.clone(), offset, reason }
+    }
+}
+
+/// Overwrites what follows the last whole record with zeros, if it can be the rest of a torn write. Returns its size in bytes.
+fn cut(path: &Path, file: &dyn File, scanned: &Scanned) -> Result<u64, Error> {
+    let Scanned { end, size, torn, .. } = scanned;
+    let leftovers = Leftovers::find(file, *end, *size).map_err(Error::io("read", path))?;
+    if let Some(mark) = leftovers.sync_mark {
+        let reason = torn.unwrap_or("its length field is zero");
+        let reason = format!(
+            "{reason}, and this is no torn write: the sync mark at byte {mark} shows that the data had been synced"
+        );
+        return Err(Error::Damaged { file: path.to_owned(), offset: *end, reason });
+    }
+    if leftovers.end == *end {
+        return Ok(0);
+    }
+    let torn_bytes = leftovers.end - end;
+    tracing::warn!(
+        path = %path.display(), offset = end, bytes = torn_bytes, reason = torn.unwrap_or("its first sector is missing"),
+        "removing an incomplete write at the end of the log, as a crash leaves it",
+    );
+    leftovers.zero(file).map_err(Error::io("write", path))?;
+    Ok(torn_bytes)
+}

@@ -1,0 +1,167 @@
+use quorate_format::position::Position;
+use quorate_format::wal::{self as format, ConfState, Record};
+
+use crate::entry::{Entry, HardState, Metadata};
+use crate::tail::Tail;
+use crate::terms::Terms;
+
+/// Returns the empty membership. In a snapshot marker, it means that all earlier entries are deleted. etcd's tools ignore it.
+pub(crate) fn reset_mark() -> ConfState {
+    ConfState::default()
+}
+
+/// Result of applying the records of a log in the order in which they were written.
+pub(crate) struct Replay {
+    metadata: Option<Metadata>,
+    state: Option<HardState>,
+    /// Index of the first entry. In an empty log, the index that it can have.
+    first_index: u64,
+    last_index: u64,
+    terms: Terms,
+    tail: Tail,
+    /// Position where the log can start: the oldest marker after which all entries exist.
+    start: Option<Position>,
+    /// Position of the newest marker.
+    snapshot: Option<Position>,
+}
+
+/// The result of reading a whole log.
+pub(crate) struct Replayed {
+    pub(crate) state: Option<HardState>,
+    pub(crate) purged: Position,
+    pub(crate) last: Position,
+    pub(crate) snapshot: Position,
+    pub(crate) terms: Terms,
+    pub(crate) tail: Tail,
+}
+
+impl Replay {
+    /// Begins a replay. `first_index` comes from the name of the first segment; it is 0 in a new log.
+    pub(crate) fn new(first_index: u64, tail_bytes: usize) -> Self {
+        let first_index = first_index.max(1);
+        Self {
+            metadata: None,
+            state: None,
+            first_index,
+            last_index: first_index - 1,
+            terms: Terms::unknown_before(first_index),
+            tail: Tail::new(tail_bytes),
+            start: None,
+            snapshot: None,
+        }
+    }
+
+    pub(crate) fn metadata(&self) -> Option<Metadata> {
+        self.metadata
+    }
+
+    /// Returns the index of the last entry read, or of the marker to which the log was reset.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.last_index
+    }
+
+    /// Applies the next record. Returns true if it deletes all earlier entries. `Err` says why the record can't be valid here.
+    pub(crate) fn record(&mut self, record: Record) -> Result<bool, String> {
+        match record {
+            Record::Metadata { node_id, cluster_id } => {
+                self.take_metadata(Metadata { node_id, cluster_id }).map(|()| false)
+            }
+            Record::Entry(entry) => self.take_entry(entry).map(|()| false),
+            Record::State(state) => self.take_state(state).map(|()| false),
+            Record::Snapshot(snapshot) => {
+                let resets = snapshot.conf_state.is_some_and(|members| members == reset_mark());
+                Ok(self.take_snapshot(Position { term: snapshot.term, index: snapshot.index }, resets))
+            }
+            Record::Crc(_) => Ok(false),
+        }
+    }
+
+    /// Returns `None` if the log has no marker to start from.
+    pub(crate) fn finish(mut self) -> Option<Replayed> {
+        let purged = self.start?;
+        self.tail.forget_through(purged.index);
+        self.terms.start_at(purged);
+        let term = self.terms.term_of(self.last_index)?;
+        let last = Position { term, index: self.last_index };
+        Some(Replayed { state: self.state, purged, last, snapshot: self.snapshot?, terms: self.terms, tail: self.tail })
+    }
+
+    fn take_metadata(&mut self, metadata: Metadata) -> Result<(), String> {
+        match self.metadata {
+            Some(first) if first != metadata => Err(format!(
+                "it belongs to member {:x} in cluster {:x}, but the log before it belongs to member {:x} in cluster {:x}",
+                metadata.node_id, metadata.cluster_id, first.node_id, first.cluster_id
+            )),
+            _ => {
+                self.metadata = Some(metadata);
+                Ok(())
+            }
+        }
+    }
+
+    fn take_entry(&mut self, record: format::Entry) -> Result<(), String> {
+        let entry = Entry::from_record(record);
+        let Position { term, index } = entry.position;
+        if index > self.last_index + 1 {
+            return Err(format!("entry {index} follows entry {}: those between are missing", self.last_index));
+        }
+        let committed = self.state.map_or(0, |state| state.commit);
+        if index <= committed {
+            return Err(format!(
+                "entry {index} would replace one of the entries through {committed}, which are committed"
+            ));
+        }
+        if let Some(before) = self.terms.term_of(index - 1).filter(|before| *before > term) {
+            return Err(format!("entry {index} of term {term} follows one of term {before}"));
+        }
+        if index <= self.last_index {
+            self.tail.truncate_after(index - 1);
+            self.terms.truncate_after(index - 1);
+            self.first_index = self.first_index.min(index);
+        }
+        self.last_index = index;
+        self.terms.push(entry.position);
+        self.tail.push(entry, 0);
+        self.tail.shrink(0);
+        Ok(())
+    }
+
+    fn take_state(&mut self, state: HardState) -> Result<(), String> {
+        if let Some(before) = self.state
+            && (state.term < before.term || state.commit < before.commit)
+        {
+            return Err(format!(
+                "a state of term {} and commit index {} follows one of term {} and commit index {}",
+                state.term, state.commit, before.term, before.commit
+            ));
+        }
+        if state.commit > self.last_index {
+            return Err(format!("its commit index {} is after the last entry {}", state.commit, self.last_index));
+        }
+        self.state = Some(state);
+        Ok(())
+    }
+
+    /// Applies a snapshot marker. Returns true if it resets the log: the marker then belongs to a snapshot from another member. This
+    /// is so if the marker says it, if it comes after the last entry, or if the entry at its index has another term.
+    ///
+    /// The marker has to say it, because the entry at its index may be missing. That entry may have been purged with its segment,
+    /// while a later entry that was replaced too is still there.
+    fn take_snapshot(&mut self, marker: Position, resets: bool) -> bool {
+        self.snapshot = Some(marker);
+        let conflicts = marker.index >= self.first_index && self.terms.term_of(marker.index) != Some(marker.term);
+        if resets || marker.index > self.last_index || conflicts {
+            self.tail.forget_through(u64::MAX);
+            self.terms = Terms::new(marker);
+            self.first_index = marker.index + 1;
+            self.last_index = marker.index;
+            self.start = Some(marker);
+            return true;
+        }
+        let complete = marker.index + 1 >= self.first_index;
+        if complete && self.start.is_none_or(|start| marker.index < start.index) {
+            self.start = Some(marker);
+        }
+        false
+    }
+}

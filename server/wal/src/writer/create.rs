@@ -1,0 +1,118 @@
+//! Creates a log. It begins with one segment, which gets its name when it is complete, so a crash never leaves an incomplete
+//! log.
+//!
+//! etcd makes the whole folder under another name and renames it. But the folder may be a volume, which can't be renamed and
+//! may contain `lost+found`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_format::position::Position;
+use quorate_format::wal::{Encoder, Record, SegmentName, Snapshot};
+
+use super::segment::{self, Blank};
+use crate::disk::Disk;
+use crate::entry::{Entry, HardState, Metadata};
+use crate::error::Error;
+use crate::options::Options;
+use crate::recovery::replay::reset_mark;
+
+pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
+    match disk.list(dir) {
+        Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(Error::io("list log folder", dir)(error)),
+    }
+}
+
+/// Removes the log's files. Keeps the folder and other files in it.
+pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    let names = match disk.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        names => names.map_err(Error::io("list log folder", dir))?,
+    };
+    for name in names.iter().filter(|name| name.ends_with(".wal") || name.ends_with(segment::TEMPORARY_SUFFIX)) {
+        let path = dir.join(name);
+        disk.remove_file(&path).map_err(Error::io("remove", &path))?;
+    }
+    disk.sync_dir(dir).map_err(Error::io("sync folder", dir))
+}
+
+#[cfg(test)]
+pub(crate) fn create(dir: &Path, metadata: Metadata, options: &Options) -> Result<(), Error> {
+    create_with(dir, metadata, &[], options)
+}
+
+pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: &Options) -> Result<(), Error> {
+    let (mut encoder, mut content) = begin(metadata);
+    for entry in first {
+        encoder.append_entry(&entry.to_record(), &mut content);
+    }
+    write(dir, &content, options)
+}
+
+/// Creates a log that begins after `start`, the last entry of a store. The member votes for itself in the term of that entry.
+pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
+    let Position { term, index } = start;
+    let (mut encoder, mut content) = begin(metadata);
+    if index > 0 {
+        encoder.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(reset_mark()) }), &mut content);
+    }
+    // The state must come after the marker, because replay refuses a commit index without an entry.
+    let state = HardState { term, vote: metadata.node_id, commit: index, vote_committed: false };
+    encoder.append(&Record::State(state), &mut content);
+    write(dir, &content, options)
+}
+
+/// Returns the records with which every log begins, and the encoder for those that follow.
+fn begin(metadata: Metadata) -> (Encoder, Vec<u8>) {
+    let mut encoder = Encoder::new(0);
+    let mut content = segment::head(&mut encoder, metadata, None);
+    // Replay begins at a snapshot marker, so a new log has one before its first entry.
+    encoder.append(&Record::Snapshot(Snapshot::default()), &mut content);
+    (encoder, content)
+}
+
+/// Creates the log's first segment with this content.
+fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
+    let disk = &*options.disk;
+    disk.create_dir(dir).map_err(Error::io("create log folder", dir))?;
+    // If two members have the same `--wal-dir`, the second one must not write to the log of the first.
+    let _lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
+    if exists(disk, dir)? {
+        return Err(Error::Exists(dir.to_owned()));
+    }
+    remove_leftovers(disk, dir)?;
+    let blank = Blank::prepare(disk, dir, "0", options.segment_bytes)?;
+    blank.publish(disk, dir, SegmentName::default(), content)?;
+    sync_name(disk, dir)
+}
+
+/// Removes what other logs have left. A note about how far such a log was synced would make the new one look damaged. Earlier
+/// versions made a log in a folder beside its own.
+fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    let mut beside = dir.as_os_str().to_owned();
+    beside.push(segment::TEMPORARY_SUFFIX);
+    let beside = PathBuf::from(beside);
+    disk.remove_dir_all(&beside).map_err(Error::io("remove unfinished log", &beside))?;
+    remove(disk, dir)
+}
+
+/// Makes the name of the log's folder durable.
+pub(crate) fn sync_name(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    use io::ErrorKind;
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    match disk.sync_dir(parent).map_err(|error| (error.kind(), error)) {
+        // If a volume is mounted at the log's folder, the parent belongs to another file system. If that can't be written, it needs no
+        // sync.
+        Err((
+            ErrorKind::PermissionDenied
+            | ErrorKind::InvalidInput
+            | ErrorKind::Unsupported
+            | ErrorKind::ReadOnlyFilesystem,
+            _,
+        )) => Ok(()),
+        Err((_, error)) => Err(Error::io("sync", parent)(error)),
+        Ok(()) => Ok(()),
+    }
+}

@@ -1,0 +1,128 @@
+//! Endpoints, and how to connect to them.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hyper::Response;
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use quorate_format::secret;
+use quorate_tls::client::{Connector, Settings};
+use quorate_tls::net::address::Address;
+use quorate_tls::net::dial::Dial;
+use quorate_tls::net::grpc;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::transport::{Channel, Uri};
+
+use super::Error;
+use super::error::chain;
+use super::greeting::Greeted;
+use crate::globals::Globals;
+
+/// An address of the cluster.
+#[derive(Clone)]
+pub struct Endpoint {
+    name: String,
+    /// The parsed address, or why it is invalid.
+    address: Result<Address, String>,
+    dial: Dial,
+    /// Time limit for connecting.
+    limit: Duration,
+    keepalive_time: Duration,
+    keepalive_timeout: Duration,
+}
+
+impl Endpoint {
+    /// Parses an address. An invalid one isn't an error here, but can't be connected to, because other endpoints may be
+    /// usable.
+    pub fn parse(name: &str, globals: &Globals) -> Result<Self, Error> {
+        let wanted = security(globals)?;
+        let address = Address::parse(name, wanted.is_some());
+        let is_secured = address.as_ref().is_ok_and(Address::is_secured);
+        // Reads the TLS files even if this endpoint doesn't use them, so that errors in them are always reported.
+        let dial = match wanted.or_else(|| is_secured.then(Settings::default)) {
+            Some(settings) => Dial::new(Connector::new(settings).map_err(Error::Tls)?),
+            None => Dial::default(),
+        };
+        Ok(Self {
+            name: name.to_owned(),
+            address: address
+                .map_err(|error| format!("invalid endpoint \"{}\": {}", secret::address(name), chain(&error))),
+            dial,
+            limit: globals.dial_limit(),
+            keepalive_time: globals.keepalive_time.max(grpc::PING),
+            keepalive_timeout: globals.keepalive_timeout,
+        })
+    }
+
+    /// Returns the address as the user wrote it.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Sends a request without gRPC.
+    pub(crate) async fn get(&self, path: &'static str) -> Result<Response<Incoming>, String> {
+        let address = self.address.as_ref().map_err(Clone::clone)?;
+        self.dial.get(address, path).await.map_err(|error| chain(&error))
+    }
+
+    /// Connects, and waits for the server's first message. Without that, only the first call would notice that the
+    /// connection was refused.
+    pub(crate) async fn connect(&self) -> Result<Channel, String> {
+        let address = self.address.as_ref().map_err(Clone::clone)?;
+        let (listener, mut greeting) = mpsc::channel(1);
+        let (dial, to) = (self.dial.clone(), address.clone());
+        let connector = tower::service_fn(move |_: Uri| {
+            let (dial, to, listener) = (dial.clone(), to.clone(), listener.clone());
+            async move { dial.connect(&to).await.map(|stream| TokioIo::new(Greeted::new(stream, listener))) }
+        });
+        let channel = grpc::endpoint(address)
+            .connect_timeout(self.limit)
+            .http2_keep_alive_interval(self.keepalive_time)
+            .keep_alive_timeout(self.keepalive_timeout)
+            .connect_with_connector(connector)
+            .await
+            .map_err(|error| chain(&error))?;
+        match timeout(self.limit, greeting.recv()).await {
+            Ok(Some(greeting)) => greeting.map(|()| channel),
+            Ok(None) | Err(_) => Err("the server accepts connections but doesn't answer".to_owned()),
+        }
+    }
+}
+
+/// Returns the TLS settings for endpoints without a scheme. Returns `None` if they use plain text.
+fn security(globals: &Globals) -> Result<Option<Settings>, Error> {
+    let mut files = [None, None, None];
+    let flags = [("--cert", &globals.cert), ("--key", &globals.key), ("--cacert", &globals.cacert)];
+    for (file, (flag, value)) in files.iter_mut().zip(flags) {
+        match value.as_deref() {
+            Some("") => return Err(Error::Empty(flag)),
+            value => *file = value.map(PathBuf::from),
+        }
+    }
+    let is_asked_for =
+        files.iter().any(Option::is_some) || !globals.insecure_transport || globals.insecure_skip_tls_verify;
+    let [cert, key, authorities] = files;
+    let pair = match (cert, key) {
+        (Some(cert), Some(key)) => Some((cert, key)),
+        (None, None) => None,
+        (cert, key) => return Err(Error::HalfAPair { cert: shown(cert), key: shown(key) }),
+    };
+    // With `--insecure-discovery` (the default), the certificate must be valid for the host in the SRV record, as in
+    // etcd.
+    let by_domain = !globals.insecure_discovery && !globals.discovery_srv.is_empty();
+    let server_name = by_domain.then(|| globals.discovery_srv.clone());
+    let settings = Settings {
+        pair,
+        authorities,
+        skip_verification: globals.insecure_skip_tls_verify,
+        server_name,
+        ..Settings::default()
+    };
+    Ok(is_asked_for.then_some(settings))
+}
+
+fn shown(path: Option<PathBuf>) -> String {
+    path.map(|path| path.display().to_string()).unwrap_or_default()
+}

@@ -1,0 +1,196 @@
+//! Errors of calls, with the texts of etcd's client.
+
+// The text of a transport error alone doesn't say what happened.
+pub(crate) use quorate_format::short_error_chain as chain;
+use quorate_proto::go_status::{describe, too_large};
+use tonic::{Code, Status};
+
+use crate::failure::{Exit, Failure};
+use crate::go;
+
+/// Reasons why a call has no reply.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The server refused the call or the connection broke.
+    #[error("{}", status_text(.0))]
+    Status(Status),
+    /// The time limit has passed. Contains the last connection error, if there was one.
+    #[error("context deadline exceeded")]
+    Deadline(Option<String>),
+    #[error("rpc error: code = ResourceExhausted desc = trying to send message larger than max ({bytes} vs. {limit})")]
+    TooLarge { bytes: usize, limit: usize },
+    /// Logging in with the user's password failed.
+    #[error("{0}")]
+    Login(Box<Error>),
+    #[error("etcdclient: no available endpoints")]
+    NoEndpoint,
+    #[error("gRPC message recv limit ({recv_bytes} bytes) must be greater than send limit ({send_bytes} bytes)")]
+    Limits { recv_bytes: usize, send_bytes: usize },
+    #[error("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]")]
+    HalfAPair { cert: String, key: String },
+    #[error("{}", tls_text(.0))]
+    Tls(quorate_tls::Error),
+    #[error("failed to find the endpoints of --discovery-srv={domain}: {reason}")]
+    Discovery { domain: String, reason: String },
+    #[error("empty string is passed to {0} option")]
+    Empty(&'static str),
+    #[error("the authentication token is not made of printable ASCII characters")]
+    BadToken,
+    #[error("could not read the password: {0}")]
+    Password(std::io::Error),
+}
+
+/// Converts a status. A status with a source doesn't come from a server: the connection broke, for which tonic has
+/// several codes.
+impl From<Status> for Error {
+    fn from(status: Status) -> Self {
+        match std::error::Error::source(&status) {
+            Some(source) => Self::Status(Status::unavailable(format!("{}: {}", status.message(), chain(source)))),
+            None => Self::Status(too_large(&status).unwrap_or(status)),
+        }
+    }
+}
+
+impl Error {
+    /// Returns the error for a connection that broke before the reply.
+    pub(crate) fn transport(error: tonic::transport::Error) -> Self {
+        Self::Status(Status::unavailable(chain(&error)))
+    }
+
+    /// Returns whether another endpoint, or a later attempt, may succeed.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Status(status) if status.code() == Code::Unavailable)
+    }
+
+    /// Returns whether a member can't answer because of its own data or disk. Until that is repaired, only other members can.
+    pub(crate) fn is_of_unfit_member(&self) -> bool {
+        // Quorate's servers say this on a full disk, and while they wait for their replacement.
+        self.is_unavailable() && self.message().is_some_and(|text| text.contains("this member"))
+    }
+
+    /// Returns the server's error text.
+    pub fn message(&self) -> Option<&str> {
+        match self {
+            Self::Status(status) => Some(status.message()),
+            _ => None,
+        }
+    }
+
+    /// Returns the text for the log, with the status code, and with the connection error that caused a timeout.
+    pub(crate) fn detail(&self) -> String {
+        match self {
+            Self::Status(status) => describe(status),
+            Self::Deadline(Some(last)) => {
+                format!(
+                    "rpc error: code = DeadlineExceeded desc = latest balancer error: connection error: desc = {last:?}"
+                )
+            }
+            Self::Deadline(None) => "rpc error: code = DeadlineExceeded desc = context deadline exceeded".to_owned(),
+            other => other.to_string(),
+        }
+    }
+
+    /// Returns a text that names the cause of a timeout. The usual text is that of etcd, which scripts know.
+    pub fn explanation(&self) -> String {
+        match self {
+            Self::Deadline(Some(last)) => format!("could not connect in time: {last}"),
+            Self::Deadline(None) => "the server didn't answer in time".to_owned(),
+            Self::Login(error) => format!("could not log in: {}", error.explanation()),
+            other => other.to_string(),
+        }
+    }
+
+    /// Returns whether a write may have happened, although there is no reply.
+    pub fn is_uncertain(&self) -> bool {
+        match self {
+            Self::Deadline(last) => last.is_none(),
+            Self::Status(status) => {
+                matches!(
+                    status.code(),
+                    Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Internal | Code::Unknown
+                )
+            }
+            _ => false,
+        }
+    }
+
+    /// Converts the error to a command's failure. Errors of connections and flags have fixed exit codes, and all others
+    /// get `exit`.
+    pub fn into_failure(self, exit: Exit) -> Failure {
+        let exit = match &self {
+            Self::Login(_) | Self::NoEndpoint | Self::Limits { .. } => Exit::BadConnection,
+            Self::HalfAPair { .. } | Self::Tls(_) | Self::Empty(_) | Self::BadToken => Exit::BadArgs,
+            Self::Discovery { .. } => Exit::Error,
+            Self::Status(_) | Self::Deadline(_) | Self::TooLarge { .. } | Self::Password(_) => exit,
+        };
+        Failure::new(exit, self)
+    }
+}
+
+/// Most commands end with exit code 1 for all errors of the server.
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        error.into_failure(Exit::Error)
+    }
+}
+
+fn tls_text(error: &quorate_tls::Error) -> String {
+    match error {
+        quorate_tls::Error::Read { path, source } => format!("open {}: {}", path.display(), go::error_text(source)),
+        error => chain(error),
+    }
+}
+
+/// Returns etcd's own messages unchanged. Adds the status code to others.
+fn status_text(status: &Status) -> String {
+    if status.message().starts_with("etcdserver: ") {
+        return status.message().to_owned();
+    }
+    match status.code() {
+        Code::DeadlineExceeded => "context deadline exceeded".to_owned(),
+        Code::Cancelled => "context canceled".to_owned(),
+        _ => describe(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_etcd_stand_alone() {
+        let error = Error::from(Status::out_of_range("etcdserver: mvcc: required revision has been compacted"));
+        assert_eq!(error.to_string(), "etcdserver: mvcc: required revision has been compacted");
+    }
+
+    #[test]
+    fn other_messages_have_their_code() {
+        let error = Error::from(Status::unknown("boom"));
+        assert_eq!(error.to_string(), "rpc error: code = Unknown desc = boom");
+        assert_eq!(Error::from(Status::cancelled("x")).to_string(), "context canceled");
+        let too_large = "Error, decoded message length too large: found 42 bytes, the limit is: 1 bytes";
+        assert_eq!(
+            Error::from(Status::out_of_range(too_large)).to_string(),
+            "rpc error: code = ResourceExhausted desc = grpc: received message larger than max (42 vs. 1)"
+        );
+    }
+
+    #[test]
+    fn scripts_see_etcds_text_for_a_timeout_and_people_its_cause() {
+        let refused = Error::Deadline(Some("Connection refused".to_owned()));
+        assert_eq!(refused.to_string(), "context deadline exceeded");
+        assert_eq!(refused.explanation(), "could not connect in time: Connection refused");
+        assert_eq!(Error::Deadline(None).explanation(), "the server didn't answer in time");
+        let login = Error::Login(Box::new(refused));
+        assert_eq!(login.explanation(), "could not log in: could not connect in time: Connection refused");
+        assert_eq!(Error::NoEndpoint.explanation(), Error::NoEndpoint.to_string());
+    }
+
+    #[test]
+    fn only_a_write_that_was_sent_and_not_refused_is_uncertain() {
+        assert!(Error::Deadline(None).is_uncertain());
+        assert!(Error::from(Status::unavailable("etcdserver: request timed out")).is_uncertain());
+        assert!(!Error::Deadline(Some("Connection refused".to_owned())).is_uncertain());
+        assert!(!Error::from(Status::permission_denied("etcdserver: permission denied")).is_uncertain());
+    }
+}

@@ -1,0 +1,138 @@
+//! HTML in which data can only be text.
+//!
+//! Pages are made with [`html!`], whose template is a literal. Every value in it is escaped, unless it is [`Html`]
+//! itself.
+
+use std::fmt::{self, Display, Formatter};
+
+/// Makes [`Html`] from a template with `{}` for each value. `concat!` is there because the compiler then refuses
+/// `{name}`, which would not be escaped.
+macro_rules! html {
+    ($template:literal $(, $value:expr)* $(,)?) => {
+        $crate::html::Html::of_template(format_args!(
+            concat!($template, "") $(, $crate::html::Escaped(&$value))*
+        ))
+    };
+}
+pub(crate) use html;
+
+/// A piece of a page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Html(String);
+
+impl Html {
+    /// Fills in a template of [`html!`], which wraps each value in [`Escaped`].
+    pub(crate) fn of_template(template: fmt::Arguments<'_>) -> Self {
+        Self(fmt::format(template))
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub(crate) fn into_string(self) -> String {
+        self.0
+    }
+
+    /// Surrounds the HTML with a block of this class.
+    pub(crate) fn in_class(self, class: &'static str) -> Self {
+        html!("<div class=\"{}\">{}</div>", class, self)
+    }
+}
+
+impl FromIterator<Html> for Html {
+    fn from_iter<I: IntoIterator<Item = Html>>(pieces: I) -> Self {
+        Self(pieces.into_iter().map(|piece| piece.0).collect())
+    }
+}
+
+/// A value that a template can contain.
+pub(crate) trait Piece {
+    /// Writes the value as HTML.
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result;
+}
+
+/// Displays a value as HTML.
+pub(crate) struct Escaped<'a, P: ?Sized>(pub &'a P);
+
+impl<P: Piece + ?Sized> Display for Escaped<'_, P> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.0.write(f)
+    }
+}
+
+impl Piece for Html {
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The result is also safe in an attribute with quotes.
+impl Piece for str {
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let mut rest = self;
+        while let Some(at) = rest.find(['&', '<', '>', '"', '\'']) {
+            let (before, special) = rest.split_at(at);
+            f.write_str(before)?;
+            f.write_str(match special.as_bytes().first() {
+                Some(b'&') => "&amp;",
+                Some(b'<') => "&lt;",
+                Some(b'>') => "&gt;",
+                Some(b'"') => "&quot;",
+                _ => "&#39;",
+            })?;
+            rest = &special[1..];
+        }
+        f.write_str(rest)
+    }
+}
+
+impl Piece for String {
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.as_str().write(f)
+    }
+}
+
+impl<P: Piece + ?Sized> Piece for &P {
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        (**self).write(f)
+    }
+}
+
+/// `None` is nothing.
+impl<P: Piece> Piece for Option<P> {
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.as_ref().map_or(Ok(()), |piece| piece.write(f))
+    }
+}
+
+macro_rules! numbers {
+    ($($number:ty),*) => {
+        $(impl Piece for $number {
+            fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+                Display::fmt(self, f)
+            }
+        })*
+    };
+}
+
+numbers!(i64, u64, usize);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_is_text_and_html_is_html() {
+        let name = "</td><script>alert('1 & \"2\"')</script>";
+        let cell = html!("<td title=\"{}\">{}</td>", name, name);
+        let text = "&lt;/td&gt;&lt;script&gt;alert(&#39;1 &amp; &quot;2&quot;&#39;)&lt;/script&gt;";
+        assert_eq!(cell.as_str(), format!("<td title=\"{text}\">{text}</td>"));
+        assert_eq!(html!("<tr>{}{}</tr>", cell, None::<Html>).into_string(), format!("<tr>{}</tr>", cell.as_str()));
+    }
+
+    #[test]
+    fn letters_beyond_ascii_stay() {
+        assert_eq!(html!("{}{}", "é<日本", 7_i64).as_str(), "é&lt;日本7");
+    }
+}

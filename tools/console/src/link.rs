@@ -1,0 +1,134 @@
+//! Links with data, and the reverse: the fields of a query or a form. Values are bytes, because keys needn't be text.
+
+use std::fmt::{self, Display, Formatter, Write};
+
+use super::html::Piece;
+
+/// An address below that of the current page, such as `key?key=/a/b`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    text: String,
+    has_fields: bool,
+}
+
+impl Link {
+    pub(crate) fn to(page: &'static str) -> Self {
+        Self { text: page.to_owned(), has_fields: false }
+    }
+
+    /// Adds a field.
+    pub(crate) fn with(mut self, name: &'static str, value: impl AsRef<[u8]>) -> Self {
+        self.text.push(if self.has_fields { '&' } else { '?' });
+        self.text.push_str(name);
+        self.text.push('=');
+        encode(value.as_ref(), &mut self.text);
+        self.has_fields = true;
+        self
+    }
+}
+
+impl Display for Link {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Piece for Link {
+    fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.text.write(f)
+    }
+}
+
+fn encode(value: &[u8], out: &mut String) {
+    for byte in value {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' | b':' => {
+                out.push(char::from(*byte));
+            }
+            _ => {
+                // Writing to a string can't fail.
+                let _ = write!(out, "%{byte:02X}");
+            }
+        }
+    }
+}
+
+/// The fields of a query, or of a form that was sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Fields(Vec<(Vec<u8>, Vec<u8>)>);
+
+impl Fields {
+    pub(crate) fn parse(text: &[u8]) -> Self {
+        let field = |field: &[u8]| {
+            let end = field.iter().position(|byte| *byte == b'=').unwrap_or(field.len());
+            let (name, value) = field.split_at(end);
+            (decode(name), decode(value.get(1..).unwrap_or_default()))
+        };
+        Self(text.split(|byte| *byte == b'&').filter(|part| !part.is_empty()).map(field).collect())
+    }
+
+    /// Returns the bytes of a field, which are empty if it is missing.
+    pub(crate) fn bytes(&self, name: &str) -> &[u8] {
+        let found = self.0.iter().find(|(known, _)| known == name.as_bytes());
+        found.map(|(_, value)| value.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns a field as text. It is empty if the field is missing or isn't text.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        std::str::from_utf8(self.bytes(name)).unwrap_or_default()
+    }
+
+    /// Returns a number, or 0 if the field isn't one.
+    pub(crate) fn number(&self, name: &str) -> i64 {
+        self.text(name).trim().parse().unwrap_or_default()
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(known, _)| known == name.as_bytes())
+    }
+}
+
+fn decode(text: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let [first, tail @ ..] = rest {
+        rest = tail;
+        match (first, tail) {
+            (b'%', [high, low, after @ ..]) if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
+                bytes.push(digit(*high) << 4 | digit(*low));
+                rest = after;
+            }
+            (b'+', _) => bytes.push(b' '),
+            (byte, _) => bytes.push(*byte),
+        }
+    }
+    bytes
+}
+
+/// Returns the value of a hexadecimal digit.
+fn digit(letter: u8) -> u8 {
+    char::from(letter).to_digit(16).and_then(|value| u8::try_from(value).ok()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_key_survives_a_link() {
+        let key: Vec<u8> = (0..=255).collect();
+        let link = Link::to("key").with("key", &key).with("view", "hex").to_string();
+        let fields = Fields::parse(link.strip_prefix("key?").unwrap().as_bytes());
+        assert_eq!((fields.bytes("key"), fields.text("view")), (key.as_slice(), "hex"));
+        assert_eq!((fields.text("key"), fields.number("key"), fields.has("other")), ("", 0, false));
+    }
+
+    #[test]
+    fn forms_have_plus_signs_for_spaces_and_invalid_escapes_stay() {
+        let fields = Fields::parse(b"a=1+2%2B&b=%zz%4&&c&d=-7");
+        assert_eq!(fields.bytes("a"), b"1 2+");
+        assert_eq!(fields.bytes("b"), b"%zz%4");
+        assert!(fields.has("c") && fields.bytes("c").is_empty());
+        assert_eq!(fields.number("d"), -7);
+    }
+}

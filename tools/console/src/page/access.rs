@@ -1,0 +1,202 @@
+//! Users and roles, and whether a user may read or write a key.
+
+use quorate_client::key_range::KeyRange;
+use quorate_proto::authpb::Permission;
+use quorate_proto::authpb::permission::Type;
+
+use super::parts::{command, note};
+use crate::html::{Html, html};
+use crate::link::Link;
+use crate::read::accounts::{Accounts, Part};
+use crate::read::rights::{Grant, ROOT, Right, Rights, covering};
+use crate::text;
+
+/// Number of users that the form suggests.
+const SUGGESTIONS: usize = 1000;
+
+/// A question, and the rights of its user.
+pub(crate) struct Question<'a> {
+    pub user: &'a str,
+    pub key: &'a [u8],
+    /// Whether it is about all keys that begin with `key`.
+    pub is_prefix: bool,
+    pub rights: Result<Rights, String>,
+}
+
+/// Returns the page. `accounts` is an error if the console's user may not read them.
+pub(crate) fn access(accounts: &Result<Accounts, String>, question: Option<&Question<'_>>) -> Html {
+    let lists = match accounts {
+        Ok(accounts) => lists(accounts),
+        Err(error) => {
+            let hint = if error.contains("permission denied") { ". Only root may list them." } else { "" };
+            note("warn", "Users and roles can't be listed", &format!("{error}{hint}"))
+        }
+    };
+    html!(
+        "<div class=\"head\"><h1>Access</h1></div>{}{}{}",
+        form(accounts.as_ref().ok(), question),
+        question.map(answer),
+        lists
+    )
+}
+
+fn form(accounts: Option<&Accounts>, question: Option<&Question<'_>>) -> Html {
+    let users = accounts.map(|accounts| &accounts.users.names[..]).unwrap_or_default();
+    let users = users.iter().take(SUGGESTIONS).map(|name| html!("<option value=\"{}\">", name));
+    let is_prefix = question.is_some_and(|question| question.is_prefix).then(|| html!(" checked"));
+    html!(
+        "<section class=\"card\"><header><h2>May a user access a key?</h2></header><form class=\"body row\" \
+         action=\"access\"><input name=\"user\" list=\"users\" value=\"{}\" placeholder=\"user\" aria-label=\"User\" \
+         required data-search><datalist id=\"users\">{}</datalist><input class=\"mono wide-field\" name=\"key\" \
+         value=\"{}\" placeholder=\"key\" aria-label=\"Key\" spellcheck=\"false\" autocomplete=\"off\"><label \
+         class=\"check\"><input type=\"checkbox\" name=\"prefix\" value=\"1\"{}>with all keys that begin so</label>\
+         <button>Check</button></form></section>",
+        question.map(|question| question.user),
+        users.collect::<Html>(),
+        question.and_then(|question| text::typed(question.key)),
+        is_prefix
+    )
+}
+
+fn answer(question: &Question<'_>) -> Html {
+    let rights = match &question.rights {
+        Ok(rights) => rights,
+        Err(error) => return note("bad", "There is no answer", error),
+    };
+    let key = bytes::Bytes::copy_from_slice(question.key);
+    let range = if question.is_prefix { KeyRange::with_prefix(key) } else { KeyRange::single(key) };
+    let line = |right: Right, verb: &str| {
+        let reason = match rights {
+            Rights::Everything => Some(format!("by the role {ROOT}, or because there is no authentication")),
+            Rights::Unknown => None,
+            Rights::Granted(grants) => covering(grants, right, &range).map(|used| by(&used)),
+        };
+        match reason {
+            Some(reason) => html!("<li><b class=\"good\">may {}</b> {}</li>", verb, reason),
+            None => html!("<li><b class=\"bad\">may not {}</b></li>", verb),
+        }
+    };
+    html!(
+        "<section class=\"note\" role=\"status\"><h2>{} and {}{}</h2><ul>{}{}</ul></section>",
+        question.user,
+        text::shown(question.key),
+        if question.is_prefix { "…" } else { "" },
+        line(Right::Read, "read"),
+        line(Right::Write, "write")
+    )
+}
+
+fn by(grants: &[&Grant]) -> String {
+    let mut roles: Vec<&str> = grants.iter().map(|grant| grant.role.as_str()).collect();
+    roles.dedup();
+    format!("by the role {}", roles.join(", "))
+}
+
+fn lists(accounts: &Accounts) -> Html {
+    let off = (!accounts.is_enabled).then(|| {
+        let explanation = "Each client that reaches the cluster may do everything. Users and roles take effect with \
+                           etcdctl auth enable.";
+        note("warn", "Authentication is off", explanation)
+    });
+    let Accounts { users, roles, is_enabled: _ } = accounts;
+    let badge = |role: &String| html!("<span class=\"badge\">{}</span> ", role);
+    html!(
+        "{}{}{}{}",
+        off,
+        table("user", users, badge, |first| page_of(first, &roles.first)),
+        table("role", roles, permission, |first| page_of(&users.first, first)),
+        command("etcdctl user add NAME")
+    )
+}
+
+/// Returns the link to the pages of users and roles that begin with these names.
+fn page_of(user: &str, role: &str) -> Link {
+    let given = [("users", user), ("roles", role)].into_iter().filter(|(_, first)| !first.is_empty());
+    given.fold(Link::to("access"), |link, (name, first)| link.with(name, first))
+}
+
+/// Shows a page of names. `to` returns the link to the page that begins with a name.
+fn table<T>(noun: &str, part: &Part<T>, show: impl Fn(&T) -> Html, to: impl Fn(&str) -> Link) -> Html {
+    let row = |(name, items): &(String, Vec<T>)| {
+        html!("<tr><td><b>{}</b></td><td>{}</td></tr>", name, items.iter().map(&show).collect::<Html>())
+    };
+    let link = |name: &str, first: &str| html!("<a class=\"button\" href=\"{}\">{}</a>", to(first), name);
+    let first = (!part.first.is_empty()).then(|| link("First page", ""));
+    let next = part.next_page().map(|next| link("Next page", next));
+    let pages = (first.is_some() || next.is_some())
+        .then(|| html!("<nav class=\"row\" aria-label=\"More pages\">{}{}</nav>", first, next));
+    html!(
+        "<section class=\"card\"><header><h2>{}</h2></header><div class=\"scroll\"><table><tbody>{}</tbody></table>\
+         </div>{}</section>",
+        text::counted(part.names.len(), noun),
+        part.rows.iter().map(row).collect::<Html>(),
+        pages
+    )
+}
+
+fn permission(permission: &Permission) -> Html {
+    let kind = match permission.perm_type() {
+        Type::Read => "read",
+        Type::Write => "write",
+        Type::Readwrite => "read and write",
+    };
+    let key = text::shown(&permission.key);
+    let keys = match &permission.range_end[..] {
+        b"" => key,
+        b"\0" if *permission.key == *b"\0" || permission.key.is_empty() => "all keys".to_owned(),
+        b"\0" => format!("{key} and all keys after it"),
+        end if *end == *quorate_format::prefix_end(&permission.key) => format!("{key}…"),
+        end => format!("{key} up to {}", text::shown(end)),
+    };
+    html!("<div>{} <span class=\"key\">{}</span></div>", kind, keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn allowed(kind: Type, key: &'static str, range_end: &'static str) -> Permission {
+        Permission { perm_type: kind.into(), key: key.into(), range_end: range_end.into() }
+    }
+
+    #[test]
+    fn an_answer_names_the_role() {
+        let grants = vec![Grant::new("reader", &allowed(Type::Read, "/a/", "/a0"))];
+        let question = Question { user: "alice", key: b"/a/", is_prefix: true, rights: Ok(Rights::Granted(grants)) };
+        let page = access(&Err("permission denied".to_owned()), Some(&question)).into_string();
+        assert!(page.contains("may read</b> by the role reader") && page.contains("may not write"), "{page}");
+        assert!(page.contains("permission denied") && page.contains(" checked>"));
+    }
+
+    #[test]
+    fn many_users_have_pages_and_the_roles_stay() {
+        let names = (0..120).map(|number| format!("u{number:03}")).collect();
+        let users =
+            Part { names, first: "u050".to_owned(), rows: vec![("u050".to_owned(), vec!["<admin>".to_owned()])] };
+        let roles = Part { names: vec!["<admin>".to_owned()], first: "<a".to_owned(), rows: Vec::new() };
+        let page = access(&Ok(Accounts { is_enabled: true, users, roles }), None).into_string();
+        for text in [
+            "<h2>120 users</h2>",
+            "<h2>1 role</h2>",
+            "<b>u050</b></td><td><span class=\"badge\">&lt;admin&gt;</span>",
+            "href=\"access?roles=%3Ca\">First page",
+            "href=\"access?users=u100&amp;roles=%3Ca\">Next page",
+            "<option value=\"u119\">",
+        ] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+    }
+
+    #[test]
+    fn permissions_are_described_in_words() {
+        for (given, words) in [
+            (allowed(Type::Read, "a", ""), "read <span class=\"key\">a<"),
+            (allowed(Type::Write, "/a/", "/a0"), "write <span class=\"key\">/a/…<"),
+            (allowed(Type::Readwrite, "\0", "\0"), "read and write <span class=\"key\">all keys<"),
+            (allowed(Type::Read, "a", "c"), ">a up to c<"),
+        ] {
+            let told = permission(&given).into_string();
+            assert!(told.contains(words), "{told}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! What a dangerous action will do, before the user confirms it, and what it has done.
+
+use bytes::Bytes;
+
+use super::parts::command;
+use crate::html::{Html, html};
+use crate::link::Link;
+use crate::text;
+
+/// The effects of an action that wasn't taken yet.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub title: String,
+    pub effects: Vec<String>,
+    /// Some of the keys that the action deletes, and the number of all.
+    pub keys: Vec<Bytes>,
+    pub key_count: i64,
+    /// The same action in a terminal, if that is possible.
+    pub command: Option<String>,
+    /// The name of the button, or `None` if the action isn't possible.
+    pub button: Option<&'static str>,
+    /// The address that takes the action.
+    pub target: Link,
+    /// The page from which the user comes.
+    pub back: Link,
+}
+
+/// The result of an action.
+#[derive(Clone, Debug)]
+pub(crate) struct Outcome {
+    pub is_good: bool,
+    pub title: String,
+    pub explanation: String,
+    /// Where to continue, and the name of that link.
+    pub next: (Link, &'static str),
+}
+
+pub(crate) fn plan(plan: &Plan) -> Html {
+    let effects = plan.effects.iter().map(|effect| html!("<li>{}</li>", effect));
+    let more = plan.key_count - i64::try_from(plan.keys.len()).unwrap_or(i64::MAX);
+    let more = (more > 0).then(|| html!("<li class=\"muted\">and {} more</li>", text::grouped(more)));
+    let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::shown(key)));
+    let keys = (!plan.keys.is_empty()).then(|| {
+        html!(
+            "<section class=\"card\"><header><h2>Keys that are deleted</h2><span class=\"muted\">{}</span></header><ul>\
+             {}{}</ul></section>",
+            text::grouped(plan.key_count),
+            keys.collect::<Html>(),
+            more
+        )
+    });
+    let button = plan.button.map(|name| html!("<button class=\"primary danger\">{}</button>", name));
+    html!(
+        "<div class=\"head\"><h1>{}</h1></div><section class=\"note warn\"><h2>What will happen</h2><ul>{}</ul>\
+         </section>{}{}<form class=\"row\" method=\"post\" action=\"{}\">{}<a class=\"button\" href=\"{}\" data-first>\
+         Cancel</a></form>",
+        plan.title,
+        effects.collect::<Html>(),
+        keys,
+        plan.command.as_deref().map(command),
+        plan.target,
+        button,
+        plan.back
+    )
+}
+
+pub(crate) fn outcome(outcome: &Outcome) -> Html {
+    let (link, name) = &outcome.next;
+    html!(
+        "<div class=\"head\"><h1>{}</h1></div><section class=\"note {}\" role=\"status\"><p>{}</p><div class=\"row\">\
+         <a class=\"button\" href=\"{}\" data-first>{}</a></div></section>",
+        outcome.title,
+        if outcome.is_good { "good" } else { "bad" },
+        outcome.explanation,
+        link,
+        name
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_lists_its_effects_and_some_keys() {
+        let planned = Plan {
+            title: "Delete /a/".to_owned(),
+            effects: vec!["Two keys are deleted.".to_owned()],
+            keys: vec!["/a/<1>".into()],
+            key_count: 2000,
+            command: Some("etcdctl del --prefix /a/".to_owned()),
+            button: Some("Delete"),
+            target: Link::to("act").with("do", "remove"),
+            back: Link::to("keys"),
+        };
+        let page = plan(&planned).into_string();
+        for text in ["/a/&lt;1&gt;", "and 1,999 more", "method=\"post\" action=\"act?do=remove\"", ">Delete</button>"] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        let impossible = plan(&Plan { button: None, ..planned }).into_string();
+        assert!(!impossible.contains("primary"));
+    }
+}

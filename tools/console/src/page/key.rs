@@ -1,0 +1,253 @@
+//! A key with its value, its history, and the difference between two versions.
+
+use bytes::Bytes;
+use quorate_client::go::format_size;
+use quorate_proto::mvccpb::KeyValue;
+
+use super::parts::{command, crumbs, note};
+use crate::command::for_key;
+use crate::html::{Html, html};
+use crate::link::Link;
+use crate::read::versions::{End, History};
+use crate::text;
+use crate::value::{Content, Form, Line, SHOWN_BYTES, diff, mark, summary};
+
+/// What the page shows.
+pub(crate) struct Shown<'a> {
+    pub key: &'a Bytes,
+    /// The version to show, with all earlier ones. It is empty if the key doesn't exist.
+    pub history: &'a History,
+    /// The last version of a key that doesn't exist.
+    pub last: Option<&'a KeyValue>,
+    /// Whether this is the current version.
+    pub is_current: bool,
+    /// The name of the form in which to show the value.
+    pub form: &'a str,
+    /// Whether there are links to change the key.
+    pub may_write: bool,
+}
+
+pub(crate) fn key(shown: &Shown<'_>) -> Html {
+    let Some(pair) = shown.history.versions.first() else { return missing(shown) };
+    let content = Content::of(&pair.value);
+    let form = content.form(shown.form);
+    let text = content.show(&pair.value, form);
+    let changes = shown.history.versions.get(1).map(|before| changes(before, pair, &text, form));
+    let (warning, revision) = if shown.is_current {
+        (None, String::new())
+    } else {
+        let title = format!("This is the version of revision {}", text::grouped(pair.mod_revision));
+        (
+            Some(note("warn", &title, "The key may have changed since, or been deleted.")),
+            format!(" --rev={}", pair.mod_revision),
+        )
+    };
+    html!(
+        "<div class=\"head\"><div>{}</div>{}</div>{}{}{}{}{}",
+        crumbs(shown.key),
+        actions(shown, pair, &content),
+        warning,
+        value(shown, pair, &content, form, &text),
+        changes,
+        history(shown, form),
+        for_key(&format!("get{revision}"), shown.key).as_deref().map(command),
+    )
+}
+
+fn actions(shown: &Shown<'_>, pair: &KeyValue, content: &Content) -> Option<Html> {
+    let edit = Link::to("edit").with("key", shown.key);
+    if !shown.may_write {
+        return None;
+    }
+    if !shown.is_current {
+        let restore = edit.with("revision", pair.mod_revision.to_string());
+        let restore =
+            html!("<div class=\"row\"><a class=\"button\" href=\"{}\">Restore this version…</a></div>", restore);
+        return content.is_editable(&pair.value).then_some(restore);
+    }
+    let edit =
+        content.is_editable(&pair.value).then(|| html!("<a class=\"button\" href=\"{}\" data-edit>Edit</a>", edit));
+    let delete = Link::to("act").with("do", "delete").with("key", shown.key);
+    Some(html!("<div class=\"row\">{}<a class=\"button danger\" href=\"{}\">Delete…</a></div>", edit, delete))
+}
+
+/// Shows a version with its forms. `text` is its value in the chosen form.
+fn value(shown: &Shown<'_>, pair: &KeyValue, content: &Content, form: Form, text: &str) -> Html {
+    let at = |link: Link| if shown.is_current { link } else { link.with("revision", pair.mod_revision.to_string()) };
+    let tab = |other: &Form| {
+        let (name, title) = other.names();
+        let current = (*other == form).then(|| html!(" aria-current=\"true\""));
+        let link = at(Link::to("key").with("key", shown.key)).with("form", name);
+        html!("<a href=\"{}\"{}>{}</a>", link, current, title)
+    };
+    let end = text.char_indices().map(|(at, _)| at).find(|at| *at >= SHOWN_BYTES).unwrap_or(text.len());
+    let cut = (end < text.len() || (form == Form::Hex && pair.value.len() > SHOWN_BYTES / 4))
+        .then(|| html!("<p class=\"empty\">The value is longer. Download it to see the rest.</p>"));
+    let kind = match content {
+        Content::Kubernetes(_) => Some(html!("<span class=\"badge accent\">Kubernetes object</span>")),
+        Content::Encrypted => Some(html!("<span class=\"badge warn\">encrypted by Kubernetes' API server</span>")),
+        _ => None,
+    };
+    let download = at(Link::to("value").with("key", shown.key));
+    html!(
+        "<section class=\"card\">{}<header><div class=\"tabs\">{}</div><div class=\"row\">{}<a class=\"button\" \
+         href=\"{}\" download>Download</a></div></header><pre tabindex=\"0\">{}</pre>{}</section>",
+        facts(pair),
+        content.forms().iter().map(tab).collect::<Html>(),
+        kind,
+        download,
+        mark(&text[..end], form),
+        cut
+    )
+}
+
+fn facts(pair: &KeyValue) -> Html {
+    let fact = |name: &str, value: Html| html!("<div><dt>{}</dt><dd>{}</dd></div>", name, value);
+    let lease = (pair.lease != 0).then(|| {
+        let id = text::lease_id(pair.lease);
+        fact("Lease", html!("<a class=\"mono\" href=\"{}\">{}</a>", Link::to("leases").with("id", &id), id))
+    });
+    html!(
+        "<dl class=\"facts\">{}{}{}{}{}</dl>",
+        fact("Changed at revision", html!("{}", text::grouped(pair.mod_revision))),
+        fact("Created at", html!("{}", text::grouped(pair.create_revision))),
+        fact("Version", html!("{}", text::grouped(pair.version))),
+        fact("Size", html!("{}", format_size(pair.value.len() as u64))),
+        lease
+    )
+}
+
+/// Compares two versions. `new` is the value of the later one in this form.
+fn changes(before: &KeyValue, after: &KeyValue, new: &str, form: Form) -> Html {
+    let old = Content::of(&before.value).show(&before.value, form);
+    let line = |line: &Line<'_>| match line {
+        Line::Same(text) => html!("<span>  {}</span>", text),
+        Line::Removed(text) => html!("<span class=\"minus\">- {}</span>", text),
+        Line::Added(text) => html!("<span class=\"plus\">+ {}</span>", text),
+        Line::Gap(count) => html!("<span class=\"gap\">… {}</span>", text::counted(count, "equal line")),
+    };
+    let lines: Html = if old.len().max(new.len()) > SHOWN_BYTES {
+        html!("<span class=\"gap\">These versions are too long to be compared here.</span>")
+    } else {
+        diff(&old, new).iter().map(line).collect()
+    };
+    html!(
+        "<section class=\"card\"><header><h2>Changes from version {} to {}</h2></header><pre class=\"diff\" \
+         tabindex=\"0\">{}</pre></section>",
+        before.version,
+        after.version,
+        lines
+    )
+}
+
+fn history(shown: &Shown<'_>, form: Form) -> Html {
+    let of_key = |revision: i64| {
+        Link::to("key").with("key", shown.key).with("form", form.names().0).with("revision", revision.to_string())
+    };
+    let row = |pair: &KeyValue| {
+        html!(
+            "<tr><td class=\"nowrap\"><a href=\"{}\" data-row>revision {}</a></td><td>version {}</td><td \
+             class=\"number\">{}</td><td><span class=\"value mono\">{}</span></td></tr>",
+            of_key(pair.mod_revision),
+            text::grouped(pair.mod_revision),
+            pair.version,
+            format_size(pair.value.len() as u64),
+            summary(&pair.value, 80)
+        )
+    };
+    let end = match shown.history.end {
+        End::Created => html!("<p class=\"empty\">The first version was the creation of the key.</p>"),
+        End::Compacted => html!("<p class=\"empty\">Earlier versions have been compacted.</p>"),
+        End::More(revision) => {
+            html!("<p class=\"empty\"><a href=\"{}\">Earlier versions</a></p>", of_key(revision))
+        }
+    };
+    html!(
+        "<section class=\"card\"><header><h2>History</h2></header><div class=\"scroll\"><table><tbody>{}</tbody>\
+         </table></div>{}</section>",
+        shown.history.versions.iter().map(row).collect::<Html>(),
+        end
+    )
+}
+
+fn missing(shown: &Shown<'_>) -> Html {
+    let last = shown.last.map(|last| {
+        let link = Link::to("key").with("key", shown.key).with("revision", last.mod_revision.to_string());
+        html!(
+            "<p>It existed at revision {}, and can be restored. <a href=\"{}\">Show its last value</a></p>",
+            text::grouped(last.mod_revision),
+            link
+        )
+    });
+    let button = |page, title: &str| {
+        html!("<p><a class=\"button\" href=\"{}\">{}</a></p>", Link::to(page).with("key", shown.key), title)
+    };
+    let (title, next) = match shown.history.end {
+        End::Compacted => ("This version has been compacted", Some(button("key", "Show the current version"))),
+        End::Created | End::More(_) => ("This key doesn't exist", shown.may_write.then(|| button("edit", "Create it"))),
+    };
+    html!(
+        "<div class=\"head\"><div>{}</div></div><section class=\"note\"><h2>{}</h2>{}{}</section>",
+        crumbs(shown.key),
+        title,
+        last,
+        next
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pair(version: i64, value: &'static str) -> KeyValue {
+        let revision = version * 1000;
+        KeyValue {
+            mod_revision: revision,
+            create_revision: 1000,
+            version,
+            value: value.into(),
+            lease: 0x1f,
+            ..Default::default()
+        }
+    }
+
+    fn page(versions: Vec<KeyValue>, last: Option<&KeyValue>, is_current: bool, may_write: bool) -> String {
+        let end = if versions.is_empty() { End::Created } else { End::Compacted };
+        let history = History { versions, end };
+        let shown = Shown { key: &"/a/b".into(), history: &history, last, is_current, form: "", may_write };
+        key(&shown).into_string()
+    }
+
+    #[test]
+    fn a_value_is_shown_with_its_changes_and_never_as_html() {
+        let page = page(vec![pair(2, "{\"a\":\"<script>\"}"), pair(1, "{\"a\":1}")], None, true, true);
+        for text in [
+            "<span class=\"q\">&quot;&lt;script&gt;&quot;</span>",
+            "Changes from version 1 to 2",
+            "<span class=\"minus\">-   &quot;a&quot;: 1</span>",
+            "href=\"leases?id=1f\"",
+            "href=\"key?key=/a/b&amp;form=yaml\"",
+            "Earlier versions have been compacted.",
+            "data-edit",
+        ] {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        assert!(!page.contains("<script>"));
+    }
+
+    #[test]
+    fn only_the_current_version_can_be_changed_and_a_deleted_one_restored() {
+        let old = page(vec![pair(1, "x")], None, false, true);
+        assert!(
+            old.contains("Restore this version…")
+                && !old.contains("Delete…")
+                && old.contains("etcdctl get --rev=1000 /a/b")
+        );
+        let gone = page(Vec::new(), Some(&pair(3, "x")), true, false);
+        assert!(
+            gone.contains("This key doesn&#39;t exist") && gone.contains("href=\"key?key=/a/b&amp;revision=3000\""),
+            "{gone}"
+        );
+        assert!(!gone.contains("Create it"));
+    }
+}

@@ -1,0 +1,95 @@
+//! Locks and elections: the holder of each name, and the clients that wait for it.
+
+use quorate_proto::mvccpb::KeyValue;
+
+use super::parts::{command, note};
+use crate::command::for_key;
+use crate::html::{Html, html};
+use crate::link::Link;
+use crate::read::locks::{Lock, Locks};
+use crate::text;
+
+/// Returns the page. `name` is the one for which the user has searched.
+pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
+    let cut = locks.is_cut.then(|| {
+        html!("<p class=\"muted\">There are too many leases to look at all of them. Search for the name of a lock.</p>")
+    });
+    let empty = locks.locks.is_empty().then(|| {
+        html!(
+            "<section class=\"card\"><p class=\"empty\">No client holds a lock or leads an election here.</p></section>"
+        )
+    });
+    around(html!("{}{}{}", cut, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
+}
+
+/// Says that the user may not read the keys of these locks.
+pub(crate) fn denied(name: &[u8]) -> Html {
+    let refusal = if name.is_empty() { "You may not read all locks" } else { "You may not read this lock" };
+    around(note("warn", refusal, "Search for the name of a lock whose keys you may read."), name)
+}
+
+/// Adds the title, the search and the command to the content of the page.
+fn around(content: Html, name: &[u8]) -> Html {
+    let example = if name.is_empty() { &b"NAME"[..] } else { name };
+    html!(
+        "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The oldest key of a name holds the \
+         lock, or leads.</p></div></div><form class=\"search\" role=\"search\" action=\"locks\"><input type=\"search\" \
+         name=\"name\" value=\"{}\" placeholder=\"name of a lock or an election\" aria-label=\"Name of a lock or an \
+         election\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Show</button></form>{}{}",
+        text::typed(name),
+        content,
+        for_key("lock", example).as_deref().map(command)
+    )
+}
+
+fn lock(lock: &Lock) -> Html {
+    let waiting = lock.count - 1;
+    let waiting =
+        if waiting > 0 { format!("{} waiting", text::grouped(waiting)) } else { "no other client waits".to_owned() };
+    html!(
+        "<section class=\"card\"><header><h2 class=\"mono\"><a href=\"{}\">{}</a></h2><span class=\"muted\">{}</span>\
+         </header><div class=\"scroll\"><table><tbody>{}</tbody></table></div></section>",
+        Link::to("locks").with("name", &lock.name),
+        text::shown(&lock.name),
+        waiting,
+        lock.contenders.iter().enumerate().map(contender).collect::<Html>()
+    )
+}
+
+fn contender((place, pair): (usize, &KeyValue)) -> Html {
+    let (class, state) = if place == 0 { ("badge accent", "holds it") } else { ("badge", "waits") };
+    html!(
+        "<tr><td class=\"nowrap\"><span class=\"{}\">{}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a>\
+         </td><td><span class=\"value\">{}</span></td><td class=\"number wide\">since revision {}</td><td class=\"number\">\
+         <a href=\"{}\">lease</a></td></tr>",
+        class,
+        state,
+        Link::to("key").with("key", &pair.key),
+        text::shown(&pair.key),
+        text::beginning(&pair.value, 60),
+        text::grouped(pair.create_revision),
+        Link::to("leases").with("id", text::lease_id(pair.lease))
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_contender_holds_the_lock() {
+        let pair = |key: &'static str, revision| KeyValue {
+            key: key.into(),
+            create_revision: revision,
+            lease: 0x1f,
+            value: "<host>".into(),
+            ..Default::default()
+        };
+        let lock = Lock { name: "jobs".into(), contenders: vec![pair("jobs/1f", 5), pair("jobs/20", 9)], count: 2 };
+        let page = locks(&Locks { locks: vec![lock], is_cut: false }, b"").into_string();
+        let holder = page.find("holds it").unwrap();
+        let waiting = page.find(">waits<").unwrap();
+        assert!(holder < page.find("jobs/1f").unwrap() && waiting > holder && waiting < page.rfind("jobs/20").unwrap());
+        assert!(page.contains("1 waiting") && page.contains("&lt;host&gt;") && !page.contains("<host>"));
+    }
+}

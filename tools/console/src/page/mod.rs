@@ -1,0 +1,16 @@
+//! Pages as pure functions from data to HTML, one subject a file. [`frame`] surrounds each of them with the navigation.
+
+pub(crate) mod access;
+pub(crate) mod action;
+mod chart;
+pub(crate) mod edit;
+pub(crate) mod frame;
+pub(crate) mod key;
+pub(crate) mod keys;
+pub(crate) mod leases;
+pub(crate) mod locks;
+pub(crate) mod overview;
+mod parts;
+mod problems;
+pub(crate) mod transfer;
+pub(crate) mod watch;

@@ -1,0 +1,91 @@
+//! Changes of keys while they happen. The page begins empty, and the server sends its rows.
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use quorate_client::go::format_size;
+use quorate_proto::mvccpb::Event;
+use quorate_proto::mvccpb::event::EventType;
+
+use super::parts::command;
+use crate::command::for_key;
+use crate::html::{Html, html};
+use crate::link::Link;
+use crate::text;
+use crate::value::summary;
+
+pub(crate) fn watch(prefix: &Bytes) -> Html {
+    html!(
+        "<div class=\"head\"><div><h1>Watch</h1><p class=\"muted\" id=\"counts\">Waiting for changes…</p></div><div \
+         class=\"row\"><button type=\"button\" data-pause aria-pressed=\"false\">Pause</button><button type=\"button\" \
+         data-clear>Clear</button></div></div><form class=\"search\" role=\"search\" action=\"watch\"><input \
+         type=\"search\" name=\"prefix\" value=\"{}\" placeholder=\"keys that begin with…\" aria-label=\"Keys that \
+         begin with\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Watch</button><input \
+         type=\"search\" placeholder=\"filter these rows\" aria-label=\"Filter these rows\" data-filter></form>\
+         <section class=\"card\"><div class=\"scroll\"><table><thead><tr><th class=\"wide\">Time</th><th class=\"number\">\
+         Revision</th><th>Change</th><th>Key</th><th class=\"number wide\">Size</th></tr></thead><tbody id=\"events\">\
+         </tbody></table></div></section>{}",
+        text::typed(prefix),
+        for_key("watch --prefix", prefix).as_deref().map(command)
+    )
+}
+
+/// Shows a change. `at` is when it arrived here, because etcd doesn't store times.
+pub(crate) fn row(event: &Event, at: Timestamp) -> Html {
+    let pair = event.kv.clone().unwrap_or_default();
+    let (class, change) = match (event.r#type(), pair.version) {
+        (EventType::Delete, _) => ("badge bad", "deleted"),
+        (EventType::Put, 1) => ("badge accent", "created"),
+        (EventType::Put, _) => ("badge", "changed"),
+    };
+    let is_deleted = event.r#type() == EventType::Delete;
+    // The version before a deletion still has the value.
+    let revision = if is_deleted { pair.mod_revision - 1 } else { pair.mod_revision };
+    let size = if is_deleted { String::new() } else { format_size(pair.value.len() as u64) };
+    html!(
+        "<tr class=\"fresh\"><td class=\"nowrap muted wide\">{}</td><td class=\"number\">{}</td><td><span class=\"{}\">\
+         {}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a><span class=\"value\">{}</span></td><td \
+         class=\"number wide\">{}</td></tr>",
+        text::clock(at),
+        text::grouped(pair.mod_revision),
+        class,
+        change,
+        Link::to("key").with("key", &pair.key).with("revision", revision.to_string()),
+        text::shown(&pair.key),
+        summary(&pair.value, 100),
+        size
+    )
+}
+
+/// Shows that changes may be missing, because there were too many of them, or because the connection was lost.
+/// `console.js` shows the first of several such rows.
+pub(crate) fn gap() -> Html {
+    html!("<tr data-gap><td colspan=\"5\" class=\"muted\">Changes may be missing here.</td></tr>")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn a_row_describes_the_change_of_the_key() {
+        let pair = |version| KeyValue {
+            key: "/<a>".into(),
+            value: "<v>".into(),
+            mod_revision: 1200,
+            version,
+            ..Default::default()
+        };
+        let event = |kind: EventType, version| Event { r#type: kind.into(), kv: Some(pair(version)), prev_kv: None };
+        for (event, change, revision) in [
+            (event(EventType::Put, 1), "created", "revision=1200"),
+            (event(EventType::Put, 7), "changed", "revision=1200"),
+            (event(EventType::Delete, 0), "deleted", "revision=1199"),
+        ] {
+            let row = row(&event, Timestamp::UNIX_EPOCH).into_string();
+            assert!(row.contains(change) && row.contains(revision) && row.contains("/&lt;a&gt;"), "{row}");
+            assert!(!row.contains("<v>"));
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Users and roles, and the rights of the console's own user.
+
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_client::globals::Globals;
+use quorate_client::{Credentials, Error};
+use quorate_proto::authpb::Permission;
+use quorate_proto::etcdserverpb::{
+    AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest, AuthUserListRequest,
+};
+
+use super::Cluster;
+use super::rights::{Grant, ROOT, Rights};
+use super::several::several;
+
+/// Number of users, and of roles, on a page.
+const ROWS: usize = 50;
+
+/// A page of the users with their roles, and one of the roles with their permissions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Accounts {
+    pub is_enabled: bool,
+    pub users: Part<String>,
+    pub roles: Part<Permission>,
+}
+
+/// A page of names, each with what belongs to it.
+#[derive(Clone, Debug)]
+pub(crate) struct Part<T> {
+    /// All names, sorted.
+    pub names: Vec<String>,
+    /// The name with which the page begins. It is empty for the first page.
+    pub first: String,
+    pub rows: Vec<(String, Vec<T>)>,
+}
+
+impl<T> Default for Part<T> {
+    fn default() -> Self {
+        Self::new(Vec::new(), "")
+    }
+}
+
+impl<T> Part<T> {
+    fn new(mut names: Vec<String>, first: &str) -> Self {
+        names.sort_unstable();
+        Self { names, first: first.to_owned(), rows: Vec::new() }
+    }
+
+    /// Returns the names from the first one of the page on.
+    fn rest(&self) -> &[String] {
+        &self.names[self.names.partition_point(|name| *name < self.first)..]
+    }
+
+    /// Returns the names on the page.
+    fn page(&self) -> impl Iterator<Item = String> {
+        self.rest().iter().take(ROWS).cloned()
+    }
+
+    /// Returns the first name of the next page, if there is one.
+    pub(crate) fn next_page(&self) -> Option<&str> {
+        self.rest().get(ROWS).map(String::as_str)
+    }
+}
+
+/// Reads the users and roles of the pages that begin with these names. Only `root` may do that while authentication is
+/// enabled.
+pub(crate) async fn accounts(cluster: &Cluster, first_user: &str, first_role: &str) -> Result<Accounts, Error> {
+    let is_enabled = cluster.call(AuthStatusRequest {}).await?.enabled;
+    let mut users = Part::new(cluster.call(AuthUserListRequest {}).await?.users, first_user);
+    let mut roles = Part::new(cluster.call(AuthRoleListRequest {}).await?.roles, first_role);
+    users.rows = several(users.page(), |name| async move {
+        let roles = cluster.call(AuthUserGetRequest { name: name.clone() }).await?.roles;
+        Ok::<_, Error>((name, roles))
+    })
+    .await?;
+    roles.rows = several(roles.page(), |name| async move {
+        let permissions = cluster.call(AuthRoleGetRequest { role: name.clone() }).await?.perm;
+        Ok::<_, Error>((name, permissions))
+    })
+    .await?;
+    Ok(Accounts { is_enabled, users, roles })
+}
+
+/// Reads what a user may do.
+pub(crate) async fn rights_of(cluster: &Cluster, user: &str) -> Result<Rights, Error> {
+    let roles = cluster.call(AuthUserGetRequest { name: user.to_owned() }).await?.roles;
+    if roles.iter().any(|role| role == ROOT) {
+        return Ok(Rights::Everything);
+    }
+    let mut grants = Vec::new();
+    for role in roles {
+        let permissions = cluster.call(AuthRoleGetRequest { role: role.clone() }).await?.perm;
+        grants.extend(permissions.iter().map(|permission| Grant::new(&role, permission)));
+    }
+    Ok(Rights::Granted(grants))
+}
+
+/// Reads what the console's own user may do.
+pub(crate) async fn own_rights(cluster: &Cluster, user: Option<&str>) -> Rights {
+    if cluster.call(AuthStatusRequest {}).await.is_ok_and(|status| !status.enabled) {
+        return Rights::Everything;
+    }
+    match user {
+        Some(user) => rights_of(cluster, user).await.unwrap_or(Rights::Unknown),
+        None => Rights::Unknown,
+    }
+}
+
+/// Returns the name of the user that the cluster sees: from the password, the token or the certificate.
+pub(crate) fn user_name(globals: &Globals) -> Option<String> {
+    match Credentials::from_flags(globals) {
+        Some(Credentials::Password { name, .. }) => Some(name),
+        Some(Credentials::Token(token)) => name_in(&token),
+        None => quorate_tls::peer::common_name_in(Path::new(globals.cert.as_deref()?)).ok()?,
+    }
+}
+
+/// Returns the name in a JSON web token.
+fn name_in(token: &str) -> Option<String> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
+    claims.get("username")?.as_str().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_name_is_on_a_page() {
+        let all: Vec<String> = (0..=2 * ROWS).map(|number| format!("u{number:03}")).collect();
+        let mut part = Part::<()>::new(all.iter().rev().cloned().collect(), "");
+        let mut seen: Vec<String> = part.page().collect();
+        while let Some(next) = part.next_page() {
+            part = Part::new(all.clone(), next);
+            seen.extend(part.page());
+        }
+        assert_eq!(seen, all);
+    }
+
+    #[test]
+    fn a_token_names_its_user() {
+        let claims = URL_SAFE_NO_PAD.encode(r#"{"username":"alice","revision":3}"#);
+        assert_eq!(name_in(&format!("e30.{claims}.c2ln")).as_deref(), Some("alice"));
+        assert_eq!(name_in("simple.17"), None);
+    }
+}

@@ -1,0 +1,81 @@
+//! Calls for many pages over one connection.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::key_range::KeyRange;
+use quorate_client::{Call, Client, Error};
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::mvccpb::KeyValue;
+use tokio::time::Instant;
+
+use super::Listing;
+
+/// Time after which a page of keys is shown as far as it was read.
+const PATIENCE: Duration = Duration::from_millis(1500);
+
+/// A client that several pages can use at the same time.
+#[derive(Clone)]
+pub(crate) struct Cluster {
+    /// The client for the next call, which uses a clone. That shares the connection and the token of the last call.
+    client: Rc<RefCell<Client>>,
+}
+
+impl Cluster {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client: Rc::new(RefCell::new(client)) }
+    }
+
+    /// Returns a client for a stream, or for other endpoints.
+    pub(crate) fn client(&self) -> Client {
+        self.client.borrow().clone()
+    }
+
+    /// Makes a call within the command's time limit.
+    pub(crate) async fn call<C: Call>(&self, request: C) -> Result<C::Reply, Error> {
+        let deadline = self.client.borrow().deadline();
+        self.call_until(request, deadline).await
+    }
+
+    /// Makes a call. If a member accepts it but doesn't answer in time, the next calls go to another endpoint.
+    pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
+        let mut client = self.client();
+        let reply = client.call_until(request, deadline).await;
+        match &reply {
+            Ok(_) => {}
+            Err(Error::Deadline(_)) => client.next_endpoint(),
+            Err(_) => return reply,
+        }
+        *self.client.borrow_mut() = client;
+        reply
+    }
+
+    /// Reads a page of the keys with a prefix, from the key `start` on.
+    pub(crate) async fn list(&self, prefix: Bytes, start: Bytes) -> Result<Listing, Error> {
+        let begun = Instant::now();
+        let mut listing = Listing::new(prefix, start);
+        while let Some(question) = listing.question() {
+            if begun.elapsed() > PATIENCE && listing.children.len() > 1 {
+                listing.finish();
+                break;
+            }
+            listing.take(self.call(question).await?);
+        }
+        Ok(listing)
+    }
+
+    /// Reads a key at a revision, or the current one if that is 0. Also returns the current revision.
+    pub(crate) async fn get(&self, key: &Bytes, revision: i64) -> Result<(Option<KeyValue>, i64), Error> {
+        let reply = self.call(RangeRequest { key: key.clone(), revision, ..Default::default() }).await?;
+        let revision = reply.header.map(|header| header.revision).unwrap_or_default();
+        Ok((reply.kvs.into_iter().next(), revision))
+    }
+
+    /// Counts the keys with a prefix, and returns the first of them without their values.
+    pub(crate) async fn first_keys(&self, prefix: &Bytes, limit: i64) -> Result<RangeResponse, Error> {
+        let KeyRange { key, range_end } = KeyRange::with_prefix(prefix.clone());
+        self.call(RangeRequest { key, range_end, limit, keys_only: true, ..Default::default() }).await
+    }
+}

@@ -1,0 +1,53 @@
+//! The few metrics of a member that the pages show.
+
+use quorate_client as client;
+use quorate_client::globals::Globals;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Gauges {
+    pub memory_bytes: Option<f64>,
+    pub quota_bytes: Option<f64>,
+    /// Seconds that all syncs of the log have taken, and their number.
+    pub syncs: Option<(f64, f64)>,
+}
+
+impl Gauges {
+    /// Asks a member. All values are missing if it serves no metrics at its client address.
+    pub(super) async fn read(globals: &Globals, address: &str) -> Self {
+        client::fetch(globals, address, "/metrics").await.map(|text| Self::parse(&text)).unwrap_or_default()
+    }
+
+    fn parse(text: &str) -> Self {
+        let find = |name: &str| {
+            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse::<f64>().ok())
+        };
+        Self {
+            memory_bytes: find("process_resident_memory_bytes"),
+            quota_bytes: find("etcd_server_quota_backend_bytes"),
+            syncs: find("etcd_disk_wal_fsync_duration_seconds_sum")
+                .zip(find("etcd_disk_wal_fsync_duration_seconds_count")),
+        }
+    }
+
+    /// Returns how many milliseconds a sync of the log has taken since the earlier reading.
+    pub(super) fn sync_ms(&self, earlier: &Self) -> Option<f64> {
+        let ((seconds, count), (seconds_before, count_before)) = self.syncs.zip(earlier.syncs)?;
+        (count > count_before).then(|| (seconds - seconds_before) / (count - count_before) * 1000.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_a_sync_is_that_since_the_last_reading() {
+        let text = "# TYPE x y\nprocess_resident_memory_bytes \
+                    2.5e+07\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"1\"} \
+                    3\netcd_disk_wal_fsync_duration_seconds_sum 0.5\netcd_disk_wal_fsync_duration_seconds_count 100\n";
+        let gauges = Gauges::parse(text);
+        assert_eq!((gauges.memory_bytes, gauges.quota_bytes, gauges.syncs), (Some(2.5e7), None, Some((0.5, 100.0))));
+        let later = Gauges { syncs: Some((0.75, 200.0)), ..gauges };
+        assert_eq!((later.sync_ms(&gauges), gauges.sync_ms(&gauges)), (Some(2.5), None));
+    }
+}

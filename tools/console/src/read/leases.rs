@@ -1,0 +1,78 @@
+//! Leases with their keys, a page at a time.
+
+use bytes::Bytes;
+use quorate_client::Error;
+use quorate_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest};
+
+use super::Cluster;
+use super::several::several;
+
+/// Number of leases on a page.
+const ROWS: usize = 50;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lease {
+    pub id: i64,
+    /// Remaining time in seconds. It isn't positive if the lease has ended.
+    pub ttl_s: i64,
+    pub granted_s: i64,
+    pub keys: Vec<Bytes>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leases {
+    /// Number of all leases.
+    pub count: usize,
+    pub rows: Vec<Lease>,
+    /// The last id of this page, if there are more.
+    pub next: Option<i64>,
+}
+
+/// Returns the ids of all leases, sorted.
+pub(super) async fn ids(cluster: &Cluster) -> Result<Vec<i64>, Error> {
+    let mut ids: Vec<i64> = cluster.call(LeaseLeasesRequest {}).await?.leases.iter().map(|lease| lease.id).collect();
+    ids.sort_unstable();
+    Ok(ids)
+}
+
+/// Reads a page of leases: those whose ids follow `after`, or the first ones.
+pub(crate) async fn leases(cluster: &Cluster, after: Option<i64>) -> Result<Leases, Error> {
+    let ids = ids(cluster).await?;
+    let (page, next) = page(&ids, after);
+    let rows = several(page.iter().copied(), |id| lease(cluster, id)).await?;
+    Ok(Leases { count: ids.len(), rows, next })
+}
+
+/// Returns the ids of a page, and the last one if there are more. Ids may be negative.
+fn page(ids: &[i64], after: Option<i64>) -> (&[i64], Option<i64>) {
+    let begin = after.map_or(0, |after| ids.partition_point(|id| *id <= after));
+    let rest = &ids[begin..];
+    let page = &rest[..rest.len().min(ROWS)];
+    (page, page.last().copied().filter(|_| page.len() < rest.len()))
+}
+
+pub(crate) async fn lease(cluster: &Cluster, id: i64) -> Result<Lease, Error> {
+    let reply = cluster.call(LeaseTimeToLiveRequest { id, keys: true }).await?;
+    Ok(Lease { id, ttl_s: reply.ttl, granted_s: reply.granted_ttl, keys: reply.keys })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_lease_is_on_a_page() {
+        let ids: Vec<i64> = [i64::MIN, -7].into_iter().chain(1..=120).collect();
+        let (mut seen, mut after) = (Vec::new(), None);
+        loop {
+            let (page, next) = page(&ids, after);
+            seen.extend_from_slice(page);
+            match next {
+                Some(_) => after = next,
+                None => break,
+            }
+        }
+        assert_eq!(seen, ids);
+        assert_eq!(page(&[], Some(3)), (&[][..], None));
+    }
+}

@@ -1,0 +1,460 @@
+//! Splits the keys of a prefix at `/`, a page at a time.
+//!
+//! etcd has no such call, and it counts every key in the range of a read, whatever the limit. A read therefore costs as
+//! much as its range has keys. [`Listing`] asks for small ranges: after a directory, it looks for the next name near by
+//! first, and then further away. It makes no calls itself: [`Listing::question`] says what to read next, and
+//! [`Listing::take`] takes the reply.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use bytes::Bytes;
+use quorate_client::key_range::{KeyRange, next_key};
+use quorate_format::prefix_end;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::mvccpb::event::EventType;
+use quorate_proto::mvccpb::{Event, KeyValue};
+
+/// Number of rows on a page.
+const ROWS: usize = 100;
+/// Number of changes that may add rows to an open page.
+const ROWS_MAX: usize = 4 * ROWS;
+/// Number of keys that a read returns at most. Small directories need no further read then.
+const KEYS_AT_ONCE: i64 = 256;
+/// Number of keys that a read may count without a noticeable cost.
+const CHEAP_KEYS: i64 = 20_000;
+
+/// A row of the page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Child {
+    /// The whole key. A directory ends with `/`.
+    pub key: Bytes,
+    pub kind: Kind,
+    /// Whether the row has changed since it was last shown.
+    pub is_fresh: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Directory { keys: i64 },
+    Key { revision: i64, version: i64, lease: i64 },
+}
+
+/// A page of the keys with a prefix.
+#[derive(Clone, Debug)]
+pub(crate) struct Listing {
+    pub prefix: Bytes,
+    /// The first key that may be on the page.
+    pub start: Bytes,
+    /// The revision of all reads, or 0 before the first.
+    revision: i64,
+    /// The revision at which the keys were as they are shown. Later changes raise it.
+    pub shown_at: i64,
+    /// Number of keys from `start` to the end of the prefix.
+    pub keys: i64,
+    pub children: Vec<Child>,
+    end: Bytes,
+    /// Number of keys that belong to no row yet.
+    left: i64,
+    stage: Stage,
+}
+
+#[derive(Clone, Debug)]
+enum Stage {
+    /// Look for keys from `from` on, up to the nearest of the `horizons`.
+    Search { from: Bytes, horizons: VecDeque<Bytes> },
+    /// Count the keys of the last row, a directory.
+    Count,
+    /// Read the keys after the last row, which is a directory, up to the end of the prefix. Their number also says how many
+    /// keys the directory has.
+    Rest,
+    /// The page is complete. `next` is the first key of the next page.
+    Done { next: Option<Bytes> },
+}
+
+impl Listing {
+    /// Begins a page at the key `start`, or at the prefix if that is empty.
+    pub(crate) fn new(prefix: Bytes, start: Bytes) -> Self {
+        let KeyRange { key, range_end } = KeyRange::with_prefix(prefix.clone());
+        let start = if start < key { key } else { start };
+        let stage = Stage::Search { from: start.clone(), horizons: VecDeque::new() };
+        Self { prefix, start, revision: 0, shown_at: 0, keys: 0, children: Vec::new(), end: range_end, left: 0, stage }
+    }
+
+    /// Returns the first key of the next page, if there is one. The page may be incomplete, if reading takes too long.
+    pub(crate) fn next_page(&self) -> Option<Bytes> {
+        match &self.stage {
+            Stage::Search { from, .. } => Some(from.clone()),
+            Stage::Count | Stage::Rest => self.children.last().map(|last| last.key.clone()),
+            Stage::Done { next } => next.clone(),
+        }
+    }
+
+    /// Ends the page with the rows that it has.
+    pub(crate) fn finish(&mut self) {
+        let next = self.next_page();
+        if matches!(self.stage, Stage::Count | Stage::Rest) {
+            self.children.pop();
+        }
+        self.stage = Stage::Done { next };
+    }
+
+    /// Returns what to read next, or `None` if the page is complete.
+    pub(crate) fn question(&self) -> Option<RangeRequest> {
+        let (key, range_end, count_only) = match &self.stage {
+            Stage::Search { from, horizons } => (from.clone(), self.horizon(horizons), false),
+            Stage::Rest => (prefix_end(&self.children.last()?.key), self.end.clone(), false),
+            Stage::Count => {
+                let directory = &self.children.last()?.key;
+                (directory.clone(), prefix_end(directory), true)
+            }
+            Stage::Done { .. } => return None,
+        };
+        let (limit, keys_only) = if count_only { (0, false) } else { (KEYS_AT_ONCE, true) };
+        let (revision, serializable) = (self.revision, self.revision > 0);
+        Some(RangeRequest {
+            key,
+            range_end,
+            limit,
+            keys_only,
+            count_only,
+            revision,
+            serializable,
+            ..Default::default()
+        })
+    }
+
+    /// Takes the reply to the last question.
+    pub(crate) fn take(&mut self, reply: RangeResponse) {
+        if self.revision == 0 {
+            self.revision = reply.header.map(|header| header.revision).unwrap_or_default();
+            self.shown_at = self.revision;
+            (self.keys, self.left) = (reply.count, reply.count);
+        }
+        match mem::replace(&mut self.stage, Stage::Done { next: None }) {
+            Stage::Search { horizons, .. } => {
+                // This is the end of the range that was read.
+                let horizon = self.horizon(&horizons);
+                self.found(reply, horizon, horizons);
+            }
+            Stage::Rest => {
+                if let Some(Child { kind: Kind::Directory { keys }, .. }) = self.children.last_mut() {
+                    *keys += self.left - reply.count;
+                }
+                self.left = reply.count;
+                self.found(reply, self.end.clone(), VecDeque::new());
+            }
+            Stage::Count => {
+                if let Some(Child { key, kind: Kind::Directory { keys }, .. }) = self.children.last_mut() {
+                    self.left -= reply.count - *keys;
+                    *keys = reply.count;
+                    let key = key.clone();
+                    self.search_after(&key, true);
+                }
+            }
+            Stage::Done { .. } => {}
+        }
+    }
+
+    fn found(&mut self, reply: RangeResponse, horizon: Bytes, mut horizons: VecDeque<Bytes>) {
+        let is_whole_range = reply.count <= i64::try_from(reply.kvs.len()).unwrap_or(i64::MAX);
+        for pair in reply.kvs {
+            if let Some(next) = self.add(&pair) {
+                self.stage = Stage::Done { next: Some(next) };
+                return;
+            }
+        }
+        if self.left <= 0 {
+            return;
+        }
+        match self.children.last() {
+            Some(last) if !is_whole_range => match last.kind {
+                // A prefix often has a single directory, or few keys.
+                Kind::Directory { .. } if self.children.len() == 1 || self.left <= CHEAP_KEYS => {
+                    self.stage = if self.children.len() < ROWS { Stage::Rest } else { Stage::Count };
+                }
+                Kind::Directory { .. } => self.stage = Stage::Count,
+                Kind::Key { .. } => {
+                    let key = last.key.clone();
+                    self.search_after(&key, false);
+                }
+            },
+            _ => {
+                horizons.pop_front();
+                self.search(horizon, horizons);
+            }
+        }
+    }
+
+    /// Adds a key that was read. If it needs a row and the page is full, returns the key of that row instead.
+    fn add(&mut self, pair: &KeyValue) -> Option<Bytes> {
+        let (key, kind) = self.row_of(pair);
+        if let Some(Child { key: last, kind: Kind::Directory { keys }, .. }) = self.children.last_mut()
+            && *last == key
+        {
+            *keys += 1;
+        } else if self.children.len() < ROWS {
+            self.children.push(Child { key, kind, is_fresh: false });
+        } else {
+            return Some(key);
+        }
+        self.left -= 1;
+        None
+    }
+
+    /// Returns the length that all keys on the page have in common, up to a slash.
+    pub(crate) fn folder(&self) -> usize {
+        folder(&self.prefix).len()
+    }
+
+    /// Returns the row to which a key belongs: its own, or that of its directory.
+    fn row_of(&self, pair: &KeyValue) -> (Bytes, Kind) {
+        let folder = self.folder();
+        let name = pair.key.get(folder..).unwrap_or_default();
+        // A key may begin with slashes. They belong to the first name.
+        let first = name.iter().position(|byte| *byte != b'/').unwrap_or(name.len());
+        match name[first..].iter().position(|byte| *byte == b'/') {
+            Some(length) => (pair.key.slice(..folder + first + length + 1), Kind::Directory { keys: 1 }),
+            None => {
+                let KeyValue { mod_revision, version, lease, .. } = *pair;
+                (pair.key.clone(), Kind::Key { revision: mod_revision, version, lease })
+            }
+        }
+    }
+
+    fn search_after(&mut self, child: &Bytes, is_directory: bool) {
+        let (from, name) =
+            if is_directory { (prefix_end(child), &child[..child.len() - 1]) } else { (next_key(child), &child[..]) };
+        self.search(from, horizons(name, self.folder()));
+    }
+
+    fn search(&mut self, from: Bytes, mut horizons: VecDeque<Bytes>) {
+        if self.left <= 0 || !self.is_inside(&from) {
+            self.stage = Stage::Done { next: None };
+            return;
+        }
+        horizons.retain(|horizon| *horizon > from && self.is_inside(horizon));
+        self.stage = if self.children.len() < ROWS {
+            Stage::Search { from, horizons }
+        } else {
+            Stage::Done { next: Some(from) }
+        };
+    }
+
+    /// Returns the end of the range to search.
+    fn horizon(&self, horizons: &VecDeque<Bytes>) -> Bytes {
+        let near = horizons.front().filter(|_| self.left > CHEAP_KEYS);
+        near.unwrap_or(&self.end).clone()
+    }
+
+    /// Returns whether a key is before the end of the prefix. The end `\0` means that the range is open.
+    fn is_inside(&self, key: &Bytes) -> bool {
+        *self.end == *b"\0" || *key < self.end
+    }
+
+    /// Applies a later change of a key, so that an open page needn't be read again. Returns whether the page has
+    /// changed.
+    pub(crate) fn apply(&mut self, event: &Event) -> bool {
+        let Some(pair) = &event.kv else { return false };
+        let is_known = pair.mod_revision <= self.revision;
+        if is_known || !pair.key.starts_with(&self.prefix) || pair.key < self.start {
+            return false;
+        }
+        let is_put = event.r#type() == EventType::Put;
+        let more = match (is_put, pair.version) {
+            (false, _) => -1,
+            (true, 1) => 1,
+            (true, _) => 0,
+        };
+        self.keys += more;
+        self.shown_at = pair.mod_revision;
+        let (key, kind) = self.row_of(pair);
+        if self.next_page().is_some_and(|next| key >= next) {
+            return more != 0;
+        }
+        match self.children.binary_search_by(|child| child.key.cmp(&key)) {
+            Ok(at) => {
+                let child = &mut self.children[at];
+                child.is_fresh = true;
+                match &mut child.kind {
+                    Kind::Directory { keys } => *keys += more,
+                    old => *old = kind,
+                }
+                if !is_put && !matches!(child.kind, Kind::Directory { keys } if keys > 0) {
+                    self.children.remove(at);
+                }
+            }
+            Err(at) if is_put && self.children.len() < ROWS_MAX => {
+                self.children.insert(at, Child { key, kind, is_fresh: true });
+            }
+            Err(_) => {}
+        }
+        true
+    }
+}
+
+/// Returns the beginning of a key up to its last slash.
+pub(crate) fn folder(key: &[u8]) -> &[u8] {
+    let end = key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
+    &key[..end]
+}
+
+/// Returns ends for searches after a name, each further away: for the keys that share all but the last letters, and
+/// then for those with one of the next first letters. `folder` is the length that all names have in common.
+fn horizons(name: &[u8], folder: usize) -> VecDeque<Bytes> {
+    let mut ends = VecDeque::new();
+    let mut cut = 1;
+    while folder + cut < name.len() {
+        let end = prefix_end(&name[..name.len() - cut]);
+        let further = prefix_end(&end);
+        ends.extend([end, further]);
+        cut *= 2;
+    }
+    let first = name.get(folder).copied().unwrap_or_default();
+    for power in 0..u8::BITS {
+        if let Some(letter) = first.checked_add(1 << power) {
+            ends.push_back([&name[..folder], &[letter]].concat().into());
+        }
+    }
+    ends
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use quorate_proto::etcdserverpb::ResponseHeader;
+
+    use super::*;
+
+    /// A member with these keys, which counts as etcd does.
+    struct Member {
+        keys: BTreeSet<Bytes>,
+        counted: usize,
+        calls: usize,
+    }
+
+    impl Member {
+        fn new(keys: impl IntoIterator<Item = String>) -> Self {
+            Self { keys: keys.into_iter().map(Bytes::from).collect(), counted: 0, calls: 0 }
+        }
+
+        fn range(&mut self, request: &RangeRequest) -> RangeResponse {
+            let is_open = *request.range_end == *b"\0";
+            let in_range =
+                self.keys.range(request.key.clone()..).take_while(|key| is_open || **key < request.range_end);
+            let found: Vec<&Bytes> = in_range.collect();
+            self.counted += found.len();
+            self.calls += 1;
+            let limit = if request.count_only { 0 } else { usize::try_from(request.limit).unwrap() };
+            let pair = |key: &Bytes| KeyValue { key: key.clone(), mod_revision: 5, version: 1, ..Default::default() };
+            let header = Some(ResponseHeader { revision: 9, ..Default::default() });
+            let kvs = found.iter().take(limit).map(|key| pair(key)).collect();
+            RangeResponse { header, kvs, count: found.len() as i64, ..Default::default() }
+        }
+
+        fn page(&mut self, prefix: &str, start: Bytes) -> Listing {
+            let mut listing = Listing::new(Bytes::copy_from_slice(prefix.as_bytes()), start);
+            while let Some(question) = listing.question() {
+                let reply = self.range(&question);
+                listing.take(reply);
+            }
+            listing
+        }
+
+        /// Returns the rows of all pages, and checks that each page is short.
+        fn all(&mut self, prefix: &str) -> Vec<(String, i64)> {
+            let (mut rows, mut start) = (Vec::new(), Bytes::new());
+            loop {
+                let page = self.page(prefix, start);
+                assert!(page.children.len() <= ROWS);
+                rows.extend(page.children.iter().map(row));
+                match page.next_page() {
+                    Some(next) => start = next,
+                    None => return rows,
+                }
+            }
+        }
+    }
+
+    fn row(child: &Child) -> (String, i64) {
+        let keys = match child.kind {
+            Kind::Directory { keys } => keys,
+            Kind::Key { .. } => 0,
+        };
+        (String::from_utf8_lossy(&child.key).into_owned(), keys)
+    }
+
+    fn rows(given: &[(&str, i64)]) -> Vec<(String, i64)> {
+        given.iter().map(|(key, keys)| ((*key).to_owned(), *keys)).collect()
+    }
+
+    #[test]
+    fn keys_are_split_at_slashes() {
+        let keys = ["/a/1", "/a/2", "/b", "/b/c/d", "x", "y/", "y/z"];
+        let mut member = Member::new(keys.map(str::to_owned));
+        assert_eq!(member.all(""), rows(&[("/a/", 2), ("/b", 0), ("/b/", 1), ("x", 0), ("y/", 2)]));
+        assert_eq!(member.all("/b/"), rows(&[("/b/c/", 1)]));
+        assert_eq!(member.all("/b"), rows(&[("/b", 0), ("/b/", 1)]));
+        assert_eq!(member.all("/c"), []);
+    }
+
+    #[test]
+    fn many_keys_are_counted_by_few_reads() {
+        let keys = (0..200).flat_map(|tenant| (0..1000).map(move |key| format!("/t/tenant-{tenant:04}/{key:04}")));
+        let mut member = Member::new(keys);
+        let page = member.page("/t/", Bytes::new());
+        assert_eq!((page.keys, page.children.len()), (200_000, ROWS));
+        assert!(page.children.iter().all(|child| child.kind == Kind::Directory { keys: 1000 }));
+        assert_eq!(page.next_page(), Some("/t/tenant-00990".into()), "directly after the last directory");
+        // The first read counts all keys. If each one did that, it would be 40 million.
+        assert!(member.counted < 1_200_000 && member.calls < 3 * ROWS, "{} {}", member.counted, member.calls);
+    }
+
+    #[test]
+    fn every_directory_is_found_whatever_its_name_and_size() {
+        let names = ["a", "ab", "abc", "b-", "b", "events", "é", "pods", "podtemplates", "z~", "zz"];
+        let size = |at: usize| if at.is_multiple_of(2) { 9_000 } else { 3 };
+        let keys =
+            names.iter().enumerate().flat_map(|(at, name)| (0..size(at)).map(move |key| format!("r/{name}/{key}")));
+        let mut member = Member::new(keys);
+        let mut wanted: Vec<_> = names.iter().enumerate().map(|(at, name)| (format!("r/{name}/"), size(at))).collect();
+        wanted.sort();
+        assert_eq!(member.all("r/"), wanted);
+    }
+
+    #[test]
+    fn a_page_that_takes_too_long_ends_early_and_loses_nothing() {
+        let keys = (0..2).flat_map(|folder| (0..500).map(move |key| format!("{folder}/{key}")));
+        let mut member = Member::new(keys);
+        let mut page = Listing::new(Bytes::new(), Bytes::new());
+        let reply = member.range(&page.question().unwrap());
+        page.take(reply);
+        page.finish();
+        assert_eq!((page.children.len(), page.question(), page.next_page()), (0, None, Some("0/".into())));
+    }
+
+    fn event(kind: EventType, key: &str, mod_revision: i64, version: i64) -> Event {
+        let kv = Some(KeyValue { key: key.to_owned().into(), mod_revision, version, ..Default::default() });
+        Event { r#type: kind.into(), kv, prev_kv: None }
+    }
+
+    #[test]
+    fn changes_keep_an_open_page_as_a_new_one_would_be() {
+        let mut page = Member::new(["a/1", "a/2", "b", "c"].map(str::to_owned)).page("", Bytes::new());
+        for (kind, key, revision, version, is_change) in [
+            (EventType::Put, "a/1", 9, 1, false),
+            (EventType::Put, "a/3", 10, 1, true),
+            (EventType::Put, "a/3", 11, 2, true),
+            (EventType::Delete, "b", 12, 0, true),
+            (EventType::Put, "aa", 13, 1, true),
+            (EventType::Delete, "c", 14, 0, true),
+            (EventType::Put, "c", 15, 1, true),
+        ] {
+            assert_eq!(page.apply(&event(kind, key, revision, version)), is_change, "{key} {revision}");
+        }
+        assert_eq!(page.children.iter().map(row).collect::<Vec<_>>(), rows(&[("a/", 3), ("aa", 0), ("c", 0)]));
+        assert_eq!((page.keys, &page.children[2].kind), (5, &Kind::Key { revision: 15, version: 1, lease: 0 }));
+        assert_eq!(page.shown_at, 15);
+    }
+}

@@ -1,0 +1,118 @@
+//! Locks and elections, which are keys with leases: each contender for a name has the key `NAME/LEASE`, and the oldest
+//! key wins.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_client::Error;
+use quorate_client::key_range::KeyRange;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use quorate_proto::mvccpb::KeyValue;
+
+use super::Cluster;
+use super::leases::{ids, lease};
+use super::several::several;
+use crate::text;
+
+/// Number of leases among whose keys contenders are searched.
+const LEASES_MAX: usize = 1000;
+/// Number of leases that are read before their keys are counted.
+const STEP: usize = 50;
+/// Number of keys of leases after which the search ends. Kubernetes attaches a thousand events to each of its leases.
+const KEYS_MAX: usize = 20_000;
+/// Number of names that are shown.
+const LOCKS_MAX: usize = 100;
+/// Number of contenders for a name that are shown.
+const CONTENDERS_MAX: i64 = 50;
+
+/// A name with its contenders. The first one holds the lock, or leads.
+#[derive(Clone, Debug)]
+pub(crate) struct Lock {
+    pub name: Bytes,
+    pub contenders: Vec<KeyValue>,
+    /// Number of all contenders.
+    pub count: i64,
+}
+
+impl Lock {
+    /// Returns whether there is a contender. Any other prefix has keys too.
+    pub(crate) fn is_held(&self) -> bool {
+        self.contenders.iter().any(|pair| name_of(&pair.key, pair.lease).as_ref() == Some(&self.name))
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Locks {
+    pub locks: Vec<Lock>,
+    /// Whether there are more leases or locks than were read.
+    pub is_cut: bool,
+}
+
+/// Finds the names that have contenders, by the keys of leases.
+pub(crate) async fn locks(cluster: &Cluster) -> Result<Locks, Error> {
+    let ids = ids(cluster).await?;
+    let (mut names, mut leases, mut keys) = (BTreeSet::new(), 0, 0);
+    for some in ids[..ids.len().min(LEASES_MAX)].chunks(STEP) {
+        if keys > KEYS_MAX {
+            break;
+        }
+        for found in several(some.iter().copied(), |id| lease(cluster, id)).await? {
+            names.extend(found.keys.iter().filter_map(|key| name_of(key, found.id)));
+            (leases, keys) = (leases + 1, keys + found.keys.len());
+        }
+    }
+    let is_cut = ids.len() > leases || names.len() > LOCKS_MAX;
+    let mut locks = several(names.into_iter().take(LOCKS_MAX), |name| lock(cluster, name)).await?;
+    locks.retain(Lock::is_held);
+    Ok(Locks { locks, is_cut })
+}
+
+/// Reads the contenders for a name in the order of their turns.
+pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> {
+    let KeyRange { key, range_end } = KeyRange::with_prefix([&name[..], b"/"].concat().into());
+    let reply = cluster
+        .call(RangeRequest {
+            key,
+            range_end,
+            limit: CONTENDERS_MAX,
+            sort_order: SortOrder::Ascend.into(),
+            sort_target: SortTarget::Create.into(),
+            ..Default::default()
+        })
+        .await?;
+    Ok(Lock { name, contenders: reply.kvs, count: reply.count })
+}
+
+/// Returns the name for which this key of a lease contends, if it is the key of a contender.
+fn name_of(key: &Bytes, lease: i64) -> Option<Bytes> {
+    let name = key.strip_suffix(format!("/{}", text::lease_id(lease)).as_bytes())?;
+    (!name.is_empty()).then(|| key.slice(..name.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contenders_have_the_id_of_their_lease_in_their_key() {
+        assert_eq!(
+            name_of(&"jobs/nightly/694d9b1a2c3d4e5f".into(), 0x694d_9b1a_2c3d_4e5f),
+            Some("jobs/nightly".into())
+        );
+        assert_eq!(name_of(&"jobs/-1f".into(), -0x1f), Some("jobs".into()));
+        assert_eq!(name_of(&"jobs/nightly/worker".into(), 7), None);
+        assert_eq!(name_of(&"/7".into(), 7), None);
+    }
+
+    #[test]
+    fn other_keys_are_not_a_lock() {
+        let lock = |key: &'static str, lease| Lock {
+            name: "/app".into(),
+            contenders: vec![KeyValue { key: key.into(), lease, ..Default::default() }],
+            count: 1,
+        };
+        assert!(lock("/app/1f", 0x1f).is_held());
+        assert!(!lock("/app/config", 0).is_held() && !lock("/app/1f", 0).is_held());
+    }
+}

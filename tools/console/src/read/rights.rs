@@ -1,0 +1,172 @@
+//! What a user may do with keys, by the permissions of its roles. Adjacent ranges count as one, as in etcd.
+
+use quorate_client::key_range::KeyRange;
+use quorate_proto::authpb::Permission;
+use quorate_proto::authpb::permission::Type;
+
+/// The role that may do everything.
+pub(crate) const ROOT: &str = "root";
+
+/// Reading or writing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right {
+    Read,
+    Write,
+}
+
+/// A permission, and the role that has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Grant {
+    pub role: String,
+    range: KeyRange,
+    reads: bool,
+    writes: bool,
+}
+
+impl Grant {
+    pub(crate) fn new(role: &str, permission: &Permission) -> Self {
+        let Permission { key, range_end, .. } = permission.clone();
+        let kind = permission.perm_type();
+        Self {
+            role: role.to_owned(),
+            range: KeyRange { key, range_end },
+            reads: matches!(kind, Type::Read | Type::Readwrite),
+            writes: matches!(kind, Type::Write | Type::Readwrite),
+        }
+    }
+
+    fn has(&self, right: Right) -> bool {
+        match right {
+            Right::Read => self.reads,
+            Right::Write => self.writes,
+        }
+    }
+}
+
+/// The rights of a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Rights {
+    /// The user has the role `root`, or there is no authentication.
+    Everything,
+    Granted(Vec<Grant>),
+    /// The console doesn't know them. The cluster refuses what isn't allowed.
+    Unknown,
+}
+
+impl Rights {
+    /// Returns whether the user may read or write all keys of the range, as far as the console knows.
+    pub(crate) fn allow(&self, right: Right, range: &KeyRange) -> bool {
+        match self {
+            Self::Everything | Self::Unknown => true,
+            Self::Granted(grants) => covering(grants, right, range).is_some(),
+        }
+    }
+
+    /// Returns the keys that the user may read, unless those are all.
+    pub(crate) fn readable(&self) -> Vec<KeyRange> {
+        let Self::Granted(grants) = self else { return Vec::new() };
+        let mut ranges: Vec<KeyRange> =
+            grants.iter().filter(|grant| grant.reads).map(|grant| grant.range.clone()).collect();
+        ranges.sort_unstable();
+        ranges.dedup();
+        ranges
+    }
+
+    /// Takes rights that were read later. If they couldn't be read, the known ones stay.
+    pub(crate) fn update(&mut self, later: Self) {
+        if later != Self::Unknown {
+            *self = later;
+        }
+    }
+
+    /// Returns whether the user may write some keys.
+    pub(crate) fn allow_some_writes(&self) -> bool {
+        match self {
+            Self::Everything | Self::Unknown => true,
+            Self::Granted(grants) => grants.iter().any(|grant| grant.writes),
+        }
+    }
+
+    /// Returns whether the user may manage the cluster, such as compact it or move its leadership.
+    pub(crate) fn allow_management(&self) -> bool {
+        !matches!(self, Self::Granted(_))
+    }
+}
+
+/// Returns the grants that together cover the range, or `None` if some of its keys aren't covered.
+pub(crate) fn covering<'a>(grants: &'a [Grant], right: Right, range: &KeyRange) -> Option<Vec<&'a Grant>> {
+    let mut used = Vec::new();
+    let (mut next, end) = (range.key.clone(), range.end());
+    loop {
+        let has_next = |grant: &&Grant| grant.has(right) && grant.range.includes(&KeyRange::single(next.clone()));
+        // The one that reaches furthest. `None` is after all keys.
+        let best = grants.iter().filter(has_next).max_by_key(|grant| {
+            let end = grant.range.end();
+            (end.is_none(), end)
+        })?;
+        used.push(best);
+        match (best.range.end(), &end) {
+            (None, _) => return Some(used),
+            (Some(reached), Some(end)) if reached >= *end => return Some(used),
+            (Some(reached), _) => next = reached,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grant(kind: Type, key: &'static str, range_end: &'static str) -> Grant {
+        Grant::new("r", &Permission { perm_type: kind.into(), key: key.into(), range_end: range_end.into() })
+    }
+
+    #[test]
+    fn a_range_may_be_covered_by_several_grants() {
+        let rights = Rights::Granted(vec![
+            grant(Type::Readwrite, "/a/", "/a0"),
+            grant(Type::Read, "/b", ""),
+            grant(Type::Write, "x", "\0"),
+            grant(Type::Read, "m", "p"),
+            grant(Type::Read, "p", "r"),
+        ]);
+        let key = |key: &'static str| KeyRange::single(key.into());
+        let prefix = |prefix: &'static str| KeyRange::with_prefix(prefix.into());
+        let from_n = |end: &'static str| KeyRange { key: "n".into(), range_end: end.into() };
+        for (right, range, allowed) in [
+            (Right::Read, key("/a/1"), true),
+            (Right::Write, prefix("/a/"), true),
+            (Right::Write, prefix("/a"), false),
+            (Right::Read, key("/b"), true),
+            (Right::Read, key("/b1"), false),
+            (Right::Write, key("/b"), false),
+            (Right::Write, prefix("z"), true),
+            (Right::Read, key("z"), false),
+            (Right::Read, from_n("q"), true),
+            (Right::Read, from_n("s"), false),
+            (Right::Read, prefix(""), false),
+        ] {
+            assert_eq!(rights.allow(right, &range), allowed, "{right:?} {range:?}");
+        }
+        assert!(rights.allow_some_writes() && !rights.allow_management());
+        assert!(!Rights::Granted(vec![grant(Type::Read, "", "\0")]).allow_some_writes());
+        let firsts: Vec<_> = rights.readable().into_iter().map(|range| range.key).collect();
+        assert_eq!(firsts, ["/a/", "/b", "m", "p"]);
+    }
+
+    #[test]
+    fn a_grant_for_all_keys_covers_each() {
+        let rights = Rights::Granted(vec![grant(Type::Read, "\0", "\0")]);
+        assert!(rights.allow(Right::Read, &KeyRange::with_prefix("".into())));
+        assert!(rights.allow(Right::Read, &KeyRange::single("a".into())));
+    }
+
+    #[test]
+    fn a_cluster_that_does_not_answer_gives_no_rights() {
+        let mut rights = Rights::Granted(Vec::new());
+        rights.update(Rights::Unknown);
+        assert!(!rights.allow_some_writes());
+        rights.update(Rights::Everything);
+        assert_eq!(rights, Rights::Everything);
+    }
+}

@@ -1,0 +1,135 @@
+//! The versions of a key, as far as they aren't compacted. etcd has no call for that: each version says at which
+//! revision it was written, so the one before it can be read at the revision before.
+
+use bytes::Bytes;
+use quorate_client::Error;
+use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::mvccpb::KeyValue;
+
+use super::Cluster;
+
+/// Size of the values that are read for a history, in bytes. The value that exceeds it is the last one.
+const BYTES: usize = 2 << 20;
+pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+
+/// Versions of a key, the newest first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    pub versions: Vec<KeyValue>,
+    pub end: End,
+}
+
+/// Why there are no earlier versions in a history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum End {
+    #[default]
+    Created,
+    Compacted,
+    /// The next one can be read at this revision.
+    More(i64),
+}
+
+/// Reads at most `limit` versions, and fewer if they are large. The first is that of `revision`, or the current one if
+/// that is 0.
+pub(crate) async fn history(cluster: &Cluster, key: &Bytes, revision: i64, limit: usize) -> Result<History, Error> {
+    let mut versions: Vec<KeyValue> = Vec::new();
+    let (mut at, mut bytes) = (revision, 0);
+    while versions.len() < limit && bytes < BYTES {
+        match cluster.get(key, at).await {
+            Ok((Some(pair), _)) => {
+                bytes += pair.value.len();
+                let (is_first, written) = (pair.version <= 1, pair.mod_revision);
+                versions.push(pair);
+                if is_first {
+                    return Ok(History { versions, end: End::Created });
+                }
+                at = written - 1;
+            }
+            Ok((None, _)) => return Ok(History { versions, end: End::Created }),
+            Err(error) if error.message() == Some(COMPACTED) => return Ok(History { versions, end: End::Compacted }),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(History { versions, end: End::More(at) })
+}
+
+/// Searches for the last version of a key that doesn't exist at `revision`, and returns it without its value. It may
+/// miss a version that existed for a short time.
+pub(crate) async fn last_before(cluster: &Cluster, key: &Bytes, revision: i64) -> Result<Option<KeyValue>, Error> {
+    let mut search = Search::new(revision);
+    while let Some(at) = search.next() {
+        let request = RangeRequest { key: key.clone(), revision: at, keys_only: true, ..Default::default() };
+        match cluster.call(request).await {
+            Ok(reply) => search.take(at, Some(reply.kvs.into_iter().next())),
+            Err(error) if error.message() == Some(COMPACTED) => search.take(at, None),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(search.found)
+}
+
+/// Goes back in growing steps until the key exists, and then searches for its end between two revisions.
+struct Search {
+    start: i64,
+    /// Number of revisions from `start` to the next one to read.
+    step: i64,
+    /// At this revision, the key exists or can't be read any more. It is 0 until there is such a revision.
+    low: i64,
+    /// At this revision, the key doesn't exist.
+    high: i64,
+    found: Option<KeyValue>,
+}
+
+impl Search {
+    fn new(revision: i64) -> Self {
+        Self { start: revision, step: 1, low: 0, high: revision, found: None }
+    }
+
+    /// Returns the next revision to read.
+    fn next(&self) -> Option<i64> {
+        let at = if self.low > 0 { (self.low + self.high) / 2 } else { (self.start - self.step).max(1) };
+        (at > self.low && at < self.high).then_some(at)
+    }
+
+    /// Takes what was read. `None` means that the revision is compacted.
+    fn take(&mut self, at: i64, read: Option<Option<KeyValue>>) {
+        match read {
+            Some(Some(pair)) => (self.low, self.found) = (at, Some(pair)),
+            Some(None) => (self.high, self.step) = (at, self.step * 2),
+            None => self.low = at,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Searches for a key that existed from one revision to another.
+    fn search(exists: std::ops::Range<i64>, compacted: i64, now: i64) -> (Option<i64>, usize) {
+        let mut search = Search::new(now);
+        let mut reads = 0;
+        while let Some(at) = search.next() {
+            reads += 1;
+            let pair = KeyValue { mod_revision: at, ..Default::default() };
+            search.take(at, (at > compacted).then(|| exists.contains(&at).then_some(pair)));
+        }
+        (search.found.map(|pair| pair.mod_revision), reads)
+    }
+
+    #[test]
+    fn a_deleted_key_is_found_by_few_reads() {
+        let (found, reads) = search(20_000..500_000, 0, 1_000_000);
+        assert_eq!(found, Some(499_999));
+        assert!(reads < 45, "{reads}");
+        assert_eq!(search(5..6, 0, 7).0, Some(5));
+    }
+
+    #[test]
+    fn a_search_ends_at_the_compacted_revisions() {
+        assert_eq!(search(1..100, 99, 1000).0, None);
+        assert_eq!(search(1..100, 50, 1000).0, Some(99));
+        assert_eq!(search(0..0, 0, 1).0, None);
+        assert!(search(1..2, 900_000, 1_000_000).1 < 60);
+    }
+}

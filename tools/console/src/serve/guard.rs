@@ -1,0 +1,181 @@
+//! Decides which requests may see the cluster.
+//!
+//! Every program and every web page on this machine can connect to the console's port. So a browser first shows a
+//! token, which the terminal has printed and which is valid once. It gets a cookie for it. The address of the pages
+//! begins with a random folder, because browsers send a cookie to all ports of a host, but only below its folder.
+
+use std::cell::RefCell;
+
+use hyper::{HeaderMap, Method, Uri, header};
+use quorate_format::hex;
+use sha2::{Digest, Sha256};
+
+use crate::link::Fields;
+
+/// The name of the cookie.
+const COOKIE: &str = "console";
+/// Number of random bytes in a secret.
+const SECRET_BYTES: usize = 32;
+const FOLDER_BYTES: usize = 8;
+
+/// Why a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The `Host` isn't the console's address. Another name may point to this machine to deceive browsers.
+    Host,
+    /// Another page makes the request.
+    Origin,
+    /// The token is wrong, or was used before.
+    Token,
+    /// There is no valid cookie.
+    Cookie,
+}
+
+/// What a request may have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// The page with this name.
+    Page(String),
+    /// A cookie with this value, and then the pages.
+    Cookie(String),
+}
+
+pub(super) struct Guard {
+    /// The values of `Host` that are the console's.
+    hosts: Vec<String>,
+    folder: String,
+    cookie: String,
+    /// The next token.
+    token: RefCell<String>,
+}
+
+impl Guard {
+    pub(super) fn new(port: u16) -> Self {
+        // Browsers leave out the port 80.
+        let suffix = if port == 80 { String::new() } else { format!(":{port}") };
+        Self {
+            hosts: ["127.0.0.1", "localhost"].map(|host| format!("{host}{suffix}")).to_vec(),
+            folder: random::<FOLDER_BYTES>(),
+            cookie: random::<SECRET_BYTES>(),
+            token: RefCell::new(random::<SECRET_BYTES>()),
+        }
+    }
+
+    /// Returns the address that opens the console once.
+    pub(super) fn address(&self) -> String {
+        let host = self.hosts.first().map(String::as_str).unwrap_or_default();
+        format!("http://{host}/?token={}", self.token.borrow())
+    }
+
+    /// Returns the path of the pages, with a slash at its end.
+    pub(super) fn folder(&self) -> String {
+        format!("/{}/", self.folder)
+    }
+
+    pub(super) fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Access, Refusal> {
+        let text = |name: header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+        let host = text(header::HOST).unwrap_or_default();
+        if !self.hosts.iter().any(|own| own == host) {
+            return Err(Refusal::Host);
+        }
+        let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
+        if uri.path() == "/" && method == Method::GET && query.has("token") {
+            // The link may be on any page, such as that of a terminal in a browser.
+            return self.exchange(query.text("token"));
+        }
+        let is_own = |origin: &str| origin.strip_prefix("http://") == Some(host);
+        let origin = text(header::ORIGIN);
+        let site = headers.get("sec-fetch-site").and_then(|value| value.to_str().ok());
+        // Browsers send the origin with each change, and the site with everything.
+        let is_foreign = origin.is_some_and(|origin| !is_own(origin))
+            || site.is_some_and(|site| !matches!(site, "same-origin" | "none"))
+            || (method != Method::GET && origin.is_none());
+        if is_foreign {
+            return Err(Refusal::Origin);
+        }
+        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+        let mut cookies = cookies.flat_map(|value| value.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        let page = uri.path().strip_prefix('/').and_then(|path| path.strip_prefix(&self.folder)?.strip_prefix('/'));
+        match page {
+            Some(page) if cookies.any(|(name, value)| name == COOKIE && is_same(value, &self.cookie)) => {
+                Ok(Access::Page(page.to_owned()))
+            }
+            _ => Err(Refusal::Cookie),
+        }
+    }
+
+    /// Exchanges the token for a cookie, and replaces the token.
+    fn exchange(&self, given: &str) -> Result<Access, Refusal> {
+        if !is_same(given, &self.token.borrow()) {
+            return Err(Refusal::Token);
+        }
+        *self.token.borrow_mut() = random::<SECRET_BYTES>();
+        Ok(Access::Cookie(format!("{COOKIE}={}; Path={}; HttpOnly; SameSite=Strict", self.cookie, self.folder())))
+    }
+}
+
+/// Compares hashes, so that the time says nothing about the secret.
+fn is_same(given: &str, secret: &str) -> bool {
+    Sha256::digest(given) == Sha256::digest(secret)
+}
+
+fn random<const BYTES: usize>() -> String {
+    hex(&rand::random::<[u8; BYTES]>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOST: (&str, &str) = ("host", "127.0.0.1:4000");
+
+    fn check(guard: &Guard, method: Method, path: &str, headers: &[(&'static str, &str)]) -> Result<Access, Refusal> {
+        let headers = headers.iter().map(|(name, value)| ((*name).parse().unwrap(), value.parse().unwrap())).collect();
+        guard.check(&method, &path.parse().unwrap(), &headers)
+    }
+
+    /// Returns a guard, the path of a page, and a valid cookie.
+    fn opened() -> (Guard, String, String) {
+        let guard = Guard::new(4000);
+        let path = guard.address().strip_prefix("http://127.0.0.1:4000").unwrap().to_owned();
+        let Ok(Access::Cookie(cookie)) = check(&guard, Method::GET, &path, &[HOST]) else {
+            panic!("{path} is refused")
+        };
+        assert!(cookie.contains("; HttpOnly; SameSite=Strict") && cookie.contains(&guard.folder()));
+        assert_eq!(check(&guard, Method::GET, &path, &[HOST]), Err(Refusal::Token), "a token is valid once");
+        let page = format!("{}keys", guard.folder());
+        (guard, page, cookie.split(';').next().unwrap().to_owned())
+    }
+
+    #[test]
+    fn a_token_opens_the_pages_once() {
+        let (guard, page, cookie) = opened();
+        let cookie = ("cookie", cookie.as_str());
+        assert_eq!(check(&guard, Method::GET, &page, &[HOST, cookie]), Ok(Access::Page("keys".to_owned())));
+        assert_eq!(check(&guard, Method::GET, "/?token=1", &[HOST]), Err(Refusal::Token));
+        assert_eq!(check(&guard, Method::GET, &page, &[HOST]), Err(Refusal::Cookie));
+        assert_eq!(check(&guard, Method::GET, &page, &[HOST, ("cookie", "console=1")]), Err(Refusal::Cookie));
+        assert_eq!(check(&guard, Method::GET, "/keys", &[HOST, cookie]), Err(Refusal::Cookie));
+    }
+
+    #[test]
+    fn other_hosts_and_origins_are_refused() {
+        let (guard, page, cookie) = opened();
+        let cookie = ("cookie", cookie.as_str());
+        let own = ("origin", "http://127.0.0.1:4000");
+        let get = |headers: &[(&'static str, &str)]| check(&guard, Method::GET, &page, headers);
+        let post = |headers: &[(&'static str, &str)]| check(&guard, Method::POST, &page, headers);
+        for host in ["evil.example:4000", "127.0.0.1", "127.0.0.1:4001", ""] {
+            assert_eq!(get(&[("host", host), cookie]), Err(Refusal::Host), "{host}");
+        }
+        for origin in ["http://127.0.0.1:4001", "http://localhost:4000", "https://127.0.0.1:4000", "null"] {
+            assert_eq!(post(&[HOST, cookie, ("origin", origin)]), Err(Refusal::Origin), "{origin}");
+        }
+        for site in ["same-site", "cross-site"] {
+            assert_eq!(get(&[HOST, cookie, ("sec-fetch-site", site)]), Err(Refusal::Origin), "{site}");
+        }
+        assert_eq!(post(&[HOST, cookie]), Err(Refusal::Origin), "a change without an origin");
+        assert!(post(&[HOST, cookie, own]).is_ok() && get(&[HOST, cookie, ("sec-fetch-site", "none")]).is_ok());
+        assert!(Guard::new(80).address().starts_with("http://127.0.0.1/?token="));
+    }
+}

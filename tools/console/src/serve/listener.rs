@@ -1,0 +1,99 @@
+//! Accepts connections from this machine.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_client::failure::{Exit, Failure};
+use quorate_client::globals::Globals;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinSet, LocalSet, spawn_local};
+use tokio::time::sleep;
+
+use super::site::Site;
+use crate::browser;
+
+/// Number of connections at the same time. A browser has six at most.
+const CONNECTIONS: usize = 64;
+/// Pause after a connection couldn't be accepted, for example because there are too many open files.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Settings of the console.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// What the pages call the cluster. If it is empty, they show its endpoints.
+    pub name: String,
+    /// The port, or 0 for any free one.
+    pub port: u16,
+    /// Whether to refuse all changes.
+    pub is_read_only: bool,
+    /// Whether to open a browser, if there is one.
+    pub opens_browser: bool,
+}
+
+/// A console that has a port, but doesn't answer yet.
+pub(crate) struct Listener {
+    listener: TcpListener,
+    site: Rc<Site>,
+}
+
+impl Listener {
+    /// Opens the port and connects to the cluster.
+    pub(crate) async fn open(globals: Globals, options: &Options) -> Result<Self, Failure> {
+        let failed = |error: io::Error| {
+            Failure::new(Exit::Error, format!("could not listen on 127.0.0.1:{}: {error}", options.port))
+        };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await.map_err(failed)?;
+        let port = listener.local_addr().map_err(failed)?.port();
+        let site = Site::open(port, globals, options).await.map_err(|error| {
+            let explanation = error.explanation();
+            Failure::new(error.into_failure(Exit::Error).exit(), explanation)
+        })?;
+        Ok(Self { listener, site: Rc::new(site) })
+    }
+
+    /// Returns the address that opens the console in a browser, once.
+    pub(crate) fn address(&self) -> String {
+        self.site.guard.address()
+    }
+
+    /// Opens a browser, if the user has one. Otherwise, the user still has the address in the terminal.
+    pub(crate) fn open_browser(&self) {
+        *self.site.lead.borrow_mut() = browser::open(&self.address()).ok();
+    }
+
+    /// Answers until the future is dropped. Everything runs in one thread, because one person uses the console.
+    pub(crate) async fn serve(self) {
+        LocalSet::new().run_until(self.accept()).await;
+    }
+
+    async fn accept(self) {
+        let site = self.site.clone();
+        spawn_local(async move { site.look().await });
+        let mut connections = JoinSet::new();
+        loop {
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= CONNECTIONS {
+                connections.join_next().await;
+            }
+            match self.listener.accept().await {
+                Ok((stream, _)) => drop(connections.spawn_local(connect(self.site.clone(), stream))),
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
+    }
+}
+
+async fn connect(site: Rc<Site>, stream: TcpStream) {
+    let service = service_fn(move |request| {
+        let site = site.clone();
+        async move { Ok::<_, Infallible>(site.answer(request).await) }
+    });
+    // An error means that the browser has closed the connection.
+    let _ = http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await;
+}

@@ -1,0 +1,387 @@
+//! Serves the pages to browsers on this machine.
+//!
+//! - [`listener`]: accepts connections. [`guard`]: refuses requests of other pages and other users.
+//! - [`route`]: finds the answer to a request. [`site`]: what all requests share.
+//! - [`pages`] and [`changes`]: answer requests for pages, and those that change the cluster.
+//! - [`live`]: sends later changes to open pages. [`watches`]: the watches behind that, which pages share.
+//! - [`answer`]: answers with the headers that restrict what a page can do.
+
+mod answer;
+mod changes;
+mod guard;
+mod listener;
+mod live;
+mod pages;
+mod route;
+mod site;
+mod watches;
+
+pub(crate) use listener::Listener;
+pub use listener::Options;
+
+/// Uses the console as a browser does, over loopback, with a cluster that has only keys.
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::future;
+    use std::sync::{Mutex, PoisonError};
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use futures::stream::BoxStream;
+    use http_body_util::{BodyExt, Full};
+    use hyper::client::conn::http1;
+    use hyper::{HeaderMap, Request};
+    use hyper_util::rt::TokioIo;
+    use quorate_client::globals::Globals;
+    use quorate_proto::mvccpb::KeyValue;
+    use quorate_proto::served::etcdserverpb::compare::{CompareResult, TargetUnion};
+    use quorate_proto::served::etcdserverpb::kv_server::{Kv, KvServer};
+    use quorate_proto::served::etcdserverpb::{self as pb, request_op};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::time::timeout;
+    use tokio_stream::wrappers::TcpListenerStream;
+    use tonic::transport::Server;
+    use tonic::{Response, Status};
+
+    use super::{Listener, Options};
+
+    /// A member that reads and writes keys, and compares their revisions.
+    #[derive(Default)]
+    struct Member {
+        /// The keys with the revisions at which they were written.
+        keys: Mutex<BTreeMap<Bytes, (i64, Bytes)>>,
+        /// Whether it accepts calls and doesn't answer them.
+        is_silent: bool,
+    }
+
+    impl Member {
+        fn with(keys: &[(&'static str, &'static str)]) -> Self {
+            let pair =
+                |(at, (key, value)): (i64, &(&'static str, &'static str))| ((*key).into(), (at, (*value).into()));
+            Self { keys: Mutex::new((1..).zip(keys).map(pair).collect()), is_silent: false }
+        }
+
+        async fn wait(&self) {
+            if self.is_silent {
+                future::pending().await
+            }
+        }
+
+        fn read(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
+            let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_in_range = |key: &Bytes| match &request.range_end[..] {
+                b"" => *key == request.key,
+                b"\0" => *key >= request.key,
+                _ => *key >= request.key && *key < request.range_end,
+            };
+            let pair = |(key, (revision, value)): (&Bytes, &(i64, Bytes))| KeyValue {
+                key: key.clone(),
+                value: value.clone(),
+                mod_revision: *revision,
+                create_revision: *revision,
+                version: 1,
+                ..Default::default()
+            };
+            let found: Vec<KeyValue> = keys.iter().filter(|(key, _)| is_in_range(key)).map(pair).collect();
+            let count = found.len() as i64;
+            let header = Some(pb::ResponseHeader { revision: 100, ..Default::default() });
+            pb::RangeResponse { header, kvs: found.iter().map(Into::into).collect(), count, ..Default::default() }
+        }
+    }
+
+    fn refused<T>() -> Result<Response<T>, Status> {
+        Err(Status::unimplemented("the test doesn't need this"))
+    }
+
+    #[tonic::async_trait]
+    impl Kv for Member {
+        type RangeStreamStream = BoxStream<'static, Result<pb::RangeStreamResponse, Status>>;
+
+        async fn range(
+            &self,
+            request: tonic::Request<pb::RangeRequest>,
+        ) -> Result<Response<pb::RangeResponse>, Status> {
+            self.wait().await;
+            Ok(Response::new(self.read(request.get_ref())))
+        }
+
+        /// Writes the first operation if the first comparison is true. It must be that of a revision.
+        async fn txn(&self, request: tonic::Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+            self.wait().await;
+            let pb::TxnRequest { compare, success, .. } = request.into_inner();
+            let Some(TargetUnion::ModRevision(wanted)) = &compare[0].target_union else { return refused() };
+            let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+            let current = keys.get(&compare[0].key).map_or(0, |(revision, _)| *revision);
+            let succeeded = match compare[0].result() {
+                CompareResult::Less => current < *wanted,
+                _ => current == *wanted,
+            };
+            if let (true, Some(request_op::Request::RequestPut(put))) = (succeeded, success[0].request.clone()) {
+                keys.insert(put.key, (101, put.value));
+            }
+            Ok(Response::new(pb::TxnResponse { succeeded, ..Default::default() }))
+        }
+
+        async fn range_stream(
+            &self,
+            _: tonic::Request<pb::RangeRequest>,
+        ) -> Result<Response<Self::RangeStreamStream>, Status> {
+            refused()
+        }
+
+        async fn put(&self, _: tonic::Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+            refused()
+        }
+
+        async fn delete_range(
+            &self,
+            _: tonic::Request<pb::DeleteRangeRequest>,
+        ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+            refused()
+        }
+
+        async fn compact(
+            &self,
+            _: tonic::Request<pb::CompactionRequest>,
+        ) -> Result<Response<pb::CompactionResponse>, Status> {
+            refused()
+        }
+    }
+
+    struct Answer {
+        code: u16,
+        headers: HeaderMap,
+        /// The complete content, or the first event of a stream that continues.
+        content: String,
+    }
+
+    /// A browser that has opened the console.
+    struct Browser {
+        host: String,
+        folder: String,
+        cookie: String,
+    }
+
+    impl Browser {
+        async fn open(address: &str) -> Self {
+            let (host, path) = address.strip_prefix("http://").unwrap().split_once('/').unwrap();
+            let entered = ask(host, "GET", &format!("/{path}"), &[("host", host)], "").await;
+            assert_eq!(entered.code, 200, "{}", entered.content);
+            let cookie = entered.headers["set-cookie"].to_str().unwrap();
+            let (cookie, attributes) = cookie.split_once(';').unwrap();
+            let folder = attributes.split(';').find_map(|attribute| attribute.trim().strip_prefix("Path=")).unwrap();
+            assert!(entered.content.contains(&format!("url={folder}")), "{}", entered.content);
+            Self { host: host.to_owned(), folder: folder.to_owned(), cookie: cookie.to_owned() }
+        }
+
+        async fn get(&self, page: &str, accept: &str) -> Answer {
+            let headers = [("host", self.host.as_str()), ("cookie", &self.cookie), ("accept", accept)];
+            ask(&self.host, "GET", &format!("{}{page}", self.folder), &headers, "").await
+        }
+
+        async fn post(&self, page: &str, content: &str) -> Answer {
+            let origin = format!("http://{}", self.host);
+            let headers = [("host", self.host.as_str()), ("cookie", &self.cookie), ("origin", &origin)];
+            ask(&self.host, "POST", &format!("{}{page}", self.folder), &headers, content).await
+        }
+    }
+
+    async fn ask(host: &str, method: &str, path: &str, headers: &[(&str, &str)], content: &str) -> Answer {
+        let stream = TcpStream::connect(host).await.unwrap();
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
+        tokio::spawn(connection);
+        let mut request = Request::builder().method(method).uri(path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Full::new(Bytes::from(content.to_owned()))).unwrap();
+        let (head, mut body) = sender.send_request(request).await.unwrap().into_parts();
+        let mut content = Vec::new();
+        while let Some(frame) = body.frame().await {
+            content.extend_from_slice(&frame.unwrap().into_data().unwrap());
+            if content.starts_with(b"event: main") {
+                break;
+            }
+        }
+        let content = String::from_utf8_lossy(&content).into_owned();
+        Answer { code: head.status.as_u16(), headers: head.headers, content }
+    }
+
+    /// Starts a member, and returns its endpoint.
+    async fn start(member: Member) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let server = Server::builder().add_service(KvServer::new(member));
+        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        endpoint
+    }
+
+    /// Serves a console for a member with these keys, while the test uses it.
+    async fn serve(keys: &[(&'static str, &'static str)], options: Options, test: impl AsyncFnOnce(String)) {
+        let endpoints = vec![start(Member::with(keys)).await];
+        serve_at(Globals { endpoints, ..Globals::default() }, options, test).await;
+    }
+
+    async fn serve_at(globals: Globals, options: Options, test: impl AsyncFnOnce(String)) {
+        let console = Listener::open(globals, &options).await.unwrap();
+        let address = console.address();
+        tokio::select! {
+            () = console.serve() => panic!("the console has ended"),
+            () = test(address) => {}
+        }
+    }
+
+    const KEYS: [(&str, &str); 4] =
+        [("/app/<i>", "<script>alert(1)</script>"), ("/app/a", "1"), ("/b", "2"), ("/binary", "\0")];
+
+    #[tokio::test]
+    async fn pages_show_keys_as_text_and_restrict_what_a_browser_may_do() {
+        serve(&KEYS, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            let page = browser.get("keys?prefix=/app/", "text/html").await;
+            assert!(page.content.contains("&lt;i&gt;</a>") && !page.content.contains("<i>"), "{}", page.content);
+            let policy = page.headers["content-security-policy"].to_str().unwrap();
+            assert!(
+                policy.starts_with("default-src 'none'; script-src 'self';") && !policy.contains("unsafe"),
+                "{policy}"
+            );
+            let value = browser.get("key?key=/app/%3Ci%3E", "text/html").await;
+            assert!(value.content.contains("&lt;script&gt;alert(1)") && !value.content.contains("<script>alert"));
+            assert_eq!(browser.get("console.js", "*/*").await.code, 200);
+            assert_eq!(browser.get("nothing", "text/html").await.code, 404);
+            let live = browser.get("keys?prefix=/app/", "text/event-stream").await;
+            assert!(live.content.starts_with("event: main\ndata: <div"), "{}", live.content);
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn requests_of_others_are_refused() {
+        serve(&KEYS, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            let (host, path) = address.strip_prefix("http://").unwrap().split_once('/').unwrap();
+            let page = format!("{}keys", browser.folder);
+            let (own, cookie) = (("host", host), ("cookie", browser.cookie.as_str()));
+            let other = ("origin", "http://evil.example");
+            for (path, headers, code) in [
+                (format!("/{path}"), vec![own], 403),
+                ("/?token=wrong".to_owned(), vec![own], 403),
+                ("/".to_owned(), vec![own], 401),
+                (page.clone(), vec![own], 401),
+                (page.clone(), vec![("host", "evil.example"), cookie], 421),
+                (page.clone(), vec![own, cookie, other], 403),
+                (page, vec![own, cookie], 200),
+            ] {
+                let answer = ask(host, "GET", &path, &headers, "").await;
+                assert_eq!(answer.code, code, "{path} {headers:?}: {}", answer.content);
+                assert!(code == 200 || !answer.content.contains("/app"));
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_change_is_saved_only_if_the_key_is_as_it_was() {
+        serve(&KEYS, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            let stale = browser.post("edit?key=/app/a&expected=1", "value=mine").await;
+            assert!(
+                stale.code == 409 && stale.content.contains("\nmine</textarea>"),
+                "{} {}",
+                stale.code,
+                stale.content
+            );
+            let saved = browser.post("edit?key=/app/a&expected=2", "value=a%0D%0Ab").await;
+            assert_eq!((saved.code, saved.headers["location"].to_str().unwrap()), (303, "key?key=/app/a"));
+            assert_eq!(browser.get("value?key=/app/a", "*/*").await.content, "a\nb");
+            let export = browser.get("export?prefix=/app/", "*/*").await.content;
+            assert!(export.ends_with("{\"key\":\"/app/a\",\"value\":\"a\\nb\"}\n"), "{export}");
+            let binary = browser.get("edit?key=/binary", "text/html").await.content;
+            assert!(!binary.contains("<textarea"), "a form would damage the value: {binary}");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_read_only_console_changes_nothing() {
+        let options = Options { is_read_only: true, ..Options::default() };
+        serve(&KEYS, options, async |address| {
+            let browser = Browser::open(&address).await;
+            for change in ["edit?key=/b&expected=3", "act?do=compact", "import?mode=add"] {
+                let refused = browser.post(change, "value=x").await;
+                assert!(refused.code == 403 && refused.content.contains("--read-only"), "{change} {}", refused.content);
+            }
+            assert_eq!(browser.get("value?key=/b", "*/*").await.content, "2");
+            assert!(!browser.get("keys", "text/html").await.content.contains("New key"));
+            let plan = browser.get("act?do=remove&prefix=/app/", "text/html").await.content;
+            assert!(plan.contains("This deletes 2 keys") && !plan.contains("Delete these keys"), "{plan}");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn an_import_keeps_keys_that_were_written_after_the_user_saw_its_plan() {
+        serve(&KEYS, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            let lines = "{\"key\":\"/b\",\"value\":\"mine\"}\n{\"key\":\"/new\",\"value\":\"1\"}\n";
+            let looked = browser.post("import?mode=look", lines).await.content;
+            assert!(looked.contains("\"new\":1") && looked.contains("\"other\":1"), "{looked}");
+            let imported = browser.post("import?mode=replace&revision=2", lines).await.content;
+            assert!(imported.contains("\"new\":1") && imported.contains("\"kept\":1"), "{imported}");
+            assert_eq!(browser.get("value?key=/b", "*/*").await.content, "2");
+            assert_eq!(browser.get("value?key=/new", "*/*").await.content, "1");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_member_that_does_not_answer_delays_one_page_only() {
+        let silent = start(Member { is_silent: true, ..Member::default() }).await;
+        let endpoints = vec![silent, start(Member::with(&KEYS)).await];
+        // The member that answers has the same limit.
+        let globals = Globals { endpoints, command_timeout: Duration::from_secs(3), ..Globals::default() };
+        serve_at(globals, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            let late = browser.get("keys", "text/html").await;
+            assert!(late.code == 502 && late.content.contains("answer in time"), "{} {}", late.code, late.content);
+            assert_eq!(browser.get("keys", "text/html").await.code, 200);
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_does_not_answer_does_not_delay_the_start() {
+        // The system accepts connections to it.
+        let cluster = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoints = vec![cluster.local_addr().unwrap().to_string()];
+        let open = async { Listener::open(Globals { endpoints, ..Globals::default() }, &Options::default()).await };
+        assert!(timeout(Duration::from_secs(1), open).await.unwrap().is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_missing_answer_is_not_reported_as_a_refusal() {
+        let endpoints = vec![start(Member { is_silent: true, ..Member::default() }).await];
+        let globals = Globals { endpoints, command_timeout: Duration::from_millis(300), ..Globals::default() };
+        serve_at(globals, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            let saved = browser.post("edit?expected=0", "key=/a&value=mine").await.content;
+            assert!(saved.contains("certain that it was saved") && saved.contains("\nmine</textarea>"), "{saved}");
+            assert!(browser.post("act?do=delete&key=/a&revision=1", "").await.content.contains("certain whether"));
+            assert_eq!(browser.get("export?prefix=/a", "*/*").await.code, 502, "a download would end without a reason");
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_page_says_why_it_gets_no_changes() {
+        serve(&KEYS, Options::default(), async |address| {
+            let browser = Browser::open(&address).await;
+            // The member has no watches.
+            let events = browser.get("watch?prefix=/app/", "text/event-stream").await.content;
+            assert!(events.starts_with("event: rows\ndata: \n\n") && events.contains("Changes may be missing here"));
+            assert!(events.contains("event: trouble\ndata: rpc error: code = Unimplemented"), "{events}");
+        })
+        .await;
+    }
+}

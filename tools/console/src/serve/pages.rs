@@ -1,0 +1,227 @@
+//! Answers requests for pages: reads what they show, and makes them.
+
+use std::io;
+
+use bytes::Bytes;
+use hyper::{Response, StatusCode};
+use quorate_client::Error;
+use quorate_client::key_range::KeyRange;
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+
+use super::answer::{self, BYTES, Body};
+use super::site::Site;
+use crate::html::{Html, html};
+use crate::link::Fields;
+use crate::page::access::{Question, access};
+use crate::page::action::plan;
+use crate::page::edit::{Draft, edit, locked};
+use crate::page::frame::Page;
+use crate::page::key::{Shown, key};
+use crate::page::keys::{denied, keys};
+use crate::page::leases::{self, lease, leases};
+use crate::page::locks::{self, locks};
+use crate::page::overview::overview;
+use crate::page::transfer::{file_name, import};
+use crate::page::watch::watch;
+use crate::read::accounts::{accounts, rights_of};
+use crate::read::locks::{Lock, Locks, lock};
+use crate::read::versions::{history, last_before};
+use crate::value::Content;
+use crate::write::action::{self, Action, Context};
+use crate::write::transfer::export;
+use crate::{read, text};
+
+/// Number of versions of a key on its page.
+const VERSIONS: usize = 10;
+/// What the console says about links that it doesn't know.
+pub(super) const NO_PAGE: &str = "There is no such page";
+/// The answer of etcd to users without a permission.
+const DENIED: &str = "etcdserver: permission denied";
+/// Number of parts of an export that wait for the browser.
+const WAITING: usize = 2;
+
+/// Returns a page that stays as it is.
+pub(super) fn page(title: impl Into<String>, section: &'static str, main: Html) -> Page {
+    Page { title: title.into(), section, is_live: false, main }
+}
+
+/// Replaces the error of a user without a permission by a page that explains it.
+fn or_denied(made: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Result<Page, Error> {
+    match made {
+        Err(error) if error.message() == Some(DENIED) => Ok(explain()),
+        made => made,
+    }
+}
+
+impl Site {
+    /// Makes the page with this name. Returns `None` if there is no such page.
+    pub(super) async fn page(&self, name: &str, fields: &Fields) -> Option<Result<Page, Error>> {
+        let prefix = Bytes::copy_from_slice(fields.bytes("prefix"));
+        Some(match name {
+            "" | "overview" => Ok(self.overview().await),
+            "keys" => self.keys(prefix, Bytes::copy_from_slice(fields.bytes("start"))).await,
+            "key" => self.key(fields).await,
+            "edit" => self.edit(fields).await,
+            "watch" => Ok(Page { is_live: true, ..page("Watch", "watch", watch(&prefix)) }),
+            "leases" => or_denied(self.leases(fields).await, || page("Leases", "leases", leases::denied())),
+            "locks" => {
+                let name = fields.bytes("name");
+                or_denied(self.locks(name).await, || page("Locks", "locks", locks::denied(name)))
+            }
+            "access" => Ok(self.access(fields).await),
+            "import" => Ok(page("Import", "keys", import(&prefix))),
+            "act" => self.plan(fields).await?,
+            _ => return None,
+        })
+    }
+
+    async fn overview(&self) -> Page {
+        let picture = self.picture().await;
+        Page { is_live: true, ..page("Overview", "overview", overview(&picture, self.may_manage())) }
+    }
+
+    async fn keys(&self, prefix: Bytes, start: Bytes) -> Result<Page, Error> {
+        let title = if prefix.is_empty() { "Keys".to_owned() } else { text::shown(&prefix) };
+        let may_write = self.may_write(&KeyRange::with_prefix(prefix.clone()));
+        let listing = self.cluster.list(prefix.clone(), start).await;
+        let made = listing.map(|listing| Page { is_live: true, ..page(&title, "keys", keys(&listing, may_write)) });
+        or_denied(made, || page(&title, "keys", denied(&prefix, &self.readable())))
+    }
+
+    pub(super) async fn key(&self, fields: &Fields) -> Result<Page, Error> {
+        let name = Bytes::copy_from_slice(fields.bytes("key"));
+        let revision = fields.number("revision");
+        let found = history(&self.cluster, &name, revision, VERSIONS).await?;
+        let shown = found.versions.first().map(|pair| pair.mod_revision);
+        let (mut is_current, mut last) = (revision == 0, None);
+        if revision > 0 || shown.is_none() {
+            let (current, now) = self.cluster.get(&name, 0).await?;
+            is_current |= shown.is_some() && shown == current.map(|pair| pair.mod_revision);
+            if shown.is_none() {
+                last = last_before(&self.cluster, &name, if revision > 0 { revision } else { now }).await?;
+            }
+        }
+        let main = key(&Shown {
+            key: &name,
+            history: &found,
+            last: last.as_ref(),
+            is_current,
+            form: fields.text("form"),
+            may_write: self.may_write(&KeyRange::single(name.clone())),
+        });
+        Ok(Page { is_live: is_current, ..page(text::shown(&name), "keys", main) })
+    }
+
+    /// Shows the form for a new key, for a change, or for an earlier version to be restored.
+    async fn edit(&self, fields: &Fields) -> Result<Page, Error> {
+        let name = Bytes::copy_from_slice(fields.bytes("key"));
+        if let Some(reason) = self.read_only() {
+            return Ok(failure("Keys can't be changed", &format!("This console is read-only, because {reason}.")));
+        }
+        if fields.has("new") {
+            let draft = Draft { key: &name, is_new: true, value: "", expected: 0, refusal: None };
+            return Ok(page("New key", "keys", edit(&draft)));
+        }
+        let (current, _) = self.cluster.get(&name, 0).await?;
+        let expected = current.as_ref().map(|pair| pair.mod_revision).unwrap_or_default();
+        let shown = match fields.number("revision") {
+            0 => current,
+            revision => self.cluster.get(&name, revision).await?.0,
+        };
+        let value = shown.map(|pair| pair.value).unwrap_or_default();
+        if !Content::of(&value).is_editable(&value) {
+            return Ok(page(text::shown(&name), "keys", locked(&name)));
+        }
+        let value = String::from_utf8_lossy(&value);
+        let draft = Draft { key: &name, is_new: false, value: &value, expected, refusal: None };
+        Ok(page(text::shown(&name), "keys", edit(&draft)))
+    }
+
+    pub(super) async fn leases(&self, fields: &Fields) -> Result<Page, Error> {
+        let may_write = self.read_only().is_none();
+        let main = match i64::from_str_radix(fields.text("id"), 16) {
+            Ok(id) => lease(&read::leases::lease(&self.cluster, id).await?, may_write),
+            Err(_) => {
+                let after = fields.text("after").parse().ok();
+                leases(&read::leases::leases(&self.cluster, after).await?, may_write)
+            }
+        };
+        Ok(Page { is_live: true, ..page("Leases", "leases", main) })
+    }
+
+    pub(super) async fn locks(&self, name: &[u8]) -> Result<Page, Error> {
+        let found = if name.is_empty() {
+            read::locks::locks(&self.cluster).await?
+        } else {
+            let found = lock(&self.cluster, Bytes::copy_from_slice(name)).await?;
+            Locks { locks: Some(found).filter(Lock::is_held).into_iter().collect(), is_cut: false }
+        };
+        // There is no watch for all locks, because their names can begin with anything.
+        Ok(Page { is_live: !name.is_empty(), ..page("Locks", "locks", locks(&found, name)) })
+    }
+
+    async fn access(&self, fields: &Fields) -> Page {
+        let found = accounts(&self.cluster, fields.text("users"), fields.text("roles"))
+            .await
+            .map_err(|error| error.explanation());
+        let user = fields.text("user");
+        let question = if user.is_empty() {
+            None
+        } else {
+            let rights = rights_of(&self.cluster, user).await.map_err(|error| error.explanation());
+            Some(Question { user, key: fields.bytes("key"), is_prefix: fields.has("prefix"), rights })
+        };
+        page("Access", "access", access(&found, question.as_ref()))
+    }
+
+    /// Shows what an action will do. Returns `None` if the link names no action.
+    async fn plan(&self, fields: &Fields) -> Option<Result<Page, Error>> {
+        let action = Action::parse(fields)?;
+        let picture = self.picture().await;
+        let context = Context { cluster: &self.cluster, globals: &self.globals, picture: &picture };
+        let planned = action::plan(context, &action).await;
+        let may_act = self.read_only().is_none();
+        Some(planned.map(|mut planned| {
+            planned.button = planned.button.filter(|_| may_act);
+            page(planned.title.clone(), action.section(), plan(&planned))
+        }))
+    }
+
+    /// Answers with the bytes of a value.
+    pub(super) async fn value(&self, fields: &Fields) -> Result<Response<Body>, Error> {
+        let name = Bytes::copy_from_slice(fields.bytes("key"));
+        let (found, _) = self.cluster.get(&name, fields.number("revision")).await?;
+        let last = name.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        Ok(match found {
+            Some(pair) => answer::as_file(answer::content(StatusCode::OK, BYTES, pair.value), &file_name(last)),
+            None => answer::content(StatusCode::NOT_FOUND, BYTES, ""),
+        })
+    }
+
+    /// Answers with all keys of a prefix.
+    pub(super) async fn export(&self, prefix: &[u8]) -> Result<Response<Body>, Error> {
+        let name = file_name(prefix);
+        let (cluster, prefix) = (self.cluster.clone(), Bytes::copy_from_slice(prefix));
+        // The browser shows no reason if a download ends early, so the most frequent ones are found before it.
+        cluster.first_keys(&prefix, 1).await?;
+        let (out, content) = mpsc::channel(WAITING);
+        spawn_local(async move {
+            if let Err(error) = export(cluster, prefix, out.clone()).await {
+                let _ = out.send(Err(io::Error::other(error.explanation()))).await;
+            }
+        });
+        Ok(answer::as_file(answer::stream("application/jsonl", content), &format!("{name}.jsonl")))
+    }
+}
+
+/// Says what went wrong.
+pub(super) fn failure(title: &str, reason: &str) -> Page {
+    let main = html!(
+        "<div class=\"head\"><h1>{}</h1></div><section class=\"note bad\" role=\"alert\"><p>{}</p><div class=\"row\"><a \
+         class=\"button\" href=\"overview\">Overview</a></div></section>",
+        title,
+        reason
+    );
+    page(title, "", main)
+}

@@ -1,0 +1,217 @@
+//! What all requests share: the connection to the cluster, the rights of its user, and the state of the members.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use hyper::{HeaderMap, header};
+use jiff::Timestamp;
+use quorate_client::globals::Globals;
+use quorate_client::key_range::KeyRange;
+use quorate_client::{Client, Error};
+use quorate_format::secret;
+use tempfile::NamedTempFile;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use super::guard::Guard;
+use super::listener::Options;
+use super::watches::Watches;
+use crate::command::Flags;
+use crate::page::frame::Connection;
+use crate::read::Cluster;
+use crate::read::accounts::{own_rights, user_name};
+use crate::read::members::{Picture, SPAN, Survey};
+use crate::read::rights::{Right, Rights};
+
+/// Pause between two readings of the members' state while a page shows it.
+const PAUSE: Duration = Duration::from_secs(2);
+/// The same while no page shows it. The charts and the leaders of the last minutes are there when a page is opened.
+const LONG_PAUSE: Duration = Duration::from_secs(20);
+/// Time that a page waits for a new reading.
+const PATIENCE: Duration = Duration::from_millis(300);
+/// Time limit for reading the user's rights. The first page waits for them, and so do the next states of the members.
+const RIGHTS_PATIENCE: Duration = Duration::from_secs(2);
+/// Time after which the user's rights are read again.
+const RIGHTS_AGE: Duration = Duration::from_secs(60);
+
+pub(super) struct Site {
+    pub guard: Guard,
+    pub cluster: Cluster,
+    pub globals: Globals,
+    pub watches: Watches,
+    /// The file that leads the browser to the first page. It is removed when a browser has entered.
+    pub lead: RefCell<Option<NamedTempFile>>,
+    name: String,
+    is_read_only: bool,
+    flags: Flags,
+    user: Option<String>,
+    rights: RefCell<Rights>,
+    /// Whether the rights were read.
+    has_rights: watch::Sender<bool>,
+    pictures: watch::Sender<Rc<Picture>>,
+    /// Ends the pause before the next reading.
+    hurry: Notify,
+    read_at: Cell<Timestamp>,
+    /// When a page has last been requested, or has shown the members' state.
+    used_at: Cell<Instant>,
+    /// Whether the members aren't asked until the next request.
+    is_asleep: Cell<bool>,
+}
+
+impl Site {
+    /// Prepares the pages. Only a password needs an answer of the cluster here: the pages can report everything else.
+    pub(super) async fn open(port: u16, globals: Globals, options: &Options) -> Result<Self, Error> {
+        Ok(Self {
+            guard: Guard::new(port),
+            cluster: Cluster::new(Client::open(&globals).await?.silent()),
+            flags: Flags::new(&globals),
+            user: user_name(&globals),
+            globals,
+            watches: Watches::default(),
+            lead: RefCell::new(None),
+            name: options.name.clone(),
+            is_read_only: options.is_read_only,
+            rights: RefCell::new(Rights::Unknown),
+            has_rights: watch::Sender::new(false),
+            pictures: watch::Sender::new(Rc::new(Picture::default())),
+            hurry: Notify::new(),
+            read_at: Cell::new(Timestamp::UNIX_EPOCH),
+            used_at: Cell::new(Instant::now()),
+            is_asleep: Cell::new(false),
+        })
+    }
+
+    /// Asks the members for their state again and again, while the console is used.
+    pub(super) async fn look(&self) {
+        let mut survey = Survey::new(self.cluster.clone(), self.globals.clone());
+        let mut rights_read_at: Option<Instant> = None;
+        loop {
+            if rights_read_at.is_none_or(|read_at| read_at.elapsed() > RIGHTS_AGE) {
+                self.read_rights().await;
+                rights_read_at = Some(Instant::now());
+            }
+            let picture = survey.next().await;
+            self.read_at.set(Timestamp::now());
+            self.pictures.send_replace(Rc::new(picture));
+            let is_shown = self.pictures.receiver_count() > 0;
+            if is_shown {
+                self.used_at.set(Instant::now());
+            }
+            match pause(is_shown, self.used_at.get().elapsed()) {
+                // Both the end of the pause and a hurry lead to the next reading.
+                Some(pause) => {
+                    let _ = timeout(pause, self.hurry.notified()).await;
+                }
+                None => {
+                    self.is_asleep.set(true);
+                    self.hurry.notified().await;
+                    self.is_asleep.set(false);
+                }
+            }
+        }
+    }
+
+    async fn read_rights(&self) {
+        let rights = timeout(RIGHTS_PATIENCE, own_rights(&self.cluster, self.user.as_deref())).await;
+        self.rights.borrow_mut().update(rights.unwrap_or(Rights::Unknown));
+        self.has_rights.send_replace(true);
+    }
+
+    /// Notes that a browser uses the console, and waits until the user's rights were read for the first time.
+    pub(super) async fn wake(&self) {
+        self.used_at.set(Instant::now());
+        if self.is_asleep.get() {
+            self.hurry.notify_one();
+        }
+        let mut has_rights = self.has_rights.subscribe();
+        // An error would mean that the sender is gone, which exists as long as the site.
+        let _ = has_rights.wait_for(|is_read| *is_read).await;
+    }
+
+    /// Returns the state of the members. An old one is read again, if that doesn't take long.
+    pub(super) async fn picture(&self) -> Rc<Picture> {
+        let age = Timestamp::now().duration_since(self.read_at.get());
+        if age.unsigned_abs() > 2 * PAUSE {
+            let mut pictures = self.pictures.subscribe();
+            self.hurry.notify_one();
+            let _ = timeout(PATIENCE, pictures.changed()).await;
+        }
+        self.pictures.borrow().clone()
+    }
+
+    /// Returns the states that follow. While the receiver exists, the members are asked more often.
+    pub(super) fn pictures(&self) -> watch::Receiver<Rc<Picture>> {
+        self.hurry.notify_one();
+        self.pictures.subscribe()
+    }
+
+    /// Returns why nothing can be changed, or `None` if something can.
+    pub(super) fn read_only(&self) -> Option<String> {
+        if self.is_read_only {
+            return Some("the console was started with --read-only".to_owned());
+        }
+        let user = self.user.as_deref().unwrap_or("this user");
+        (!self.rights.borrow().allow_some_writes()).then(|| format!("{user} may not write any key"))
+    }
+
+    /// Returns whether the pages offer to write all keys of the range.
+    pub(super) fn may_write(&self, range: &KeyRange) -> bool {
+        self.read_only().is_none() && self.rights.borrow().allow(Right::Write, range)
+    }
+
+    /// Returns whether the pages offer to manage the cluster.
+    pub(super) fn may_manage(&self) -> bool {
+        self.read_only().is_none() && self.rights.borrow().allow_management()
+    }
+
+    /// Returns the keys that the user may read, if those aren't all.
+    pub(super) fn readable(&self) -> Vec<KeyRange> {
+        self.rights.borrow().readable()
+    }
+
+    pub(super) fn connection(&self) -> Connection {
+        let endpoints = || secret::address(&self.globals.endpoint_list().join(", "));
+        let name = if self.name.is_empty() { endpoints() } else { self.name.clone() };
+        Connection { name, user: self.user.clone(), read_only: self.read_only(), flags: self.flags.clone() }
+    }
+}
+
+/// Returns the pause before the members are asked again, or `None` if the console wasn't used for so long that the
+/// charts would be empty anyway. `is_shown` says whether a page shows their state.
+fn pause(is_shown: bool, unused_for: Duration) -> Option<Duration> {
+    if is_shown { Some(PAUSE) } else { (unused_for < SPAN).then_some(LONG_PAUSE) }
+}
+
+/// Returns the theme that the user has chosen. `console.js` stores it in a cookie, which later consoles get too.
+pub(super) fn theme(headers: &HeaderMap) -> &'static str {
+    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let theme =
+        cookies.flat_map(|value| value.split(';')).find_map(|cookie| cookie.trim().strip_prefix("etcd-console-theme="));
+    match theme {
+        Some("dark") => "dark",
+        Some("light") => "light",
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unused_console_asks_no_member() {
+        let hour = Duration::from_secs(3600);
+        assert_eq!([pause(true, hour), pause(false, PAUSE), pause(false, hour)], [Some(PAUSE), Some(LONG_PAUSE), None]);
+    }
+
+    #[test]
+    fn a_theme_is_found_among_the_cookies_of_other_pages() {
+        let theme = |cookies: &'static str| {
+            let headers = HeaderMap::from_iter([(header::COOKIE, header::HeaderValue::from_static(cookies))]);
+            super::theme(&headers)
+        };
+        assert_eq!(theme("theme=blue; etcd-console-theme=dark; console=1"), "dark");
+        assert_eq!(theme("etcd-console-theme=<b>"), "");
+    }
+}

@@ -1,0 +1,85 @@
+//! Watches of the cluster that open pages share. All of them use one connection, and a watch ends with its last page.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use quorate_client::Error;
+use quorate_client::key_range::KeyRange;
+use quorate_client::watch_stream::WatchStream;
+use quorate_proto::etcdserverpb::WatchCreateRequest;
+use quorate_proto::mvccpb::Event;
+use tokio::sync::broadcast;
+use tokio::task::spawn_local;
+
+use crate::read::Cluster;
+
+/// Number of responses that wait for a page. A slower page misses changes.
+const WAITING: usize = 256;
+
+/// What a watch reports.
+#[derive(Clone, Debug)]
+pub(super) enum Change {
+    Events(Rc<Vec<Event>>),
+    /// The server has ended the watch, for this reason.
+    End(String),
+}
+
+#[derive(Default)]
+pub(super) struct Watches {
+    /// A watch keeps its channel open itself.
+    open: RefCell<Vec<(KeyRange, broadcast::WeakSender<Change>)>>,
+}
+
+impl Watches {
+    /// Returns the changes of a range. They may include changes of other keys. If the caller reads the range after this
+    /// call, the changes continue from there without a gap.
+    pub(super) async fn subscribe(
+        &self,
+        cluster: &Cluster,
+        range: KeyRange,
+    ) -> Result<broadcast::Receiver<Change>, Error> {
+        if let Some(shared) = self.find(&range) {
+            return Ok(shared);
+        }
+        // The watch begins before the next read of the caller.
+        let (_, revision) = cluster.get(&range.key, 0).await?;
+        let KeyRange { key, range_end } = range.clone();
+        let mut stream = WatchStream::patient(cluster.client());
+        let start_revision = revision + 1;
+        stream.add(WatchCreateRequest { key, range_end, start_revision, ..Default::default() }, Vec::new());
+        let (sender, receiver) = broadcast::channel(WAITING);
+        self.open.borrow_mut().push((range, sender.downgrade()));
+        spawn_local(forward(stream, sender));
+        Ok(receiver)
+    }
+
+    /// Finds a watch that includes the range.
+    fn find(&self, range: &KeyRange) -> Option<broadcast::Receiver<Change>> {
+        let mut open = self.open.borrow_mut();
+        open.retain(|(_, changes)| changes.upgrade().is_some_and(|changes| changes.receiver_count() > 0));
+        let (_, changes) = open.iter().find(|(wider, _)| wider.includes(range))?;
+        Some(changes.upgrade()?.subscribe())
+    }
+}
+
+/// Sends what the server reports, until no page is interested.
+async fn forward(mut stream: WatchStream, changes: broadcast::Sender<Change>) {
+    loop {
+        let happening = tokio::select! {
+            happening = stream.next() => happening,
+            () = changes.closed() => return,
+        };
+        let change = match happening {
+            Ok(happening) => match happening.end {
+                Some(reason) => Change::End(reason),
+                None => Change::Events(Rc::new(happening.response.events)),
+            },
+            Err(error) => Change::End(error.explanation()),
+        };
+        let is_last = matches!(change, Change::End(_));
+        // An error means that the last page was closed.
+        if changes.send(change).is_err() || is_last {
+            return;
+        }
+    }
+}

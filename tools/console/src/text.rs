@@ -1,0 +1,110 @@
+//! Bytes and numbers as people read them.
+
+use std::fmt::{Display, Write};
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+/// Returns bytes as text on one line. What can't be seen, or changes the order of other letters, has an escape.
+pub(crate) fn shown(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            if is_invisible(letter) {
+                text.extend(letter.escape_default());
+            } else {
+                text.push(letter);
+            }
+        }
+        for byte in chunk.invalid() {
+            // Writing to a string can't fail.
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+/// Returns whether a letter has no shape of its own. Some of these could make a key look like another one.
+pub(crate) fn is_invisible(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}')
+        || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Returns a key as a person can type it into a field, or `None` if that isn't possible.
+pub(crate) fn typed(key: &[u8]) -> Option<&str> {
+    std::str::from_utf8(key).ok().filter(|text| !text.chars().any(is_invisible))
+}
+
+/// Returns the beginning of a value as text on one line.
+pub(crate) fn beginning(bytes: &[u8], length: usize) -> String {
+    let cut = shown(bytes.get(..length * 4 + 4).unwrap_or(bytes));
+    match cut.char_indices().nth(length) {
+        Some((end, _)) => format!("{}…", &cut[..end]),
+        None => cut,
+    }
+}
+
+/// Returns a whole number with commas: `1,204,331`.
+pub(crate) fn grouped(number: impl Display) -> String {
+    let number = number.to_string();
+    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
+    let mut text = sign.to_owned();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Returns a whole number with its noun: `1 key`, `1,204 keys`. Sentences need no verb that depends on the number.
+pub(crate) fn counted(number: impl Display, noun: &str) -> String {
+    let number = grouped(number);
+    let ending = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{ending}")
+}
+
+/// Returns the id of a lease as etcdctl takes it: in hexadecimal, with a minus sign if it is negative.
+pub(crate) fn lease_id(id: i64) -> String {
+    let sign = if id < 0 { "-" } else { "" };
+    format!("{sign}{:x}", id.unsigned_abs())
+}
+
+/// Returns the time of day on this machine.
+pub(crate) fn clock(time: Timestamp) -> String {
+    time.to_zoned(TimeZone::system()).strftime("%H:%M:%S").to_string()
+}
+
+/// Returns a number of seconds in its two largest units: `3 h 12 min`.
+pub(crate) fn seconds(total: i64) -> String {
+    let parts = [(total / 86_400, "d"), (total / 3600 % 24, "h"), (total / 60 % 60, "min"), (total % 60, "s")];
+    let largest = parts.iter().position(|(count, _)| *count > 0).unwrap_or(parts.len() - 1);
+    let shown = parts.iter().skip(largest).take(2).filter(|(count, _)| *count > 0 || total == 0);
+    shown.map(|(count, unit)| format!("{count} {unit}")).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_show_what_they_contain() {
+        assert_eq!(shown("/a b/é日".as_bytes()), "/a b/é日");
+        assert_eq!(shown(b"a\0\n\xff\xc3"), "a\\u{0}\\n\\xff\\xc3");
+        assert_eq!(shown("user\u{202e}toor".as_bytes()), "user\\u{202e}toor");
+        assert_eq!([typed("é\\".as_bytes()), typed(b"a\0"), typed(b"\xff")], [Some("é\\"), None, None]);
+        assert_eq!((beginning(b"abcdef", 4), beginning(b"abcd", 4)), ("abcd…".to_owned(), "abcd".to_owned()));
+    }
+
+    #[test]
+    fn numbers_are_grouped() {
+        let shown = [0, 999, 1000, 1_204_331, -5_000].map(grouped);
+        assert_eq!(shown, ["0", "999", "1,000", "1,204,331", "-5,000"]);
+        assert_eq!([0, 1, 2000].map(|number| counted(number, "key")), ["0 keys", "1 key", "2,000 keys"]);
+        assert_eq!([0x1f, -0x1f, i64::MIN].map(lease_id), ["1f", "-1f", "-8000000000000000"]);
+        let shown = [0, 59, 60, 11_520, 86_400 + 61].map(seconds);
+        assert_eq!(shown, ["0 s", "59 s", "1 min", "3 h 12 min", "1 d"]);
+    }
+}

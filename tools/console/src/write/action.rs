@@ -1,0 +1,437 @@
+//! Actions that need a confirmation: what they will do, and doing it.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use bytes::Bytes;
+use quorate_client::globals::Globals;
+use quorate_client::go::format_size;
+use quorate_client::{Client, Endpoint, Error};
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{
+    AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, LeaseRevokeRequest, MoveLeaderRequest,
+};
+
+use super::key::{Written, delete};
+use super::prefix::{Removal, remove};
+use crate::command::{for_key, for_lease};
+use crate::link::{Fields, Link};
+use crate::page::action::{Outcome, Plan};
+use crate::read::Cluster;
+use crate::read::leases::lease;
+use crate::read::members::{Answer, Picture};
+use crate::read::versions::COMPACTED;
+use crate::text;
+
+/// Number of keys that a plan shows.
+const KEYS_SHOWN: i64 = 20;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Compact,
+    /// Defragments this member.
+    Defragment(u64),
+    /// Makes this member the leader.
+    Lead(u64),
+    /// Disarms all alarms.
+    Disarm,
+    /// Deletes a key.
+    Delete(Bytes),
+    /// Deletes all keys with a prefix, which isn't empty: no click may empty a cluster.
+    Remove(Bytes),
+    Revoke {
+        lease: i64,
+        /// The [`fingerprint`] of the keys that the user has seen.
+        seen: u64,
+    },
+}
+
+/// The cluster on which actions work.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub cluster: &'a Cluster,
+    pub globals: &'a Globals,
+    pub picture: &'a Picture,
+}
+
+impl Action {
+    /// Reads the action from the fields of a link.
+    pub(crate) fn parse(fields: &Fields) -> Option<Self> {
+        let bytes = |name| Bytes::copy_from_slice(fields.bytes(name));
+        let number = |name| u64::from_str_radix(fields.text(name), 16).ok();
+        let member = || number("member");
+        Some(match fields.text("do") {
+            "compact" => Self::Compact,
+            "defragment" => Self::Defragment(member()?),
+            "lead" => Self::Lead(member()?),
+            "disarm" => Self::Disarm,
+            "delete" => Self::Delete(bytes("key")),
+            "remove" => Self::Remove(Some(bytes("prefix")).filter(|prefix| !prefix.is_empty())?),
+            "revoke" => Self::Revoke {
+                lease: i64::from_str_radix(fields.text("lease"), 16).ok()?,
+                seen: number("seen").unwrap_or_default(),
+            },
+            _ => return None,
+        })
+    }
+
+    /// Returns the page of the navigation to which the action belongs.
+    pub(crate) fn section(&self) -> &'static str {
+        match self {
+            Self::Delete(_) | Self::Remove(_) => "keys",
+            Self::Revoke { .. } => "leases",
+            Self::Compact | Self::Defragment(_) | Self::Lead(_) | Self::Disarm => "overview",
+        }
+    }
+}
+
+/// Returns what an action will do.
+pub(crate) async fn plan(context: Context<'_>, action: &Action) -> Result<Plan, Error> {
+    Ok(match action {
+        Action::Compact => plan_compaction(context.cluster.get(&Bytes::from_static(b"\0"), 0).await?.1),
+        Action::Defragment(member) => plan_defragmentation(context.picture, *member),
+        Action::Lead(member) => plan_leader(context.picture, *member),
+        Action::Disarm => plan_disarming(context.picture),
+        Action::Delete(key) => plan_deletion(context.cluster, key).await?,
+        Action::Remove(prefix) => plan_removal(context.cluster, prefix).await?,
+        Action::Revoke { lease, .. } => plan_revocation(context.cluster, *lease).await?,
+    })
+}
+
+/// Returns a plan without keys, for the page of the cluster.
+fn of_cluster(act: &str, title: String, effects: Vec<String>, command: String, button: &'static str) -> Plan {
+    Plan {
+        title,
+        effects,
+        keys: Vec::new(),
+        key_count: 0,
+        command: Some(command),
+        button: Some(button),
+        target: Link::to("act").with("do", act),
+        back: Link::to("overview"),
+    }
+}
+
+fn plan_compaction(revision: i64) -> Plan {
+    let shown = text::grouped(revision);
+    let effects = vec![
+        format!(
+            "Versions that were replaced or deleted before revision {shown} are removed. The current keys and values \
+             stay."
+        ),
+        "Histories, watches and reads can't begin earlier afterwards.".to_owned(),
+        "The database files keep their size until the members are defragmented.".to_owned(),
+    ];
+    let command = format!("etcdctl compaction {revision}");
+    let plan = of_cluster("compact", format!("Compact up to revision {shown}"), effects, command, "Compact");
+    Plan { target: plan.target.with("revision", revision.to_string()), ..plan }
+}
+
+fn answer_of(picture: &Picture, id: u64) -> Option<&Answer> {
+    picture.answers().find(|(member, _)| member.id == id).map(|(_, answer)| answer)
+}
+
+fn plan_defragmentation(picture: &Picture, id: u64) -> Plan {
+    let name = picture.name(id);
+    let mut effects =
+        vec![format!("{name} copies its database without the unused space, and answers nothing until that is done.")];
+    let mut command = "etcdctl defrag".to_owned();
+    if let Some(answer) = answer_of(picture, id) {
+        let [all, used] =
+            [answer.status.db_size, answer.status.db_size_in_use].map(|size| format_size(size.unsigned_abs()));
+        effects.push(format!("The database has {all}, of which {used} are in use."));
+        command = format!("etcdctl --endpoints={} defrag", answer.address);
+    }
+    if picture.leader().0 == id {
+        effects.push(
+            "It leads the cluster: all writes wait. Make another member the leader first, if there is one.".to_owned(),
+        );
+    }
+    let plan = of_cluster("defragment", format!("Defragment {name}"), effects, command, "Defragment");
+    Plan { target: plan.target.with("member", format!("{id:x}")), ..plan }
+}
+
+fn plan_leader(picture: &Picture, id: u64) -> Plan {
+    let (name, leader) = (picture.name(id), picture.leader().0);
+    let mut effects = vec![format!("{name} becomes the leader, and {} follows it.", picture.name(leader))];
+    effects.push("Writes wait for a moment. Clients needn't do anything.".to_owned());
+    if let Some(behind) =
+        answer_of(picture, id).map(|answer| picture.behind(&answer.status)).filter(|behind| *behind > 1000)
+    {
+        effects.push(format!(
+            "{name} is {} log entries behind: writes wait until it has caught up.",
+            text::grouped(behind)
+        ));
+    }
+    let command = format!("etcdctl move-leader {id:x}");
+    let plan = of_cluster("lead", format!("Make {name} the leader"), effects, command, "Make leader");
+    let is_possible = leader != 0 && leader != id && answer_of(picture, id).is_some();
+    Plan { target: plan.target.with("member", format!("{id:x}")), button: plan.button.filter(|_| is_possible), ..plan }
+}
+
+fn plan_disarming(picture: &Picture) -> Plan {
+    let alarms = picture.alarms();
+    // The id 0 means that the alarm is about all members.
+    let owner = |id| if id == 0 { "the cluster".to_owned() } else { picture.name(id) };
+    let mut effects: Vec<String> = alarms
+        .iter()
+        .map(|alarm| format!("The alarm {} of {} ends.", alarm.alarm().as_str_name(), owner(alarm.member_id)))
+        .collect();
+    if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace) {
+        effects.push(
+            "The cluster accepts writes again. If there still is no space, the next write raises the alarm again."
+                .to_owned(),
+        );
+    }
+    if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt) {
+        effects.push("The cluster serves clients again, also with data that differs between its members.".to_owned());
+    }
+    let is_possible = !effects.is_empty();
+    if !is_possible {
+        effects.push("Nothing: there are no alarms.".to_owned());
+    }
+    let plan =
+        of_cluster("disarm", "Disarm all alarms".to_owned(), effects, "etcdctl alarm disarm".to_owned(), "Disarm");
+    Plan { button: plan.button.filter(|_| is_possible), ..plan }
+}
+
+async fn plan_deletion(cluster: &Cluster, key: &Bytes) -> Result<Plan, Error> {
+    let (found, _) = cluster.get(key, 0).await?;
+    let target = Link::to("act").with("do", "delete").with("key", key);
+    let (effects, revision) = match &found {
+        Some(pair) => (
+            vec![
+                format!(
+                    "The key and its value of {} are deleted, unless the key changes before that.",
+                    format_size(pair.value.len() as u64)
+                ),
+                "Its history stays until the next compaction, and it can be restored from there.".to_owned(),
+            ],
+            pair.mod_revision,
+        ),
+        None => (vec!["Nothing: the key doesn't exist.".to_owned()], 0),
+    };
+    Ok(Plan {
+        title: format!("Delete {}", text::shown(key)),
+        effects,
+        keys: Vec::new(),
+        key_count: 0,
+        command: for_key("del", key),
+        button: found.is_some().then_some("Delete"),
+        target: target.with("revision", revision.to_string()),
+        back: Link::to("key").with("key", key),
+    })
+}
+
+async fn plan_removal(cluster: &Cluster, prefix: &Bytes) -> Result<Plan, Error> {
+    let found = cluster.first_keys(prefix, KEYS_SHOWN).await?;
+    let revision = found.header.map(|header| header.revision).unwrap_or_default();
+    let effects = vec![
+        format!(
+            "This deletes {}, in steps, so that other clients can write meanwhile.",
+            text::counted(found.count, "key")
+        ),
+        format!("Keys that were written after revision {} stay.", text::grouped(revision)),
+        "The only way back is a backup, or each key's history until the next compaction.".to_owned(),
+    ];
+    Ok(Plan {
+        title: format!("Delete all keys that begin with {}", text::shown(prefix)),
+        effects,
+        keys: found.kvs.into_iter().map(|pair| pair.key).collect(),
+        key_count: found.count,
+        command: for_key("del --prefix", prefix),
+        button: (found.count > 0).then_some("Delete these keys"),
+        target: Link::to("act").with("do", "remove").with("prefix", prefix).with("revision", revision.to_string()),
+        back: Link::to("keys").with("prefix", prefix),
+    })
+}
+
+async fn plan_revocation(cluster: &Cluster, id: i64) -> Result<Plan, Error> {
+    let found = lease(cluster, id).await?;
+    let key_count = i64::try_from(found.keys.len()).unwrap_or(i64::MAX);
+    let shown = usize::try_from(KEYS_SHOWN).unwrap_or(usize::MAX);
+    Ok(Plan {
+        title: format!("Revoke the lease {}", text::lease_id(id)),
+        effects: vec![
+            "The lease ends now, and its keys are deleted. Its client may take this for a lost connection.".to_owned(),
+        ],
+        target: revocation(id).with("seen", format!("{:x}", fingerprint(&found.keys))),
+        keys: found.keys.into_iter().take(shown).collect(),
+        key_count,
+        command: Some(for_lease("revoke", id)),
+        button: (found.ttl_s > 0).then_some("Revoke"),
+        back: Link::to("leases"),
+    })
+}
+
+/// Returns the link to the plan of a revocation.
+fn revocation(id: i64) -> Link {
+    Link::to("act").with("do", "revoke").with("lease", text::lease_id(id))
+}
+
+/// Returns a number that differs for other keys. Members list the keys of a lease in any order.
+fn fingerprint(keys: &[Bytes]) -> u64 {
+    let mut sorted: Vec<&Bytes> = keys.iter().collect();
+    sorted.sort_unstable();
+    let mut hasher = DefaultHasher::new();
+    sorted.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Takes an action that the user has confirmed. `revision` is that of the plan.
+pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -> Result<Outcome, Error> {
+    let Context { cluster, globals: _, picture } = context;
+    let overview = (Link::to("overview"), "Overview");
+    let done = |title: String, explanation: &str| Outcome {
+        is_good: true,
+        title,
+        explanation: explanation.to_owned(),
+        next: overview.clone(),
+    };
+    Ok(match action {
+        Action::Compact => {
+            match cluster.call(CompactionRequest { revision, physical: false }).await {
+                // An earlier compaction has done the work.
+                Err(error) if error.message() == Some(COMPACTED) => {}
+                Err(error) => return Err(error),
+                Ok(_) => {}
+            }
+            done(
+                format!("Compacted up to revision {}", text::grouped(revision)),
+                "Members free the space when they are defragmented.",
+            )
+        }
+        Action::Defragment(id) => {
+            client_of(context, *id)?
+                .call_until(DefragmentRequest {}, tokio::time::Instant::now() + quorate_client::globals::UNLIMITED)
+                .await?;
+            done(format!("{} is defragmented", picture.name(*id)), "It answers again.")
+        }
+        Action::Lead(id) => {
+            client_of(context, picture.leader().0)?.call(MoveLeaderRequest { target_id: *id }).await?;
+            done(format!("{} leads", picture.name(*id)), "The other members follow it.")
+        }
+        Action::Disarm => {
+            for alarm in picture.alarms() {
+                let action = AlarmAction::Deactivate.into();
+                cluster.call(AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm }).await?;
+            }
+            done("The alarms are disarmed".to_owned(), "The overview shows whether one is raised again.")
+        }
+        Action::Delete(key) => deleted(key, delete(cluster, key.clone(), revision).await?),
+        Action::Remove(prefix) => removed(prefix, remove(cluster, prefix, revision).await?),
+        Action::Revoke { lease, seen } => revoke(cluster, *lease, *seen).await?,
+    })
+}
+
+/// Revokes a lease if it still has the keys that the user has seen.
+async fn revoke(cluster: &Cluster, id: i64, seen: u64) -> Result<Outcome, Error> {
+    if fingerprint(&lease(cluster, id).await?.keys) != seen {
+        return Ok(Outcome {
+            is_good: false,
+            title: format!("The lease {} wasn't revoked", text::lease_id(id)),
+            explanation: "It has other keys than those that you have seen.".to_owned(),
+            next: (revocation(id), "Look at its keys"),
+        });
+    }
+    cluster.call(LeaseRevokeRequest { id }).await?;
+    Ok(Outcome {
+        is_good: true,
+        title: format!("The lease {} is revoked", text::lease_id(id)),
+        explanation: "Its keys are deleted.".to_owned(),
+        next: (Link::to("leases"), "Leases"),
+    })
+}
+
+/// Returns a client for one member, because others can't take its place for some calls.
+fn client_of(context: Context<'_>, id: u64) -> Result<Client, Error> {
+    let answer = answer_of(context.picture, id).ok_or(Error::NoEndpoint)?;
+    Ok(context.cluster.client().at(Endpoint::parse(&answer.address, context.globals)?))
+}
+
+fn deleted(key: &Bytes, written: Written) -> Outcome {
+    let name = text::shown(key);
+    match written {
+        Written::Done => {
+            let explanation = "Its page offers to restore it until the next compaction.".to_owned();
+            let next = (Link::to("key").with("key", key), "Show the key");
+            Outcome { is_good: true, title: format!("{name} is deleted"), explanation, next }
+        }
+        Written::Changed(_) => {
+            let explanation = "Another client has changed it since you looked. Look at the new value first.".to_owned();
+            let next = (Link::to("key").with("key", key), "Show the key");
+            Outcome { is_good: false, title: format!("{name} wasn't deleted"), explanation, next }
+        }
+    }
+}
+
+fn removed(prefix: &Bytes, removal: Removal) -> Outcome {
+    let Removal { removed, left, is_complete, error } = removal;
+    let again = (Link::to("act").with("do", "remove").with("prefix", prefix), "Look at the rest");
+    let keys = (Link::to("keys").with("prefix", prefix), "Show the keys");
+    let is_good = left == 0 && error.is_none();
+    let (explanation, next) = match error {
+        Some(error) => (format!("Then there was an error, and the rest is left: {error}."), again),
+        None if left == 0 => ("No keys are left.".to_owned(), keys),
+        None if is_complete => {
+            (format!("Still there: {}, written after you had looked.", text::counted(left, "key")), again)
+        }
+        None => (format!("Still there: {}. A step takes 20 seconds at most.", text::counted(left, "key")), again),
+    };
+    Outcome { is_good, title: format!("Deleted {}", text::counted(removed, "key")), explanation, next }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_name_their_action() {
+        let parse = |query: &str| Action::parse(&Fields::parse(query.as_bytes()));
+        assert_eq!(parse("do=compact"), Some(Action::Compact));
+        assert_eq!(parse("do=lead&member=8e9e05c52164694d"), Some(Action::Lead(0x8e9e_05c5_2164_694d)));
+        assert_eq!(parse("do=remove&prefix=/a%00/"), Some(Action::Remove("/a\0/".into())));
+        assert_eq!(parse("do=revoke&lease=1f&seen=a"), Some(Action::Revoke { lease: 0x1f, seen: 10 }));
+        let link = revocation(-7).to_string();
+        assert_eq!(parse(link.split_once('?').unwrap().1), Some(Action::Revoke { lease: -7, seen: 0 }));
+        for bad in ["", "do=x", "do=lead", "do=lead&member=m1", "do=revoke&lease=", "do=remove&prefix="] {
+            assert_eq!(parse(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_plan_belongs_to_the_page_from_which_the_user_comes() {
+        for (action, section) in [
+            (Action::Remove("/a/".into()), "keys"),
+            (Action::Revoke { lease: 1, seen: 0 }, "leases"),
+            (Action::Lead(1), "overview"),
+        ] {
+            assert_eq!(action.section(), section);
+        }
+    }
+
+    #[test]
+    fn leadership_can_only_move_to_another_member_that_answers() {
+        let plan = plan_leader(&Picture::default(), 7);
+        assert_eq!((plan.button, plan.command.as_deref()), (None, Some("etcdctl move-leader 7")));
+        assert_eq!(plan_disarming(&Picture::default()).button, None);
+        assert_eq!(plan_compaction(1234).target.to_string(), "act?do=compact&revision=1234");
+    }
+
+    #[test]
+    fn an_incomplete_removal_leads_back_to_its_plan() {
+        let removal = Removal { removed: 1, left: 3, is_complete: true, error: None };
+        let outcome = removed(&"/a/".into(), removal.clone());
+        assert!(outcome.title == "Deleted 1 key" && outcome.explanation.contains("3 keys,"), "{outcome:?}");
+        assert_eq!((outcome.is_good, outcome.next.0.to_string().as_str()), (false, "act?do=remove&prefix=/a/"));
+        assert!(removed(&"/a/".into(), Removal { left: 0, ..removal.clone() }).is_good);
+        let broken = removed(&"/a/".into(), Removal { left: 0, error: Some("no leader".to_owned()), ..removal });
+        assert!(!broken.is_good && broken.explanation.contains("no leader"), "{broken:?}");
+    }
+
+    #[test]
+    fn a_lease_with_another_key_has_another_fingerprint() {
+        let [a, b] = ["/a", "/b"].map(Bytes::from);
+        assert_eq!(fingerprint(&[a.clone(), b.clone()]), fingerprint(&[b.clone(), a.clone()]));
+        assert_ne!(fingerprint(&[a.clone(), b]), fingerprint(&[a]));
+    }
+}

@@ -1,0 +1,74 @@
+//! Writes and deletes a key, if it is still as the user has seen it.
+
+use bytes::Bytes;
+use quorate_client::Error;
+use quorate_client::key_range::KeyRange;
+use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::read::Cluster;
+
+/// The result of a change.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Written {
+    Done,
+    /// Another client has changed the key, which is this one at present, or has deleted it.
+    Changed(Option<KeyValue>),
+}
+
+/// Writes a value if the key was last written at the revision `expected`, or doesn't exist if that is 0. A lease stays
+/// attached.
+pub(crate) async fn put(cluster: &Cluster, key: Bytes, value: Bytes, expected: i64) -> Result<Written, Error> {
+    let put = PutRequest { key: key.clone(), value, ignore_lease: expected > 0, ..Default::default() };
+    change(cluster, key, expected, Request::RequestPut(put)).await
+}
+
+/// Deletes a key if it was last written at the revision `expected`.
+pub(crate) async fn delete(cluster: &Cluster, key: Bytes, expected: i64) -> Result<Written, Error> {
+    let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
+    change(cluster, key, expected, Request::RequestDeleteRange(delete)).await
+}
+
+async fn change(cluster: &Cluster, key: Bytes, expected: i64, request: Request) -> Result<Written, Error> {
+    let reply = cluster.call(conditional(key, expected, request)).await?;
+    if reply.succeeded {
+        return Ok(Written::Done);
+    }
+    let current = match reply.responses.into_iter().next().and_then(|answer| answer.response) {
+        Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
+        _ => None,
+    };
+    Ok(Written::Changed(current))
+}
+
+/// Returns a transaction that makes the change, or else reads the key.
+fn conditional(key: Bytes, expected: i64, request: Request) -> TxnRequest {
+    let is_as_expected = Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Mod.into(),
+        key: key.clone(),
+        target_union: Some(TargetUnion::ModRevision(expected)),
+        ..Default::default()
+    };
+    let read = Request::RequestRange(RangeRequest { key, ..Default::default() });
+    TxnRequest {
+        compare: vec![is_as_expected],
+        success: vec![RequestOp { request: Some(request) }],
+        failure: vec![RequestOp { request: Some(read) }],
+    }
+}
+
+/// Returns a comparison that is true if no key of the range was written after `revision`.
+pub(super) fn is_unchanged(range: KeyRange, revision: i64) -> Compare {
+    let KeyRange { key, range_end } = range;
+    Compare {
+        result: CompareResult::Less.into(),
+        target: CompareTarget::Mod.into(),
+        key,
+        target_union: Some(TargetUnion::ModRevision(revision + 1)),
+        range_end,
+    }
+}

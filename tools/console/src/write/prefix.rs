@@ -1,0 +1,111 @@
+//! Deletes all keys with a prefix, in small transactions, so that other clients can write meanwhile.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_client::Error;
+use quorate_client::key_range::{KeyRange, next_key};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::response_op::Response;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+
+use super::key::is_unchanged;
+use crate::read::Cluster;
+
+/// Number of keys that are read at once. etcd counts all later keys for each read, so there should be few reads.
+const KEYS_READ: i64 = 10_000;
+/// Number of keys that are deleted at once.
+const KEYS_AT_ONCE: usize = 500;
+/// Time after which the user is asked whether to continue. The request of a browser must not take much longer.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Result of a deletion: the deleted keys and the remaining ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Removal {
+    pub removed: i64,
+    pub left: i64,
+    /// Whether all keys that are left were written after the user had seen the plan.
+    pub is_complete: bool,
+    /// Why it has ended early.
+    pub error: Option<String>,
+}
+
+/// Deletes the keys that weren't written after `revision`. An error is part of the result if keys were deleted before.
+pub(super) async fn remove(cluster: &Cluster, prefix: &Bytes, revision: i64) -> Result<Removal, Error> {
+    let mut removal = Removal::default();
+    let ended = remove_some(cluster, prefix, revision, &mut removal).await;
+    match ended {
+        Err(error) if removal.removed > 0 => removal.error = Some(error.explanation()),
+        ended => ended?,
+    }
+    Ok(removal)
+}
+
+async fn remove_some(cluster: &Cluster, prefix: &Bytes, revision: i64, removal: &mut Removal) -> Result<(), Error> {
+    let begun = Instant::now();
+    let KeyRange { mut key, range_end } = KeyRange::with_prefix(prefix.clone());
+    while begun.elapsed() < PATIENCE {
+        let range_end = range_end.clone();
+        let request = RangeRequest { key, range_end, limit: KEYS_READ, keys_only: true, ..Default::default() };
+        let keys = cluster.call(request).await?.kvs;
+        let Some(last) = keys.last() else {
+            removal.is_complete = true;
+            break;
+        };
+        key = next_key(&last.key);
+        for range in runs(&keys, revision) {
+            match delete(cluster, range.clone(), revision).await? {
+                Some(count) => removal.removed += count,
+                None => {
+                    // Another client has written one of these keys. The next read shows which.
+                    key = range.key;
+                    break;
+                }
+            }
+        }
+    }
+    removal.left = cluster.first_keys(prefix, 1).await?.count;
+    Ok(())
+}
+
+/// Splits keys into ranges without those that were written after `revision`.
+fn runs(keys: &[KeyValue], revision: i64) -> Vec<KeyRange> {
+    let is_old = |pair: &KeyValue| pair.mod_revision <= revision;
+    let runs = keys.chunk_by(|one, next| is_old(one) == is_old(next)).filter(|run| run.iter().all(is_old));
+    let parts = runs.flat_map(|run| run.chunks(KEYS_AT_ONCE));
+    let range = |part: &[KeyValue]| {
+        let (first, last) = (part.first()?, part.last()?);
+        Some(KeyRange { key: first.key.clone(), range_end: next_key(&last.key) })
+    };
+    parts.filter_map(range).collect()
+}
+
+/// Deletes a range, and returns the number of its keys. Returns `None` if one of them was written after `revision`.
+async fn delete(cluster: &Cluster, range: KeyRange, revision: i64) -> Result<Option<i64>, Error> {
+    let KeyRange { key, range_end } = range.clone();
+    let delete = DeleteRangeRequest { key, range_end, ..Default::default() };
+    let delete = RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
+    let compare = vec![is_unchanged(range, revision)];
+    let reply = cluster.call(TxnRequest { compare, success: vec![delete], failure: Vec::new() }).await?;
+    Ok(reply.succeeded.then(|| match reply.responses.first().and_then(|answer| answer.response.as_ref()) {
+        Some(Response::ResponseDeleteRange(deleted)) => deleted.deleted,
+        _ => 0,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_key_stays_and_protects_no_other() {
+        let pair = |key: &'static str, mod_revision| KeyValue { key: key.into(), mod_revision, ..Default::default() };
+        let keys = [pair("a", 5), pair("b", 7), pair("c", 8), pair("d", 1)];
+        let run = |key: &'static str, end: &'static str| KeyRange { key: key.into(), range_end: end.into() };
+        assert_eq!(runs(&keys, 7), [run("a", "b\0"), run("d", "d\0")]);
+        assert_eq!(runs(&keys, 0), []);
+        let many: Vec<KeyValue> = (0..=KEYS_AT_ONCE).map(|_| pair("k", 1)).collect();
+        assert_eq!(runs(&many, 1).len(), 2);
+    }
+}

@@ -1,0 +1,232 @@
+//! Exports keys as lines of JSON, and imports them.
+
+use std::io;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::future::join_all;
+use quorate_client::Error;
+use quorate_client::key_range::{KeyRange, next_key};
+use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_proto::mvccpb::KeyValue;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use super::key::is_unchanged;
+use crate::read::Cluster;
+
+/// Wanted size of a read for an export, in bytes. Reads have as many keys as fit in it, by the sizes of the last ones.
+const READ_BYTES: usize = 1 << 20;
+/// Number of keys of the first read. Each value may have more than a megabyte.
+const FIRST_KEYS: i64 = 8;
+const KEYS_MAX: i64 = 5000;
+/// Number of keys that are written at the same time.
+const WRITES_AT_ONCE: usize = 32;
+
+/// Returns a key and its value as a line. Bytes that aren't text are in base64.
+fn line(pair: &KeyValue) -> String {
+    let field = |bytes: &[u8]| match std::str::from_utf8(bytes) {
+        Ok(text) => Value::from(text),
+        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
+    };
+    format!("{}\n", json!({ "key": field(&pair.key), "value": field(&pair.value) }))
+}
+
+fn parse(line: &str) -> Option<(Bytes, Bytes)> {
+    let pair: Value = serde_json::from_str(line).ok()?;
+    let field = |name: &str| match pair.get(name)? {
+        Value::String(text) => Some(Bytes::from(text.clone())),
+        other => STANDARD.decode(other.get("base64")?.as_str()?).ok().map(Bytes::from),
+    };
+    Some((field("key").filter(|key| !key.is_empty())?, field("value")?))
+}
+
+/// Sends all keys with a prefix as they are at one revision, until the receiver is gone.
+pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io::Result<Bytes>>) -> Result<(), Error> {
+    let KeyRange { mut key, range_end } = KeyRange::with_prefix(prefix);
+    let (mut revision, mut limit) = (0, FIRST_KEYS);
+    loop {
+        let request = RangeRequest { key, range_end: range_end.clone(), limit, revision, ..Default::default() };
+        let reply = cluster.call(request).await?;
+        revision = reply.header.map(|header| header.revision).filter(|_| revision == 0).unwrap_or(revision);
+        let text: String = reply.kvs.iter().map(line).collect();
+        limit = next_limit(limit, text.len());
+        let Some(last) = reply.kvs.last() else { return Ok(()) };
+        key = next_key(&last.key);
+        if out.send(Ok(text.into())).await.is_err() || !reply.more {
+            return Ok(());
+        }
+    }
+}
+
+fn next_limit(limit: i64, bytes: usize) -> i64 {
+    let fitting = usize::try_from(limit).unwrap_or(1).saturating_mul(READ_BYTES) / bytes.max(1);
+    // The next values may be larger than the last ones.
+    i64::try_from(fitting).unwrap_or(KEYS_MAX).clamp(1, (limit * 4).min(KEYS_MAX))
+}
+
+/// How an import treats keys that exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Only counts.
+    Look,
+    Add,
+    Replace,
+}
+
+/// What an import has done, or will do.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Imported {
+    pub new: usize,
+    pub same: usize,
+    /// Keys that have another value.
+    pub other: usize,
+    /// Keys that were written after the user had looked, and stay as they are.
+    pub kept: usize,
+    pub bad_lines: usize,
+    /// Number of the first of these lines, counted from 1.
+    pub first_bad_line: Option<usize>,
+    /// The revision at which the first key was read. Later changes are those that the user hasn't seen.
+    pub revision: i64,
+    /// Why the rest of the lines is missing.
+    pub error: Option<String>,
+}
+
+impl Imported {
+    fn add(&mut self, (effect, read_at): (Effect, i64)) {
+        let count = match effect {
+            Effect::New => &mut self.new,
+            Effect::Same => &mut self.same,
+            Effect::Other => &mut self.other,
+            Effect::Kept => &mut self.kept,
+        };
+        *count += 1;
+        if self.revision == 0 || read_at < self.revision {
+            self.revision = read_at;
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        let Self { new, same, other, kept, bad_lines, first_bad_line, revision, error } = self;
+        json!({
+            "new": new,
+            "same": same,
+            "other": other,
+            "kept": kept,
+            "bad": bad_lines,
+            "firstBad": first_bad_line,
+            "revision": revision,
+            "error": error,
+        })
+        .to_string()
+    }
+}
+
+/// Imports lines up to the first error. Keys that were written after `revision` stay as they are.
+pub(crate) async fn import(cluster: &Cluster, lines: &str, mode: Mode, revision: i64) -> Imported {
+    let mut imported = Imported::default();
+    let lines: Vec<(usize, &str)> = (1..).zip(lines.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
+    for some in lines.chunks(WRITES_AT_ONCE) {
+        let mut pairs = Vec::new();
+        for (number, line) in some {
+            match parse(line) {
+                Some(pair) => pairs.push(pair),
+                None => {
+                    imported.bad_lines += 1;
+                    imported.first_bad_line.get_or_insert(*number);
+                }
+            }
+        }
+        let writes = pairs.into_iter().map(|(key, value)| import_one(cluster, key, value, mode, revision));
+        for written in join_all(writes).await {
+            match written {
+                Ok(written) => imported.add(written),
+                Err(error) => imported.error = Some(error.explanation()),
+            }
+        }
+        if imported.error.is_some() {
+            break;
+        }
+    }
+    imported
+}
+
+/// What an import finds or does with a key.
+enum Effect {
+    New,
+    Same,
+    Other,
+    Kept,
+}
+
+async fn import_one(
+    cluster: &Cluster,
+    key: Bytes,
+    value: Bytes,
+    mode: Mode,
+    revision: i64,
+) -> Result<(Effect, i64), Error> {
+    let (current, read_at) = cluster.get(&key, 0).await?;
+    let effect = match &current {
+        None => Effect::New,
+        Some(current) if current.value == value => Effect::Same,
+        Some(_) => Effect::Other,
+    };
+    let is_wanted = match effect {
+        Effect::New => mode != Mode::Look,
+        Effect::Other => mode == Mode::Replace,
+        Effect::Same | Effect::Kept => false,
+    };
+    if !is_wanted {
+        return Ok((effect, read_at));
+    }
+    let put = PutRequest { key: key.clone(), value, ignore_lease: current.is_some(), ..Default::default() };
+    let put = RequestOp { request: Some(Request::RequestPut(put)) };
+    let compare = vec![is_unchanged(KeyRange::single(key), revision)];
+    let reply = cluster.call(TxnRequest { compare, success: vec![put], failure: Vec::new() }).await?;
+    Ok((if reply.succeeded { effect } else { Effect::Kept }, read_at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_key_and_value_comes_back() {
+        for (key, value) in [(&b"/a"[..], &b"{\"b\":\n1}"[..]), (b"\xff\0", b"\xc3"), ("é".as_bytes(), b"")] {
+            let pair = KeyValue {
+                key: Bytes::copy_from_slice(key),
+                value: Bytes::copy_from_slice(value),
+                ..Default::default()
+            };
+            let line = line(&pair);
+            assert_eq!(line.matches('\n').count(), 1, "{line}");
+            assert_eq!(parse(&line), Some((pair.key, pair.value)), "{line}");
+        }
+        for bad in
+            ["", "{}", "[]", r#"{"key":"","value":""}"#, r#"{"key":"a"}"#, r#"{"key":"a","value":{"base64":"%"}}"#]
+        {
+            assert_eq!(parse(bad), None, "{bad}");
+        }
+    }
+
+    /// A key that another client writes while the file is looked at must not be overwritten.
+    #[test]
+    fn an_import_counts_its_effects_and_remembers_the_first_revision() {
+        let mut imported = Imported::default();
+        for written in [(Effect::New, 105), (Effect::Same, 103), (Effect::Other, 110)] {
+            imported.add(written);
+        }
+        assert_eq!(imported, Imported { new: 1, same: 1, other: 1, revision: 103, ..Imported::default() });
+    }
+
+    #[test]
+    fn reads_grow_while_values_are_small() {
+        assert_eq!(next_limit(8, 800), 32);
+        assert_eq!(next_limit(8, 8 << 20), 1);
+        assert_eq!(next_limit(4000, 4000), KEYS_MAX);
+        assert_eq!(next_limit(1000, 2 << 20), 500);
+    }
+}

@@ -1,0 +1,8 @@
+//! Commands that read and write keys.
+
+pub(crate) mod compaction;
+pub(crate) mod del;
+pub(crate) mod get;
+pub(crate) mod make_mirror;
+pub(crate) mod put;
+pub(crate) mod txn;
