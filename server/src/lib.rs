@@ -1,36 +1,19 @@
-//! Quorate's server: an etcd-compatible key-value store, replicated by Raft.
+//! Quorate's server: an etcd-compatible key-value store, replicated by Raft. This crate is internal to Quorate's binaries.
 //!
-//! It has four main modules: `http` is the server's API, `raft` agrees on the order of log entries, `wal` keeps the log on
-//! disk, and `store` has the state that results from the applied entries. A put passes through them as follows:
+//! [`program`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or damaged data. [`node`] starts and
+//! connects the crates that do the work:
 //!
-//! ```text
-//! client ──> http/client/kv ──> raft/propose ──> raft/log_store ──> wal/writer
-//!                                    │
-//!                                    ├──> raft/transport ──> http/peer/append on the other members
-//!                                    │
-//!                                    v  (after a quorum has synced the entry)
-//!                            raft/state_machine ──> store/apply ──> store/kv
-//!                                                        │
-//! client <── http/client/watch <── store/watch <─────────┘
-//! ```
-//!
-//! A read needs no log entry. `http/client/kv` waits until `raft/read` has confirmed that a quorum still follows the leader,
-//! and then reads from `store/kv`.
-//!
-//! `node` starts and connects these modules, and `recovery` handles lost or damaged data. `jobs` has background tasks, most of them for the leader. They change keys only by
-//! proposing log entries.
+//! - [`quorate_api`] receives requests.
+//! - [`quorate_consensus`] orders them, and confirms linearizable reads.
+//! - [`quorate_wal`] keeps the log on disk.
+//! - [`quorate_store`] applies committed entries, and serves reads and watches.
+//! - [`quorate_jobs`] runs background tasks.
 
 pub mod bootstrap;
-pub mod node;
-
-pub mod recovery;
-
-pub mod program;
-
 mod go_flags;
 pub mod memory;
+pub mod node;
 pub mod open_files;
 mod own_address;
-
-#[doc(hidden)]
-pub mod fuzzing;
+pub mod program;
+pub mod recovery;

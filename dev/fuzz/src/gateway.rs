@@ -9,8 +9,9 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use quorate_api::client::auth::Credentials;
-use quorate_api::gateway::Routes;
-use quorate_server::fuzzing::{self, Objects, Written};
+use quorate_api::gateway::json::{self, Written};
+use quorate_api::gateway::objects::Objects;
+use quorate_api::gateway::{Routes, headers, web_socket};
 
 use crate::{Verdict, refused};
 
@@ -35,7 +36,7 @@ pub fn body(input: &[u8]) -> Verdict {
     if let Some(reason) = end {
         refused(reason);
     }
-    let verdicts = objects.iter().map(|object| match fuzzing::read_message(kind.clone(), object) {
+    let verdicts = objects.iter().map(|object| match json::read(kind.clone(), object) {
         Ok(message) => check_message(&kind, &message),
         Err(error) => refused(error),
     });
@@ -59,7 +60,7 @@ fn cut(body: &[u8], piece_bytes: usize) -> (Vec<Bytes>, Option<String>) {
 fn check_message(kind: &MessageDescriptor, message: &DynamicMessage) -> Verdict {
     let encoded = message.encode_to_vec();
     let text = serde_json::to_vec(&Written(message)).expect("what was read can be written");
-    let again = fuzzing::read_message(kind.clone(), &text).expect("what was written can be read");
+    let again = json::read(kind.clone(), &text).expect("what was written can be read");
     assert_eq!(again.encode_to_vec(), encoded, "{}", text.escape_ascii());
     // Protobuf's decoder refuses messages that are nested too deeply. In the server, the client gets this error from the service.
     if let Ok(decoded) = DynamicMessage::decode(kind.clone(), &*encoded) {
@@ -81,14 +82,14 @@ pub fn headers(input: &[u8]) -> Verdict {
             headers.append(name, value);
         }
     }
-    let metadata = fuzzing::metadata(&headers);
+    let metadata = headers::metadata(&headers);
     assert!(metadata.as_ref().keys().all(|name| !name.as_str().starts_with("grpc-")), "{metadata:?}");
-    let marked = fuzzing::marked(&metadata);
-    assert_eq!(fuzzing::metadata(&marked).into_headers(), metadata.clone().into_headers());
+    let marked = headers::marked(&metadata);
+    assert_eq!(headers::metadata(&marked).into_headers(), metadata.clone().into_headers());
 
     let _ = Credentials::of(&metadata, &tonic::Extensions::new());
-    let _ = (fuzzing::is_web_socket(&headers), fuzzing::web_socket_token(&headers));
-    match fuzzing::timeout(&headers) {
+    let _ = (web_socket::is_asked_for(&headers), web_socket::token(&headers));
+    match headers::timeout(&headers) {
         Ok(_) if headers.is_empty() => Verdict::Refused,
         Ok(_) => Verdict::Taken,
         Err(status) => refused(status.message()),

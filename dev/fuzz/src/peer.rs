@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use prost::Message;
 use quorate_consensus as consensus;
-use quorate_server::fuzzing::peer as wire;
+use quorate_consensus::transport::wire;
 
 use crate::{Verdict, refused};
 

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, crypto};
-use quorate_server::fuzzing::Jwt;
+use quorate_api::client::auth::jwt::Jwt;
 use quorate_store::auth::Tokens;
 
 use crate::Verdict;

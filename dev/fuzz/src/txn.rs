@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use prost::Message;
+use quorate_api::client::kv::check::{is_read_only, txn as check_txn};
 use quorate_format::position::Position;
 use quorate_proto::served::etcdserverpb as pb;
-use quorate_server::fuzzing::{check_txn, is_read_only};
 use quorate_store::apply::{Entry, Outcome, Payload};
 use quorate_store::backend::Memory;
 use quorate_store::{Options, Store, Writer};
