@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -16,12 +16,10 @@ const LIMIT: Duration = Duration::from_secs(20);
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
-/// Shell script that creates the control group `$0` for each controller and joins it, then runs its arguments as a
-/// command. Each machine needs its own root group: a kubelet treats every container as its own if it can see the
-/// container's group. The script changes nothing if the system uses version 2 of control groups, whose root is itself a
-/// group.
-const JOIN_GROUPS: &str = r#"
-[ -e /sys/fs/cgroup/cgroup.procs ] || for controller in /sys/fs/cgroup/*/; do
+/// Shell script for cgroup v1. It creates the cgroup `$0` for each controller and joins it, then runs `unshare` with its arguments. Each
+/// machine needs its own root cgroup: a kubelet treats every container as its own if it can see the container's cgroup.
+const JOIN_V1: &str = r#"
+for controller in /sys/fs/cgroup/*/; do
   [ -e "$controller/cgroup.procs" ] || continue
   mkdir -p "$controller/$0"
   for file in cpuset.cpus cpuset.mems; do
@@ -29,11 +27,24 @@ const JOIN_GROUPS: &str = r#"
   done
   echo $$ >"$controller/$0/cgroup.procs"
 done
-exec "$@"
+exec unshare --cgroup "$@"
 "#;
-/// Shell script that mounts the groups `$0` in place of the root groups, so that only they are visible.
+/// The same for cgroup v2, where only a cgroup without processes can give controllers to its children. So the script stays in `$0` just
+/// long enough to make it the root of a namespace, and then moves to the leaf `init`.
+const JOIN_V2: &str = r#"
+mkdir -p "/sys/fs/cgroup/$0/init"
+echo $$ >"/sys/fs/cgroup/$0/cgroup.procs"
+exec unshare --cgroup sh -ec '
+  echo $$ >"$0/init/cgroup.procs"
+  for controller in $(cat "$0/cgroup.controllers"); do echo "+$controller" >"$0/cgroup.subtree_control"; done
+  exec unshare "$@"' "/sys/fs/cgroup/$0" "$@"
+"#;
+/// Shell script for cgroup v2 that runs a command in the machine's leaf. With the mount option `nsdelegate`, which systemd sets, runc
+/// couldn't move a process into a container's cgroup from outside the namespace's root.
+const ENTER_V2: &str = r#"echo $$ >"/sys/fs/cgroup/$0/init/cgroup.procs"; exec "$@""#;
+/// Shell script that mounts the cgroups `$0` in place of the root cgroups, so that only they are visible.
 const SHOW_GROUPS: &str = r#"
-for controller in /sys/fs/cgroup/*/; do
+for controller in /sys/fs/cgroup/*/ /sys/fs/cgroup; do
   if [ -d "$controller/$0" ]; then mount --bind "$controller/$0" "$controller"; fi
 done
 "#;
@@ -72,16 +83,17 @@ impl Sandbox {
         if !rustix::process::geteuid().is_root() {
             return Err(Error::Answer { what: "a sandbox".into(), answer: "only root can run containers".into() });
         }
+        let join = if has_cgroup_v2() { JOIN_V2 } else { JOIN_V1 };
         let (join, show, hold, groups) = match &kind {
-            Kind::Network => ("exec \"$@\"", "", "exec sleep infinity", "sh"),
+            Kind::Network => ("exec unshare \"$@\"", "", "exec sleep infinity", "sh"),
             // The shell is the first process, so it inherits all processes whose parents have ended. It reaps them
             // while it waits.
-            Kind::Machine { groups } => (JOIN_GROUPS, SHOW_GROUPS, "sleep infinity & wait", groups.as_str()),
+            Kind::Machine { groups } => (join, SHOW_GROUPS, "sleep infinity & wait", groups.as_str()),
         };
         let mut command = Command::new("sh");
-        command.args(["-ec", join, groups, "unshare", "--net", "--mount"]);
+        command.args(["-ec", join, groups, "--net", "--mount"]);
         if kind != Kind::Network {
-            command.args(["--cgroup", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+            command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
         }
         let script = format!("{show}{script}\necho ready\n{hold}");
         command.args(["sh", "-ec", &script, groups]).args(arguments).env_clear().env("PATH", PATH);
@@ -104,7 +116,7 @@ impl Sandbox {
 
     /// Returns a command that runs in the network and mounts of the sandbox, as a child of the process that starts it.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        self.enter(&[], program)
+        self.enter(Command::new("nsenter"), &[], program)
     }
 
     /// Returns a command that runs inside the machine. All processes that it starts end with the machine.
@@ -112,15 +124,19 @@ impl Sandbox {
         match &self.kind {
             Kind::Network => self.command(program),
             // The holder itself is outside the namespace of process ids, but its children are inside.
-            Kind::Machine { .. } => {
+            Kind::Machine { groups } => {
+                let mut command = Command::new(if has_cgroup_v2() { "sh" } else { "nsenter" });
+                if has_cgroup_v2() {
+                    command.args(["-ec", ENTER_V2, groups, "nsenter"]);
+                }
                 let pids = format!("--pid=/proc/{}/ns/pid_for_children", self.pid().as_raw_nonzero());
-                self.enter(&["--cgroup", &pids], program)
+                self.enter(command, &["--cgroup", &pids], program)
             }
         }
     }
 
-    fn enter(&self, more: &[&str], program: impl AsRef<OsStr>) -> Command {
-        let mut command = Command::new("nsenter");
+    /// Completes a command that ends with `nsenter`.
+    fn enter(&self, mut command: Command, more: &[&str], program: impl AsRef<OsStr>) -> Command {
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
         // Programs in Go take less processor time if they collect their garbage less often.
         command.arg("--").arg(program).env_clear().env("PATH", PATH).env("GOGC", "300");
@@ -143,8 +159,18 @@ impl Sandbox {
             }
             self.holder.wait()?;
         }
-        for controller in std::fs::read_dir(CONTROL_GROUPS).into_iter().flatten().flatten() {
-            remove_groups(&controller.path().join(groups));
+        if has_cgroup_v2() {
+            // The `nsenter` processes in the leaf end just after the machine. A cgroup that stayed couldn't be joined at the next boot.
+            let (group, begun) = (Path::new(CONTROL_GROUPS).join(groups), Instant::now());
+            while group.exists() && begun.elapsed() < LIMIT {
+                #[expect(clippy::disallowed_methods, reason = "a destructor calls this, and can't await")]
+                std::thread::sleep(Duration::from_millis(10));
+                remove_groups(&group);
+            }
+        } else {
+            for controller in std::fs::read_dir(CONTROL_GROUPS).into_iter().flatten().flatten() {
+                remove_groups(&controller.path().join(groups));
+            }
         }
         Ok(())
     }
@@ -156,6 +182,11 @@ impl Drop for Sandbox {
         // machine.
         let _ = self.end();
     }
+}
+
+/// Under v1, the directory only has a mount for each controller.
+fn has_cgroup_v2() -> bool {
+    Path::new(CONTROL_GROUPS).join("cgroup.procs").exists()
 }
 
 /// Removes a control group after its subgroups. The files in a group disappear with it. A group that isn't empty or
