@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -63,7 +63,7 @@ async fn up(arguments: &Arguments) -> Result<Kubernetes, Error> {
         println!("Installing the operator, and a cluster of three …");
         install(&kubernetes).await?;
     }
-    let shell = binaries::own_dir().join("demo");
+    let shell = binaries::repository().join("bin/demo");
     write_script(&kubernetes, &shell)?;
     let shell = shell.display();
     println!("\nIt runs until Ctrl-C here. In another terminal:\n");
@@ -102,8 +102,8 @@ fn write_script(kubernetes: &Kubernetes, path: &Path) -> Result<(), Error> {
     for (name, value) in command.get_envs().filter(|(name, _)| *name == "KUBECONFIG") {
         let _ = write!(script, " '{}={}'", name.to_string_lossy(), value.unwrap_or_default().to_string_lossy());
     }
-    let folder = |path: PathBuf| path.parent().unwrap_or(&path).display().to_string();
-    let (tools, own) = (folder(binaries::tool("kubectl")?), folder(binaries::plugin()?));
+    let (tools, own) = (binaries::tool("kubectl")?.with_file_name(""), binaries::own_dir());
+    let (tools, own) = (tools.display(), own.display());
     // Entering the network changes the working folder, so the script changes it back.
     let _ = writeln!(script, " \"PATH={tools}:{own}:$PATH\" sh -c 'cd \"$0\" && exec \"$@\"' \"$PWD\" \"$@\"");
     std::fs::write(path, script)

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use crate::Error;
 
+const PREPARE: &str = "`make test-all` prepares it";
+
 /// Implementation of etcd that a test runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Flavour {
@@ -40,7 +42,7 @@ impl Flavour {
 
     fn find(self, name: &str) -> Result<PathBuf, Error> {
         match self {
-            Flavour::Quorate => present(own_dir().join(name), "run `make build`, or set QUORATE_BIN to its folder"),
+            Flavour::Quorate => present(own_dir().join(name), "run `cargo build`, or set QUORATE_BIN"),
             Flavour::Upstream => tool(name),
         }
     }
@@ -70,77 +72,64 @@ pub fn plugin() -> Result<PathBuf, Error> {
     Flavour::Quorate.find("kubectl-quorate")
 }
 
-/// Returns the path of a foreign tool that `cargo xtask tools` builds, such as `benchmark`, `etcd-dump-logs` or `kubectl`.
+/// Returns the path of a foreign tool, such as `benchmark`, `etcd-dump-logs` or `kubectl`.
 pub fn tool(name: &str) -> Result<PathBuf, Error> {
-    present(tools_dir().join(name), "run `cargo xtask tools`, or set QUORATE_TOOLS to its folder")
+    present(directory("QUORATE_TOOLS", "bin/tools").join(name), PREPARE)
 }
 
-/// Returns the path of the archive of an image that `cargo xtask images` builds, such as `server`, `debug` or `pause`.
+/// Returns the path of the archive of an image, such as `server`, `debug` or `pause`.
 pub fn image(name: &str) -> Result<PathBuf, Error> {
-    let remedy = "run `cargo xtask images`, or set QUORATE_IMAGES to its folder";
-    present(images_dir().join(format!("{name}.tar")), remedy)
+    present(images_dir().join(format!("{name}.tar")), PREPARE)
 }
 
-/// Returns the folder of the first release's charts. Only checkouts with history have it.
-pub fn earlier_charts() -> Option<PathBuf> {
-    Some(own_dir().join("earlier-operator/charts")).filter(|folder| folder.is_dir())
+/// Returns the directory of the test program in another language.
+pub fn client(language: &str) -> Result<PathBuf, Error> {
+    present(directory("QUORATE_CLIENTS", "bin/clients").join(language), PREPARE)
 }
 
-/// Returns the folder of the previous release's charts. Only checkouts with history have it.
-pub fn previous_charts() -> Option<PathBuf> {
-    Some(own_dir().join("previous/charts")).filter(|folder| folder.is_dir())
+/// Returns a path in a release that was built from git history, such as `previous/etcd` or `earlier-operator/charts`.
+pub fn from_history(path: &str) -> Result<PathBuf, Error> {
+    present(repository().join("bin").join(path), PREPARE)
 }
 
-/// Returns the path of the previous release's server, which `cargo xtask previous` builds. Only checkouts with history have it.
-pub fn previous_etcd() -> Option<PathBuf> {
-    Some(own_dir().join("previous/etcd")).filter(|program| program.is_file())
-}
-
-/// Returns the path of a file that `make release` writes, by the beginning and the end of its name. In between is the version.
+/// Returns the path of a file of the release, by the beginning and the end of its name. In between is the version.
 pub fn released(start: &str, end: &str) -> Result<PathBuf, Error> {
-    let folder = repository().join("bin/release");
-    let entries = std::fs::read_dir(&folder).into_iter().flatten().flatten();
+    let release = directory("QUORATE_RELEASE", "bin/release");
+    let entries = std::fs::read_dir(&release).into_iter().flatten().flatten();
     let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    match names.find(|name| name.starts_with(start) && name.ends_with(end)) {
-        Some(name) => Ok(folder.join(name)),
-        None => Err(Error::Missing { path: folder.join(format!("{start}…{end}")), remedy: "run `make release`" }),
-    }
+    let name = names.find(|name| name.starts_with(start) && name.ends_with(end));
+    present(release.join(name.unwrap_or(format!("{start}…{end}"))), "run `make release`, or set QUORATE_RELEASE")
 }
 
-/// Returns the root folder of a Debian that `cargo xtask debian` makes.
+/// Returns the root directory of a minimal Debian.
 pub fn debian() -> Result<PathBuf, Error> {
-    let path = tools_dir().join("debian");
-    let remedy = "run `cargo xtask debian`, or set QUORATE_TOOLS to the folder that has it";
-    std::fs::canonicalize(&path).map_err(|_| Error::Missing { path, remedy })
+    std::fs::canonicalize(tool("debian")?).map_err(Error::io("resolving the link to Debian"))
 }
 
 fn present(path: PathBuf, remedy: &'static str) -> Result<PathBuf, Error> {
-    if path.is_file() { Ok(path) } else { Err(Error::Missing { path, remedy }) }
+    if path.exists() { Ok(path) } else { Err(Error::Missing { path, remedy }) }
 }
 
-/// Returns the folder of our binaries: `QUORATE_BIN`, or `bin/` in the checkout.
+/// Returns the directory of our binaries: `QUORATE_BIN`, or that of the build that made this program, such as `target/debug`.
 pub fn own_dir() -> PathBuf {
-    std::env::var_os("QUORATE_BIN").map_or_else(|| repository().join("bin"), PathBuf::from)
+    std::env::var_os("QUORATE_BIN").map(PathBuf::from).unwrap_or_else(|| {
+        let program = std::env::current_exe().unwrap_or_default();
+        // cargo keeps test binaries one level further down.
+        program.ancestors().skip(1).find(|directory| !directory.ends_with("deps")).unwrap_or(&program).to_owned()
+    })
 }
 
-/// Returns the folder of the foreign tools: `QUORATE_TOOLS`, or `bin/tools/` in the checkout.
-fn tools_dir() -> PathBuf {
-    std::env::var_os("QUORATE_TOOLS").map_or_else(|| repository().join("bin/tools"), PathBuf::from)
-}
-
-/// Returns the folder of the images: `QUORATE_IMAGES`, or `bin/images/` in the checkout.
+/// Returns the directory of the images.
 pub fn images_dir() -> PathBuf {
-    std::env::var_os("QUORATE_IMAGES").map_or_else(|| repository().join("bin/images"), PathBuf::from)
+    directory("QUORATE_IMAGES", "bin/images")
 }
 
-/// Returns the folder of the test programs in other languages: `QUORATE_CLIENTS`, or `bin/clients/` in the checkout.
-pub fn clients_dir() -> PathBuf {
-    std::env::var_os("QUORATE_CLIENTS").map_or_else(|| repository().join("bin/clients"), PathBuf::from)
+/// Returns the directory that a variable names, or else the default in the checkout.
+fn directory(variable: &str, default: &str) -> PathBuf {
+    std::env::var_os(variable).map_or_else(|| repository().join(default), PathBuf::from)
 }
 
-/// Returns the root of the checkout. The path comes from cargo at run time, because another checkout with the same target folder may have
-/// built this program.
+/// Returns the root of the checkout.
 pub fn repository() -> PathBuf {
-    let crate_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from).unwrap_or_default();
-    crate_dir.parent().unwrap_or(&crate_dir).to_path_buf()
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).parent().map(PathBuf::from).unwrap_or_default()
 }

@@ -13,8 +13,8 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    /// A binary that the test needs doesn't exist.
-    #[error("no binary at {path}: {remedy}")]
+    /// A file that the test needs doesn't exist.
+    #[error("{path} is missing: {remedy}")]
     Missing { path: PathBuf, remedy: &'static str },
     /// A process ended that should still run.
     #[error("{name} ended ({status}); the end of its log:\n{log}")]

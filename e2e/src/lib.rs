@@ -1,21 +1,15 @@
-//! Harness for tests with real processes: members of our server and of upstream's behind the same interface, the command lines of
-//! both, a real kube-apiserver, and a checker for the histories of concurrent clients.
+//! Internal harness for tests and benchmarks with real processes. It has no stable API.
 //!
-//! A good order for reading:
-//! - [`binaries`]: paths of the programs. [`port`]: reserved ports. [`process`]: a child process and its signals.
-//! - [`member`], [`cluster`]: etcd members on this machine. [`ctl`]: etcdctl and etcdutl.
-//! - [`secured`]: a [`cluster`] that uses TLS for clients and peers.
-//! - [`kubernetes`]: a kube-apiserver whose etcd is a [`cluster`], and a complete Kubernetes with nodes.
-//! - [`history`]: records the calls of clients, and checks whether the cluster is strictly serializable.
-//! - [`gateway`]: requests to the JSON gateway.
-//! - [`browser`]: controls a real Chromium.
-//! - [`terminal`]: answers the questions of a tool on a terminal. [`transcript`]: normalises the output of two command lines.
-//! - [`surface`]: lists the flags, commands and metrics of a program, and writes the page of differences.
-//! - [`prometheus`]: evaluates etcd's alerting rules, and dashboards. [`link`]: a slow or broken connection between members.
-//! - [`machines`]: a cluster with a network for each member, in which packets can be lost. [`disk`]: slow syncs.
-//! - [`root`]: runs programs in a root folder that has nothing else. [`debian`]: a Debian of its own, with systemd.
-//! - [`contents`]: shows whether a directory has changed.
-//! - [`cost`]: processor time and memory of a process, for the benchmarks.
+//! - [`binaries`], [`port`], [`process`], [`wait`]: find, start and wait for programs.
+//! - [`member`], [`cluster`], [`secured`], [`certs`]: members of our server or of upstream's, with or without TLS.
+//! - [`client`]: command-line tools, HTTP, a browser and Prometheus.
+//! - [`environment`]: networks, disks and root directories that a test controls.
+//! - [`kubernetes`]: a kube-apiserver, or a whole Kubernetes cluster with nodes.
+//! - [`history`]: checks that a cluster is strictly serializable.
+//! - [`transcript`], [`surface`]: compare outputs, flags and metrics with upstream's.
+//! - [`contents`], [`cost`]: changes of a directory; CPU time and memory of a process.
+//!
+//! A test that needs more than `make test` provides says so in `#[ignore = "needs A, B"]`, directly above its `fn`. xtask reads these lines.
 
 pub mod binaries;
 pub mod certs;

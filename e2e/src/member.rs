@@ -192,10 +192,7 @@ impl Member {
         let what = format!("health of {}", self.name);
         wait::until(&what, READY_LIMIT, async || {
             self.running()?.must_run()?;
-            Ok(match health::is_healthy(address).await {
-                Ok(()) => Look::Yes(()),
-                Err(last) => Look::NotYet(last),
-            })
+            Ok(Look::ok(health::is_healthy(address).await))
         })
         .await
     }

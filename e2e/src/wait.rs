@@ -15,6 +15,13 @@ pub enum Look<T> {
     NotYet(String),
 }
 
+impl<T> Look<T> {
+    /// Takes an error as a reason to check again.
+    pub fn ok(result: Result<T, impl ToString>) -> Look<T> {
+        result.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes)
+    }
+}
+
 /// Checks a condition until it is true, at most for `limit`. An error of the check itself ends the wait.
 pub async fn until<T>(
     what: &str,

@@ -1,4 +1,6 @@
-//! Runs the measurements of docs/benchmarks.md: `make bench BENCH=NAME`.
+//! Internal tool that runs the measurements of docs/benchmarks.md: `make bench BENCH=NAME`.
+//!
+//! [`driver`] starts clusters and puts load on them, [`report`] prints the results, and [`Bench`] lists the benchmarks.
 
 mod amount;
 mod backup_marks;

@@ -240,10 +240,7 @@ impl Flood {
             let _ = caller.await;
         }
         let done = wait::until("a login after the flood", Duration::from_secs(60), async || {
-            Ok(match pair.client(true).await {
-                Ok(_) => Look::Yes(()),
-                Err(error) => Look::NotYet(error.to_string()),
-            })
+            Ok(Look::ok(pair.client(true).await.map(drop)))
         });
         done.await
     }

@@ -62,6 +62,11 @@ impl Ctl {
         Ctl { binary, first_arguments: Vec::new(), variables: Vec::new(), limit: LIMIT }
     }
 
+    /// Returns a tool with the program and the arguments of a command.
+    pub(crate) fn like(command: &std::process::Command) -> Ctl {
+        command.get_args().map(OsStr::to_string_lossy).fold(Ctl::of(command.get_program().into()), Ctl::argument)
+    }
+
     /// Adds an argument that precedes those of every call.
     pub fn argument(mut self, argument: impl Into<String>) -> Ctl {
         self.first_arguments.push(argument.into());

@@ -13,7 +13,7 @@ use crate::{Error, binaries};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Each test program may run one at a time, because all of them use the same control group.
+/// Only one may run at a time, because all of them use the cgroup of the test run.
 pub struct Debian {
     /// Ends with everything in it when this process is killed.
     holder: Process,
@@ -62,10 +62,7 @@ impl Debian {
     pub async fn until(&mut self, command: &str) -> Result<(), Error> {
         wait::until(command, LIMIT, async || {
             self.holder.must_run()?;
-            Ok(match self.run(command).await {
-                Ok(_) => Look::Yes(()),
-                Err(error) => Look::NotYet(error.to_string()),
-            })
+            Ok(Look::ok(self.run(command).await.map(drop)))
         })
         .await
     }

@@ -65,12 +65,7 @@ impl Network {
 
     /// Returns a tool that runs in the network.
     pub fn ctl(&self, program: &Path) -> Ctl {
-        let command = self.command(program);
-        let mut ctl = Ctl::of(command.get_program().into());
-        for argument in command.get_args() {
-            ctl = ctl.argument(argument.to_string_lossy());
-        }
-        ctl
+        Ctl::like(&self.command(program))
     }
 
     /// Replaces the records. The server loads them if their serial number is higher.

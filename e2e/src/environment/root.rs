@@ -54,6 +54,14 @@ impl Root {
         tar.run(&[Path::new("--file"), archive, Path::new("--directory"), &target]).await?.success().map(|_| ())
     }
 
+    /// Copies the shared libraries that a program in the root directory needs from this machine.
+    pub async fn copy_libraries(&self, program: &str) -> Result<(), Error> {
+        let listed = Ctl::of("ldd".into()).run(&[self.path().join(program)]).await?.success()?;
+        let copy = Ctl::of("cp".into()).argument("--parents").argument("--dereference");
+        let libraries = listed.split_whitespace().filter(|word| word.starts_with('/'));
+        libraries.fold(copy, Ctl::argument).run(&[self.path()]).await?.success().map(drop)
+    }
+
     /// Starts a server with its default settings, puts a key with `etcdctl`, and gets it. The programs are in `programs` in the root folder.
     /// The server runs in `working` as the user and group with the number `user`.
     pub async fn must_serve(&self, programs: &str, working: &str, user: u32) -> Result<(), Error> {

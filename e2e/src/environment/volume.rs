@@ -34,16 +34,13 @@ impl Volume {
         Ok(Volume { holder })
     }
 
-    /// Creates an ext4 on which all free blocks, about 1 GiB, are reserved for root. Returns `None` if this user can't mount an image.
-    pub async fn reserved_for_root(folder: &Path) -> Result<Option<Volume>, Error> {
-        if !rustix::process::geteuid().is_root() || !Path::new("/dev/loop-control").exists() {
-            return Ok(None);
-        }
+    /// Creates an ext4 on which all free blocks, about 1 GiB, are reserved for root. Needs root and loop devices.
+    pub async fn reserved_for_root(folder: &Path) -> Result<Volume, Error> {
         let setup = r#"truncate --size=2G "$1" && mkfs.ext4 -q -m 50 -E lazy_itable_init,lazy_journal_init "$1" &&
             mount -o loop,noinit_itable "$1" /mnt &&
             fallocate --length $(($(stat --file-system --format '%a * %S' /mnt))) /mnt/filler"#;
         let (image, log) = (folder.join("ext4.img"), folder.join("ext4.log"));
-        Ok(Some(Volume { holder: namespace::hold("an ext4", &["--mount"], setup, image, &log).await? }))
+        Ok(Volume { holder: namespace::hold("an ext4", &["--mount"], setup, image, &log).await? })
     }
 
     /// Mounts the folder `source` a second time, but read-only. `folder` receives the log.

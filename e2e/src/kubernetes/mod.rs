@@ -1,16 +1,9 @@
 //! Kubernetes for tests, made of its real components.
 //!
 //! - [`api_server`]: a single kube-apiserver, whose storage is a cluster under test.
-//! - [`whole`]: a complete Kubernetes that runs pods. Its modules, in the order in which they are used:
-//!   - [`sandbox`]: Linux namespaces, and commands that run in them. [`network`]: addresses of IPv4 and IPv6, and names.
-//!   - [`datastore`]: the etcd for its objects. [`access`]: certificates, tokens and kubeconfigs.
-//!   - [`control_plane`]: API server, controllers and scheduler. [`api`]: plain HTTP calls to the API server.
-//!   - [`node`]: containerd, kubelet and kube-proxy, configured by [`settings`]. [`image`]: images for pods.
-//!     [`image_cache`]: images that containerd has imported.
-//!   - [`inside`]: code of a test that runs in the control plane's network.
-//!   - [`dns`]: the name server. [`volumes`]: a provisioner of volumes.
-//! - [`openshift`]: rules of another platform for the pods of a complete Kubernetes.
-//! - [`operated`]: a complete Kubernetes with the operator.
+//! - [`whole`]: a cluster that runs pods. It has a [`datastore`], a [`control_plane`], and each [`node`] in a [`sandbox`].
+//! - [`access`], [`api`]: its credentials, and HTTP calls to it.
+//! - [`operated`], [`bucket`], [`openshift`]: add the operator, an S3 store, or OpenShift's rules for pods.
 
 pub mod access;
 pub mod api;

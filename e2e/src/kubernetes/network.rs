@@ -2,7 +2,6 @@
 //! addresses.
 
 use std::borrow::Borrow;
-use std::path::Path;
 
 /// Name of the bridge that connects the nodes.
 pub(super) const BRIDGE: &str = "nodes";
@@ -22,15 +21,6 @@ pub enum Stack {
 }
 
 impl Stack {
-    /// Returns this value if the kernel has these IP versions, and IPv4 otherwise. The output of the test then says so.
-    pub fn or_v4(self) -> Stack {
-        if self == Stack::V4 || Path::new("/proc/net/if_inet6").exists() {
-            return self;
-        }
-        println!("this kernel has no IPv6: the test runs with IPv4 only");
-        Stack::V4
-    }
-
     pub(super) fn versions(self) -> &'static [Version] {
         match self {
             Stack::V4 => &[Version::V4],

@@ -208,11 +208,7 @@ impl Kubernetes {
 
     /// Returns a command that runs its arguments in the control plane's network with this kubeconfig.
     fn with(&self, kubeconfig: &Path) -> Ctl {
-        let command = self.sandbox.command("env");
-        let mut ctl = Ctl::of(command.get_program().into()).limit(TOOL_LIMIT);
-        for argument in command.get_args() {
-            ctl = ctl.argument(argument.to_string_lossy());
-        }
+        let ctl = Ctl::like(&self.sandbox.command("env")).limit(TOOL_LIMIT);
         let home = format!("HOME={}", self.folder.path().display());
         ctl.argument(home).argument(format!("KUBECONFIG={}", kubeconfig.display()))
     }

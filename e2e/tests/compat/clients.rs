@@ -1,13 +1,13 @@
 //! Uses client libraries of other languages with a cluster of three members, TLS and authentication. The programs are
 //! in `e2e/clients/`.
 
-use std::path::Path;
 use std::time::Duration;
 
-use quorate_e2e::binaries::{Flavour, clients_dir};
+use quorate_e2e::binaries::{Flavour, client};
 use quorate_e2e::certs::{Authority, Wanted};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
+use tokio::process::Command;
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// Commands that create a user with a role for its own keys. The second prefix is for the Python library etcd3, which
@@ -23,34 +23,33 @@ const ROLE: &[&[&str]] = &[
     &["auth", "enable"],
 ];
 
-/// Returns the command that starts a built program.
-fn program(language: &str, built: &Path) -> tokio::process::Command {
-    let mut command = match language {
-        "go" => tokio::process::Command::new(built.join("client")),
-        "python" => {
-            let mut command = tokio::process::Command::new(built.join("environment/bin/python"));
-            command.arg(built.join("client.py"));
-            command
-        }
-        "javascript" => {
-            let mut command = tokio::process::Command::new("node");
-            command.arg(built.join("client.js"));
-            command
-        }
-        "java" => {
-            let mut command = tokio::process::Command::new("java");
-            let classes = format!("{0}/target/client.jar:{0}/target/lib/*", built.display());
-            command.args(["-cp", &classes, "Client"]);
-            command
-        }
-        other => panic!("this test can't start a program in {other}"),
-    };
-    command.kill_on_drop(true);
-    command
+#[tokio::test]
+#[ignore = "needs go"]
+async fn a_program_in_go_does_its_work() {
+    does_its_work(&mut Command::new(client("go").unwrap().join("client"))).await;
 }
 
 #[tokio::test]
-async fn programs_in_every_language_do_their_work() {
+#[ignore = "needs python"]
+async fn a_program_in_python_does_its_work() {
+    let built = client("python").unwrap();
+    does_its_work(Command::new(built.join("environment/bin/python")).arg(built.join("client.py"))).await;
+}
+
+#[tokio::test]
+#[ignore = "needs node"]
+async fn a_program_in_javascript_does_its_work() {
+    does_its_work(Command::new("node").arg(client("javascript").unwrap().join("client.js"))).await;
+}
+
+#[tokio::test]
+#[ignore = "needs java"]
+async fn a_program_in_java_does_its_work() {
+    let classes = format!("{0}/target/client.jar:{0}/target/lib/*", client("java").unwrap().display());
+    does_its_work(Command::new("java").args(["-cp", &classes, "Client"])).await;
+}
+
+async fn does_its_work(command: &mut Command) {
     let flavour = Flavour::under_test();
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "ca").unwrap();
@@ -73,21 +72,10 @@ async fn programs_in_every_language_do_their_work() {
         ctl.run(step).await.unwrap().success().unwrap();
     }
 
-    let mut tried = Vec::new();
-    for entry in std::fs::read_dir(clients_dir()).unwrap() {
-        let entry = entry.unwrap();
-        let language = entry.file_name().into_string().unwrap();
-        let mut command = program(&language, &entry.path());
-        command.env("ETCD_ENDPOINTS", endpoints.join(",")).env("ETCD_CACERT", authority.certificate());
-        command.env("ETCD_USER", "alice").env("ETCD_PASSWORD", "wonder");
-        let output = tokio::time::timeout(LIMIT, command.output()).await.unwrap().unwrap();
-        let printed = String::from_utf8_lossy(&output.stdout);
-        println!("--- {language}\n{printed}");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{language}: {}\n{printed}\n{told}", output.status);
-        assert!(printed.lines().filter(|line| line.starts_with("ok ")).count() >= 7, "{language}: {printed}");
-        tried.push(language);
-    }
-    // Programs in other languages are built only if the machine has their toolchain.
-    assert!(tried.iter().any(|language| language == "go"), "`cargo xtask clients` builds them");
+    command.env("ETCD_ENDPOINTS", endpoints.join(",")).env("ETCD_CACERT", authority.certificate());
+    command.env("ETCD_USER", "alice").env("ETCD_PASSWORD", "wonder").kill_on_drop(true);
+    let output = tokio::time::timeout(LIMIT, command.output()).await.unwrap().unwrap();
+    let (printed, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{}\n{printed}\n{told}", output.status);
+    assert!(printed.lines().filter(|line| line.starts_with("ok ")).count() >= 7, "{printed}");
 }

@@ -90,6 +90,7 @@ async fn write(ctl: &Ctl, arguments: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn coredns_answers_with_the_last_write_whichever_member_dies() {
     let mut secured = Secured::prepare(Flavour::under_test(), 3, &[]).unwrap();
     secured.start().await.unwrap();

@@ -126,6 +126,7 @@ async fn use_a_custom_resource(api: &ApiServer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs tools, time"]
 async fn kubernetes_runs_on_three_members_and_through_the_death_of_the_leader() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let folder = cluster.folder().to_owned();

@@ -1,5 +1,4 @@
-//! Compares our programs with upstream's, and runs programs for upstream's server on ours. All tests are in one program, so that three of
-//! them can run at any time.
+//! Compares our programs with upstream's, and runs programs for upstream's server on ours.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod auth_table;

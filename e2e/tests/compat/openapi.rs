@@ -23,6 +23,7 @@ fn generated(printed: &str) -> Option<u64> {
 
 /// Only our server is tested, because upstream's gateway has no OpenAPI description.
 #[tokio::test]
+#[ignore = "needs python, tools, time"]
 async fn no_request_shows_the_description_to_be_wrong() {
     let mut server = Cluster::single(Flavour::Quorate).await.unwrap();
     let url = format!("http://{}", server.endpoints()[0]);

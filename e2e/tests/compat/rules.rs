@@ -72,6 +72,7 @@ async fn pass(scrapes: &mut Scrapes, rounds: usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn a_busy_healthy_cluster_raises_no_alert_and_fills_every_panel() {
     let cluster = of(3).start().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
@@ -89,6 +90,7 @@ async fn a_busy_healthy_cluster_raises_no_alert_and_fills_every_panel() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn an_alert_reports_a_member_that_is_down_for_twenty_minutes() {
     let mut cluster = of(3).start().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
@@ -115,6 +117,7 @@ async fn without_a_leader(scrapes: &mut Scrapes, member: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn alerts_report_a_lost_quorum_and_failed_proposals() {
     let mut cluster = of(3).flag("--heartbeat-interval=20").flag("--election-timeout=200").start().await.unwrap();
     let mut clients = Vec::new();
@@ -149,6 +152,7 @@ async fn alerts_report_a_lost_quorum_and_failed_proposals() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn an_alert_reports_many_leader_changes() {
     let cluster = of(3).start().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
@@ -167,6 +171,7 @@ async fn an_alert_reports_many_leader_changes() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn alerts_report_the_share_of_failed_calls() {
     let cluster = of(1).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -194,6 +199,7 @@ async fn alerts_report_the_share_of_failed_calls() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn alerts_report_a_slow_network_and_the_calls_that_wait_for_it() {
     // The flags suit the round trip of 240 ms, so that no election raises other alerts.
     let mut cluster = of(3).flag("--heartbeat-interval=400").flag("--election-timeout=4000").prepare().unwrap();
@@ -226,6 +232,7 @@ async fn alerts_report_a_slow_network_and_the_calls_that_wait_for_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn an_alert_reports_a_disk_that_syncs_slowly() {
     let mut cluster = of(1).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -252,6 +259,7 @@ async fn an_alert_reports_a_disk_that_syncs_slowly() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn an_alert_reports_a_nearly_exhausted_quota() {
     let cluster = of(1).flag(format!("--quota-backend-bytes={}", 32 * MIB)).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -273,6 +281,7 @@ async fn an_alert_reports_a_nearly_exhausted_quota() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn an_alert_reports_growth_that_reaches_the_quota_within_four_hours() {
     let cluster = of(1).flag(format!("--quota-backend-bytes={}", 128 * MIB)).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -288,6 +297,7 @@ async fn an_alert_reports_growth_that_reaches_the_quota_within_four_hours() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn an_alert_reports_a_store_with_more_than_half_free_space_until_it_is_defragmented() {
     let cluster = of(1).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();

@@ -1,5 +1,5 @@
-//! Installs a release in each way that docs/running.md describes, and puts and gets a key where nothing else is installed. `make release`
-//! must have made the files for this machine's processor.
+//! Installs a release in each way that docs/running.md describes, and puts and gets a key where nothing else is installed. Needs root.
+//! The files are in `QUORATE_RELEASE`. `QUORATE_STATIC` says that their binaries must run without shared libraries.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod archive;

@@ -14,7 +14,7 @@ use quorate_e2e::wait::{self, Look};
 use serde_json::{Value, json};
 
 use crate::support::etcdctl;
-use crate::support::namespace::{Namespace, is_current, items, resource, single, text};
+use crate::support::namespace::{Namespace, is_current, items, resource, single, state, text};
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -42,16 +42,8 @@ async fn secret(site: &Operated, name: &str, key: &str) -> Vec<u8> {
     STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()
 }
 
-/// Returns the status, reason and message of the condition `AuthReady`.
-fn auth(status: &Value) -> (String, String, String) {
-    let all = status["conditions"].as_array().into_iter().flatten();
-    let found = all.clone().find(|condition| condition["type"] == "AuthReady").cloned().unwrap_or_default();
-    let text = |key: &str| found[key].as_str().unwrap_or_default().to_owned();
-    (text("status"), text("reason"), text("message"))
-}
-
 async fn until_auth(site: &mut Operated, name: &str, reason: &str) -> Value {
-    site.until(name, reason, |status| auth(status).1 == reason).await.unwrap()
+    site.until(name, reason, |status| state(status, "AuthReady").1 == reason).await.unwrap()
 }
 
 /// Creates a client certificate for this user with the cluster's own authority, as docs/operator/auth.md describes.
@@ -136,7 +128,7 @@ async fn each_client_has_exactly_the_declared_permissions() {
     // The Secret for one of the passwords is missing. Only the user with this password must wait.
     site.running("sample", 1).await.unwrap();
     let waits = until_auth(&mut site, "sample", "PasswordMissing").await;
-    let (holds, _, words) = auth(&waits["status"]);
+    let (holds, _, words) = state(&waits["status"], "AuthReady");
     assert!(holds == "False" && words.contains("there is no Secret late-password"), "{words}");
     allowed(&site, "sample", "robot", &["put", "app/a", "1"]).await;
     refused(&site, "sample", "late", &["get", "app/a"], "permission denied").await;
@@ -245,8 +237,9 @@ pub async fn a_cluster_without_tls_serves_after_authentication_was_enabled_by_ha
 
     let member = text(&cluster["status"]["members"][0]["name"]);
     namespace.delete(&format!("pods/{member}")).await;
-    let asks_for_the_password = |cluster: &Value| text(&cluster["status"]["message"]).contains("spec.auth.rootSecret");
-    let told = namespace.until("a word about the password", CLUSTER, asks_for_the_password).await;
+    let is_refused = |cluster: &Value| state(&cluster["status"], "Progressing").1 == "NotRoot";
+    let told = namespace.until("members that refuse the operator", CLUSTER, is_refused).await;
+    assert!(text(&told["status"]["message"]).contains("spec.auth.rootSecret"), "{told:#}");
     let status = told["status"].to_string();
     assert!(!status.contains("QuorumLost") && !status.contains("recovery.consent"), "{told:#}");
     let uid = namespace.until("a new pod", &format!("pods/{member}"), |_| true).await["metadata"]["uid"].take();

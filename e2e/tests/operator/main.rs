@@ -1,4 +1,4 @@
-//! Tests the operator on a real Kubernetes. All tests are in one program, so that three of them can run at any time.
+//! Tests the operator on a real Kubernetes cluster. Needs root.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod auth;

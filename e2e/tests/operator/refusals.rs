@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::install::verdicts::Verdicts;
 use crate::support::etcdctl::etcdctl;
+use crate::support::namespace::state;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SAMPLES_EVERY: Duration = Duration::from_millis(50);
@@ -50,8 +51,8 @@ fn container<'a>(pod: &'a Value, name: &str) -> &'a Value {
 }
 
 fn refuses(status: &Value, words: &[&str]) -> bool {
-    let message = status["message"].as_str().unwrap_or_default();
-    message.contains("Kubernetes refuses: ") && words.iter().all(|word| message.contains(word))
+    let (_, reason, message) = state(status, "Progressing");
+    reason == "ObjectRefused" && words.iter().all(|word| message.contains(word))
 }
 
 /// Returns the smallest number of members whose server was running at any time during `change`.

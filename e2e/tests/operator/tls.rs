@@ -15,6 +15,8 @@ use quorate_e2e::history::{Committed, Dial, Traffic, check};
 use quorate_e2e::kubernetes::{Inside, Operated};
 use serde_json::{Value, json};
 
+use crate::support::namespace::state;
+
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const MEMBERS: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdmembers";
@@ -86,17 +88,10 @@ fn authorities(status: &Value) -> Vec<Value> {
     all.flat_map(|one| one["authorities"].as_array().cloned().unwrap_or_default()).collect()
 }
 
-fn condition(status: &Value) -> (String, String, String) {
-    let all = status["conditions"].as_array().into_iter().flatten();
-    let found = all.clone().find(|condition| condition["type"] == "TLSReady").cloned().unwrap_or_default();
-    let text = |key: &str| found[key].as_str().unwrap_or_default().to_owned();
-    (text("status"), text("reason"), text("message"))
-}
-
 /// Returns whether all three Secrets have one new authority each, and no change is pending.
 fn has_changed(status: &Value, before: &[Value]) -> bool {
     let now = authorities(status);
-    now.len() == 3 && !now.iter().any(|one| before.contains(one)) && condition(status).1 == "CertificatesValid"
+    now.len() == 3 && !now.iter().any(|one| before.contains(one)) && state(status, "TLSReady").1 == "CertificatesValid"
 }
 
 #[tokio::test]
@@ -219,9 +214,9 @@ async fn certificates_may_come_from_cert_manager_or_from_given_secrets() {
         "peer": {"mode": "Secret", "secret": "peer", "issuerRef": null},
     });
     site.change("sample", json!({"tls": tls})).await.unwrap();
-    let is_pending = |status: &Value| condition(status).1 == "CertificatesPending";
+    let is_pending = |status: &Value| state(status, "TLSReady").1 == "CertificatesPending";
     let cluster = site.until("sample", "a word about the Secret", is_pending).await.unwrap();
-    let (status, _, message) = condition(&cluster["status"]);
+    let (status, _, message) = state(&cluster["status"], "TLSReady");
     assert_eq!(status, "False");
     assert!(message.starts_with("Secret server: tls.crt isn't accepted for sample-client.default.svc"), "{message}");
     assert_eq!(cluster["status"]["ready"], "1/1", "it serves on with what it has: {cluster:#}");

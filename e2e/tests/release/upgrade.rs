@@ -7,6 +7,7 @@ use quorate_e2e::environment::debian::Debian;
 const ENDING: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };
 
 #[tokio::test]
+#[ignore = "needs history"]
 async fn an_upgrade_keeps_data_users_and_settings() {
     let mut debian = Debian::start().await.unwrap();
     // The earlier server asks for the address of `localhost`.

@@ -134,6 +134,7 @@ async fn shows_members_and_moves_leadership(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_browser_shows_the_members_and_moves_leadership() {
     shows_members_and_moves_leadership(Flavour::Quorate).await;
     shows_members_and_moves_leadership(Flavour::Upstream).await;
@@ -166,6 +167,7 @@ async fn repairs_a_full_database(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_browser_repairs_a_full_database() {
     repairs_a_full_database(Flavour::Quorate).await;
     repairs_a_full_database(Flavour::Upstream).await;
@@ -220,12 +222,14 @@ async fn finds_and_creates_keys(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_browser_finds_and_creates_keys_and_shows_them_in_each_form() {
     finds_and_creates_keys(Flavour::Quorate).await;
     finds_and_creates_keys(Flavour::Upstream).await;
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_watch_keeps_the_matches_of_its_filter_and_counts_the_rows_that_it_drops() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -247,6 +251,7 @@ async fn a_watch_keeps_the_matches_of_its_filter_and_counts_the_rows_that_it_dro
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_read_only_console_offers_no_changes_and_a_wrong_token_opens_no_page() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     cluster.client().await.unwrap().put("/a", "1", None).await.unwrap();
@@ -308,6 +313,7 @@ async fn changes_and_restores_keys(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_browser_changes_and_restores_keys_and_overwrites_no_other_change() {
     changes_and_restores_keys(Flavour::Quorate).await;
     changes_and_restores_keys(Flavour::Upstream).await;
@@ -345,6 +351,7 @@ async fn deletes_and_imports_a_prefix(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_browser_shows_what_it_deletes_and_can_import_it_again() {
     deletes_and_imports_a_prefix(Flavour::Quorate).await;
     deletes_and_imports_a_prefix(Flavour::Upstream).await;
@@ -420,6 +427,7 @@ async fn watches_and_shows_locks(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_browser_watches_keys_and_shows_the_holder_of_a_lock() {
     watches_and_shows_locks(Flavour::Quorate).await;
     watches_and_shows_locks(Flavour::Upstream).await;
@@ -488,6 +496,7 @@ async fn respects_permissions(flavour: Flavour) {
 }
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn a_console_uses_the_certificates_and_the_rights_of_its_user() {
     respects_permissions(Flavour::Quorate).await;
     respects_permissions(Flavour::Upstream).await;
@@ -501,6 +510,7 @@ const LOOK: &str = "
     return [scrollWidth - innerWidth, nameless.map((control) => control.outerHTML), document.querySelectorAll('h1').length]";
 
 #[tokio::test]
+#[ignore = "needs browser"]
 async fn every_page_fits_a_phone_in_light_and_dark_and_names_its_controls() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -544,6 +554,7 @@ async fn every_page_fits_a_phone_in_light_and_dark_and_names_its_controls() {
 }
 
 #[tokio::test]
+#[ignore = "needs browser, time"]
 async fn the_console_stays_small_with_a_million_keys() {
     const KEYS: usize = 1_000_000;
     const PUTS: usize = 125;

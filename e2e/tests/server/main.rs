@@ -1,5 +1,4 @@
-//! Runs our programs with real disks, networks and failures. All tests are in one program, so that three of them can
-//! run at any time.
+//! Runs our programs with real disks, networks and failures.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod api;

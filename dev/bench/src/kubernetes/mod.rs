@@ -1,8 +1,4 @@
-//! Measures members that store the objects of a large Kubernetes cluster, behind a real kube-apiserver.
-//!
-//! - [`objects`]: objects as nodes and controllers write them.
-//! - [`load`]: clients that create all objects, and then write, list and watch like a running cluster.
-//! - [`mod@measure`]: runs this load on new members of each server, for each number of nodes.
+//! Measures members behind a real kube-apiserver, with the [`objects`] and the [`load`] of a large Kubernetes cluster.
 
 mod load;
 mod measure;

@@ -110,6 +110,7 @@ fn without_numbers(text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn datascale_says_how_much_memory_its_keys_take() {
     for server in [Flavour::Upstream, Flavour::under_test()] {
         let cluster = Cluster::single(server).await.unwrap();

@@ -13,7 +13,6 @@ use quorate_e2e::process::Process;
 use quorate_e2e::transcript::normalise;
 use quorate_e2e::wait::{self, Look};
 use rustix::process::{Signal, kill_process};
-use tokio::sync::OnceCell;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -222,12 +221,10 @@ fn comparable(transcript: &str) -> Vec<String> {
 }
 
 async fn check(server: Flavour, client: Flavour) {
-    static EXPECTED: OnceCell<String> = OnceCell::const_new();
-    let upstreams = EXPECTED.get_or_init(|| transcript(Flavour::Upstream, Flavour::Upstream));
-    let (expected, got) = tokio::join!(upstreams, transcript(server, client));
+    let (expected, got) = tokio::join!(transcript(Flavour::Upstream, Flavour::Upstream), transcript(server, client));
     // Test output is shown only if the test fails.
     println!("{expected}");
-    for (expected, got) in comparable(expected).iter().zip(comparable(&got)) {
+    for (expected, got) in comparable(&expected).iter().zip(comparable(&got)) {
         assert_eq!(*expected, got, "etcdctl of {client} on a server of {server}");
     }
 }

@@ -145,6 +145,7 @@ async fn a_single_member_with_a_flipped_bit_serves_the_rest_and_starts_only_on_a
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_block_a_footer_and_the_manifest_are_corrected_from_a_read_only_disk() {
     let (mut cluster, data_dir, new) = killed().await;
     let (table, _) = flip_keys(&cluster, 1);
@@ -200,6 +201,7 @@ async fn an_interrupted_repair_starts_no_server_and_is_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_repair_that_could_do_harm_or_cannot_succeed_is_refused() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));

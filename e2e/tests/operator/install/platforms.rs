@@ -47,9 +47,9 @@ async fn restore(site: &Site, backup: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs ipv6"]
 async fn neither_ipv4_nor_a_user_id_of_its_own_is_needed() {
-    let stack = Stack::V6.or_v4();
-    let site = Site::on(stack).await;
+    let site = Site::on(Stack::V6).await;
     openshift::enforce(&site.kubernetes).await.unwrap();
     site.namespace("quorate-system").await;
     site.namespace(NAMESPACE).await;
@@ -71,7 +71,7 @@ async fn neither_ipv4_nor_a_user_id_of_its_own_is_needed() {
         assert_eq!(pod["spec"]["securityContext"]["runAsUser"], openshift::FIRST_ID, "{pod:#}");
         let mut addresses = pod["status"]["podIPs"].as_array().into_iter().flatten();
         let is_v6 = |address: &Value| address["ip"].as_str().unwrap().contains(':');
-        assert!(addresses.all(|address| is_v6(address) == (stack == Stack::V6)), "{pod:#}");
+        assert!(addresses.all(is_v6), "{pod:#}");
     }
     the_status_shows_backups_and_says_when_no_operator_runs(&site).await;
 }

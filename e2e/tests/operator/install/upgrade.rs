@@ -51,11 +51,9 @@ async fn backups_work(namespace: Namespace<'_>, old: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs history"]
 async fn an_upgrade_from_the_first_release_restarts_no_member_and_keeps_backups() {
-    let Some(charts) = binaries::earlier_charts() else {
-        println!("this checkout has no earlier release, so nothing was upgraded");
-        return;
-    };
+    let charts = binaries::from_history("earlier-operator/charts").unwrap();
     let site = Site::start().await;
     let backup = install(&site, &charts, [Image::EarlierOperator, Image::server(Flavour::under_test())]).await;
     let namespace = Namespace { kubernetes: &site.kubernetes, name: NAMESPACE };
@@ -72,11 +70,9 @@ async fn an_upgrade_from_the_first_release_restarts_no_member_and_keeps_backups(
 }
 
 #[tokio::test]
+#[ignore = "needs history"]
 async fn an_upgrade_from_the_previous_release_updates_members_keeps_backups_and_reports_unreadable_resources() {
-    let Some(charts) = binaries::previous_charts() else {
-        println!("this checkout has no previous release, so nothing was upgraded");
-        return;
-    };
+    let charts = binaries::from_history("previous/charts").unwrap();
     let site = Site::start().await;
     site.kubernetes.load(Image::PreviousServer).await.unwrap();
     let backup = install(&site, &charts, [Image::PreviousOperator, Image::PreviousServer]).await;

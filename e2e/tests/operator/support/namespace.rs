@@ -45,6 +45,13 @@ pub fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
     all.find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
 }
 
+/// Returns the status, reason and message of a condition in the `status` of a resource.
+pub fn state<'a>(status: &'a Value, type_: &str) -> (&'a str, &'a str, &'a str) {
+    let mut all = status["conditions"].as_array().into_iter().flatten();
+    let found = all.find(|condition| condition["type"] == type_).unwrap_or(&Value::Null);
+    (text(&found["status"]), text(&found["reason"]), text(&found["message"]))
+}
+
 /// Returns a string, or an empty one for a value of another type.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()

@@ -16,6 +16,7 @@ async fn log_in(mut client: AuthClient<Channel>, name: &str, password: String) -
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn other_users_can_log_in_during_a_flood_of_wrong_passwords() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut admin = cluster.client().await.unwrap();

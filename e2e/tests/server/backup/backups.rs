@@ -159,6 +159,7 @@ async fn a_folder_that_has_a_member_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_calls_of_the_released_operator_can_be_repeated() {
     let (cluster, mut site) = (single().await, Site::new());
     // The report's file is in a /dev of its own.
@@ -314,6 +315,7 @@ async fn changes_are_not_verified_without_their_key() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn a_folder_without_hard_links_gets_backups() {
     let (cluster, mut site) = (single().await, Site::new());
     site.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=?link,linkat:error=EOPNOTSUPP"]);
@@ -321,6 +323,7 @@ async fn a_folder_without_hard_links_gets_backups() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn a_backup_is_exported_to_a_file_system_without_flags_for_renaming() {
     let mut site = backed_up(&single().await).await;
     site.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=renameat2:error=EINVAL:when=1"]);

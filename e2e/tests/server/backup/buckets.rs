@@ -66,10 +66,7 @@ impl Server {
         let mut process = Process::start(name, make(&port, &folder), &log).unwrap();
         wait::until(name, LIMIT, async || {
             process.must_run()?;
-            Ok(match tokio::net::TcpStream::connect(port.address()).await {
-                Ok(_) => Look::Yes(()),
-                Err(error) => Look::NotYet(error.to_string()),
-            })
+            Ok(Look::ok(tokio::net::TcpStream::connect(port.address()).await.map(drop)))
         })
         .await
         .unwrap();
@@ -153,6 +150,7 @@ async fn cluster() -> Cluster {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
     let cluster = cluster().await;
     for keeps_versions in [true, false] {
@@ -184,6 +182,7 @@ async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn a_snapshot_file_is_downloaded_in_ranges() {
     let (cluster, server) = (cluster().await, Server::s3(false).await);
     let mut client = cluster.client().await.unwrap();
@@ -213,13 +212,10 @@ async fn a_snapshot_file_is_downloaded_in_ranges() {
 }
 
 #[tokio::test]
+#[ignore = "needs node, tools"]
 async fn a_container_of_azure_gets_backups() {
-    let Ok(azurite) = tool("azurite-blob") else {
-        println!("Azure's emulator isn't installed, so nothing was tested");
-        return;
-    };
     let server = Server::start("azurite", |port, folder| {
-        let mut command = Command::new(azurite);
+        let mut command = Command::new(tool("azurite-blob").unwrap());
         command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.number().to_string()]);
         command.args(["--skipApiVersionCheck", "--silent", "--location"]).arg(folder.path());
         command

@@ -106,6 +106,7 @@ impl Site {
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn three_members_and_their_clients_find_each_other_in_dns_though_it_answers_late() {
     let mut site = Site::new(&zone(1, PLAIN, &[0, 1, 2])).await;
     site.network.server().pause().unwrap();
@@ -119,6 +120,7 @@ async fn three_members_and_their_clients_find_each_other_in_dns_though_it_answer
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn members_that_dns_names_for_tls_verify_each_other_by_the_authority_or_by_the_domain() {
     let mut site = Site::with_scheme(&zone(1, SECURED, &[0, 1, 2]), "https").await;
     let mut authority = Authority::new(site.folder.path(), "ca").unwrap();
@@ -143,6 +145,7 @@ async fn members_that_dns_names_for_tls_verify_each_other_by_the_authority_or_by
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn records_that_are_missing_wrong_or_of_the_other_scheme_are_named_and_right_ones_are_taken_up() {
     let mut site = Site::new(&zone(1, &[], &[])).await;
     site.start(0);

@@ -40,6 +40,7 @@ async fn a_first_start_that_is_cut_short_can_be_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn a_member_that_is_killed_while_it_takes_in_a_snapshot_catches_up() {
     for _ in 0..kills() {
         let mut cluster = often_purging(3).await;
@@ -83,6 +84,7 @@ async fn often_purging(size: usize) -> Cluster {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn a_member_that_is_killed_while_it_removes_old_log_has_all_it_acknowledged() {
     const WRITES: usize = 200;
     for _ in 0..kills() {

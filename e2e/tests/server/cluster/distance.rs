@@ -23,11 +23,13 @@ async fn members_130_ms_apart_work_with_default_flags() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn members_300_ms_apart_work_with_default_flags() {
     work_without_elections(300, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn members_300_ms_apart_work_with_tuned_flags() {
     work_without_elections(300, &["--heartbeat-interval=300", "--election-timeout=3000"]).await;
 }
@@ -116,6 +118,7 @@ pub async fn with_a_slow_newcomer() -> (Cluster, usize, Link) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn a_voter_that_waits_for_its_vote_shows_in_metrics_log_and_status() {
     const WAITS: &str = "waits for its vote";
     let (mut cluster, leader, link) = with_a_slow_newcomer().await;

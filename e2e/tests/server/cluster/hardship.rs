@@ -14,6 +14,7 @@ use quorate_e2e::wait::{self, Look};
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn disks_that_sync_in_350_ms_have_a_leader_again() {
     let mut cluster = machines(3).await;
     let old = cluster.leader().await.unwrap().unwrap();
@@ -24,6 +25,7 @@ async fn disks_that_sync_in_350_ms_have_a_leader_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn a_leader_of_four_that_reaches_one_other_gives_way() {
     let mut cluster = machines(4).await;
     let old = cluster.leader().await.unwrap().unwrap();
@@ -44,14 +46,9 @@ async fn machines(size: usize) -> Machines {
 /// Repeats a write until it succeeds.
 async fn put_to(cluster: &Machines, at: usize) {
     let mut client = connect(&cluster.endpoints()[at..=at]).await.unwrap();
-    wait::until("a write", LIMIT, async || {
-        Ok(match client.put("key", "value", None).await {
-            Ok(_) => Look::Yes(()),
-            Err(error) => Look::NotYet(error.to_string()),
-        })
-    })
-    .await
-    .unwrap();
+    wait::until("a write", LIMIT, async || Ok(Look::ok(client.put("key", "value", None).await.map(drop))))
+        .await
+        .unwrap();
 }
 
 fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {

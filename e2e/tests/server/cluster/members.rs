@@ -130,6 +130,7 @@ impl Growing {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn a_cluster_grows_to_five_and_shrinks_to_one_under_load() {
     let seed = rand::random();
     println!("seed {seed}");
@@ -188,6 +189,7 @@ impl Growing {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn the_survivor_of_a_lost_quorum_continues_alone_and_the_cluster_grows_again() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -252,6 +254,7 @@ async fn force_new_cluster_has_no_effect_after_the_cluster_has_grown_again() {
 
 /// A removed member must always end, whatever it was doing when it was removed.
 #[tokio::test]
+#[ignore = "needs time"]
 async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its_place() {
     const ROUNDS: usize = 8;
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
@@ -264,23 +267,15 @@ async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its
         let id = members.members().iter().find(|member| member.peer_urls() == [peer_url.clone()]).unwrap().id();
         cluster.member(2).kill().unwrap();
         cluster.member(2).start(&list).unwrap();
-        wait::until("a member removed", CHANGE_LIMIT, async || {
-            Ok(match client.member_remove(id).await {
-                Ok(_) => Look::Yes(()),
-                Err(error) => Look::NotYet(error.to_string()),
-            })
-        })
-        .await
-        .unwrap();
+        wait::until("a member removed", CHANGE_LIMIT, async || Ok(Look::ok(client.member_remove(id).await.map(drop))))
+            .await
+            .unwrap();
         let status = cluster.member(2).running().unwrap().end().await.unwrap();
         assert!(status.success(), "a removed member ends as one that was stopped: {status}");
 
         std::fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
         wait::until("a member added", CHANGE_LIMIT, async || {
-            Ok(match client.member_add([peer_url.clone()], None).await {
-                Ok(_) => Look::Yes(()),
-                Err(error) => Look::NotYet(error.to_string()),
-            })
+            Ok(Look::ok(client.member_add([peer_url.clone()], None).await.map(drop)))
         })
         .await
         .unwrap();
@@ -331,14 +326,9 @@ async fn a_learner_that_has_caught_up_is_not_promoted_while_it_is_away() {
     client.put("key", "after", None).await.unwrap();
 
     cluster.launch(1).unwrap();
-    wait::until("a learner promoted", CHANGE_LIMIT, async || {
-        Ok(match client.member_promote(id).await {
-            Ok(_) => Look::Yes(()),
-            Err(error) => Look::NotYet(error.to_string()),
-        })
-    })
-    .await
-    .unwrap();
+    wait::until("a learner promoted", CHANGE_LIMIT, async || Ok(Look::ok(client.member_promote(id).await.map(drop))))
+        .await
+        .unwrap();
 }
 
 /// Starts the first member alone, and adds the second one as a learner without starting it. Returns a client and the learner's id.

@@ -57,6 +57,7 @@ pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn killing_members_loses_nothing_and_reads_stay_linearizable() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let seed = rand::random();

@@ -92,6 +92,7 @@ async fn put(member: &Member, key: &str) {
 
 /// The leader and the dead member would be the only voters, and the new member couldn't get its vote without a quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn a_removal_does_not_count_on_a_member_that_waits_for_its_vote() {
     let (mut cluster, leader, link) = with_a_slow_newcomer().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);

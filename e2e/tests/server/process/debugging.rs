@@ -37,6 +37,7 @@ fn writer(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs go, tools"]
 async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
     // Go builds the tool when it is first used, which takes longer than any profile.
     let tool = Command::new("go").args(["tool", "-n", "pprof"]).kill_on_drop(true).output().await.unwrap();

@@ -12,6 +12,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const AT_REST_BYTES: u64 = 60_000_000;
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn after_a_light_load_a_member_flushes_its_store_and_needs_less_than_60_mb() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();

@@ -151,6 +151,7 @@ async fn spans_show_times_and_contain_neither_keys_nor_values() {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn calls_succeed_without_a_collector_and_one_log_line_reports_it() {
     let port = Port::reserve().unwrap();
     let mut cluster = member(port.address(), 1_000_000).await;

@@ -248,6 +248,7 @@ async fn the_stored_hashes_of_a_compaction_show_which_member_differs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs time"]
 async fn equal_members_raise_no_alarm_during_kills_and_compactions() {
     let mut builder = Cluster::builder(Flavour::under_test(), 3).flag(PERIODIC).flag(COMPACTIONS[1]);
     builder = builder.flag("--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true");

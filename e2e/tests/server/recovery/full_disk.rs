@@ -84,6 +84,7 @@ async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
     let (mut cluster, volume) = on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
@@ -122,6 +123,7 @@ async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
     let (mut cluster, volume) = on_volume(3, 400).await;
     let leader = cluster.leader().await.unwrap();
@@ -157,6 +159,7 @@ async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
     let (mut cluster, volume) = on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
@@ -213,6 +216,7 @@ async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_file_system_that_reports_no_size_is_not_full() {
     let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
     let volume = Volume::without_size(cluster.folder()).await.unwrap();
@@ -220,11 +224,9 @@ async fn a_file_system_that_reports_no_size_is_not_full() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn root_writes_to_the_blocks_that_are_reserved_for_it() {
     let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
-    let Some(volume) = Volume::reserved_for_root(cluster.folder()).await.unwrap() else {
-        println!("only root can mount an image, and only with loop devices, so nothing was tested");
-        return;
-    };
+    let volume = Volume::reserved_for_root(cluster.folder()).await.unwrap();
     takes_writes(cluster, &volume).await;
 }

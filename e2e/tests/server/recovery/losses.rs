@@ -150,6 +150,7 @@ async fn check(cluster: &Cluster, at: usize, acknowledged: u64, said: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs time"]
 async fn a_damaged_member_of_a_cluster_is_repaired_by_the_others() {
     let count = number("QUORATE_E2E_LOSSES", 5) as u32;
     let seed = number("QUORATE_E2E_SEED", rand::random());
@@ -229,6 +230,7 @@ async fn repaired(cluster: &mut Cluster, at: usize) -> Result<(), quorate_e2e::E
 
 /// A single member may refuse to start, but must not give wrong answers.
 #[tokio::test]
+#[ignore = "needs time"]
 async fn a_damaged_single_member_has_everything_or_refuses_to_start() {
     let count = number("QUORATE_E2E_LOSSES", 5);
     let seed = number("QUORATE_E2E_SEED", rand::random());

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_e2e::binaries::{Flavour, repository};
+use quorate_e2e::binaries::{Flavour, own_dir, repository};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
@@ -55,8 +55,7 @@ impl Values {
     }
 
     fn shell(&self, script: &str) -> Command {
-        let bin = Flavour::Quorate.etcd().unwrap();
-        let path = format!("{}:{}", bin.parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let path = format!("{}:{}", own_dir().display(), std::env::var("PATH").unwrap());
         let mut command = Command::new("sh");
         command.args(["-euc", script]).env_clear().env("PATH", path).envs(self.0.iter().cloned());
         command
@@ -109,6 +108,7 @@ fn new_folder(cluster: &Cluster, name: &str) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
     const FITTING_KEYS: i64 = 20;
     let (cluster, _volume) = full_disk::on_volume(1, 400).await;

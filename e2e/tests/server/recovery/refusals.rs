@@ -121,6 +121,7 @@ async fn a_member_with_settings_that_cannot_work_says_which() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_member_that_cannot_have_its_folder_says_so() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let start = async |name: &str, folder: &Path| {
@@ -140,6 +141,7 @@ async fn a_member_that_cannot_have_its_folder_says_so() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_member_that_has_no_space_to_start_says_so() {
     let (mut cluster, volume) = full_disk::on_volume(1, 400).await;
     put_many(&cluster, 0, 0, 20).await;
@@ -153,6 +155,7 @@ async fn a_member_that_has_no_space_to_start_says_so() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, tools"]
 async fn a_member_whose_disk_fails_ends_and_says_so() {
     let mut machines = Machines::prepare(Flavour::Quorate, 1, &[]).await.unwrap();
     machines.launch(0).unwrap();

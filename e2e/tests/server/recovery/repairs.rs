@@ -84,6 +84,7 @@ fn link_wal(cluster: &Cluster, at: usize) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs tools"]
 async fn read_errors_at_the_start_of_all_members_leave_no_mark() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;

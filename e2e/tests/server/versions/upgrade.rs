@@ -8,15 +8,12 @@ use crate::cluster::{PREFIX, judge, more_calls};
 use crate::recovery::damage::{comes_back_as_new, count, ids};
 use crate::recovery::repairs::{KEYS, fill, three};
 
-/// Returns three members of the previous release that haven't started, or `None` if this checkout lacks the release.
-fn of_previous_release() -> Option<Cluster> {
-    let Some(previous) = binaries::previous_etcd() else {
-        println!("this checkout has no previous release, so nothing was upgraded");
-        return None;
-    };
+/// Returns three members of the previous release that haven't started.
+fn of_previous_release() -> Cluster {
+    let previous = binaries::from_history("previous/etcd").unwrap();
     let mut cluster = three();
     (0..3).for_each(|at| cluster.member(at).set_program(&previous));
-    Some(cluster)
+    cluster
 }
 
 async fn upgrade(cluster: &mut Cluster, at: usize) {
@@ -42,8 +39,9 @@ async fn every_member_serves(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs history"]
 async fn a_cluster_is_upgraded_one_member_at_a_time_under_load() {
-    let Some(mut cluster) = of_previous_release() else { return };
+    let mut cluster = of_previous_release();
     cluster.launch_all().await.unwrap();
     let before = ids(&cluster).await;
     let traffic = Traffic::start_light(Dial::from(&cluster.endpoints()), PREFIX, 6, 12, rand::random());
@@ -63,18 +61,20 @@ async fn a_cluster_is_upgraded_one_member_at_a_time_under_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs history"]
 async fn an_old_leader_replaces_a_new_member_that_has_lost_its_wal() {
     replace_in_a_mixed_cluster(2).await;
 }
 
 #[tokio::test]
+#[ignore = "needs history"]
 async fn a_new_leader_replaces_an_old_member_that_has_lost_its_wal() {
     replace_in_a_mixed_cluster(0).await;
 }
 
 /// Upgrades one member. Then member 2 loses its WAL while member 0 leads.
 async fn replace_in_a_mixed_cluster(upgraded: usize) {
-    let Some(mut cluster) = of_previous_release() else { return };
+    let mut cluster = of_previous_release();
     let before = fill(&mut cluster).await;
     upgrade(&mut cluster, upgraded).await;
     cluster.lead(0).await.unwrap();
