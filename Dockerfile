@@ -11,8 +11,11 @@ FROM docker.io/library/rust:1.95.0-bookworm AS binaries
 RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates
 WORKDIR /source
 COPY . .
-# The cache mount keeps the build of RocksDB, which takes minutes.
-RUN --mount=type=cache,target=/cache QUORATE_CACHE=/cache make build && dev/scripts/image-root bin /
+# Only downloads and RocksDB are cached. Builds of RocksDB are named by their inputs. Cargo's target directory isn't: cargo compares
+# modification times, and would take the build of another checkout for this one's.
+RUN --mount=type=cache,id=quorate-registry,sharing=locked,target=/usr/local/cargo/registry \
+    --mount=type=cache,id=quorate-rocksdb,target=/rocksdb \
+    ROCKSDB_LIB_DIR=/rocksdb make build && dev/scripts/image-root bin /
 
 FROM scratch AS server
 ARG VERSION=unreleased

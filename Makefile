@@ -1,139 +1,104 @@
-# Targets install missing packages first. Then they call xtask (Rust) or a script.
+# Each target lists and installs the packages that it lacks. Then it calls cargo, xtask (dev/xtask) or a script.
 #
-#   make build    builds all binaries into bin/
-#   make run      starts one member on 127.0.0.1:2379
-#   make demo     starts a Kubernetes on this machine, with the operator and a cluster of three members
-#   make test     runs every test; the last line is `N passed, M failed`
-#   make verify   runs the checks that a commit must pass; changes nothing
-#   make fix      formats the code, applies clippy's suggestions, and writes crds/ and other generated files
-#   make compatibility   updates the tables of docs/compatibility.md
-#   make pictures writes the pictures of the console in docs/images/
-#   make cargo    runs cargo with the same settings, for example with ARGS="test --release -p quorate-server"
-#   make fuzz     fuzzes each parser of untrusted input for a minute
-#   make simulate simulates clusters whose machines, disks and links fail, until Ctrl-C or for example with ARGS="--seeds 1000"
-#   make mutants  puts deliberate mistakes into a copy of the server, and shows which of them the simulator finds
-#   make release  makes packages, archives, images and charts in bin/release/; TARGETS=x86_64 or TARGETS=aarch64 for one processor
-#   make publish  uploads them: the images and charts to REGISTRY, all files to GitHub
-#   make bench    compares three of our members with three of upstream's under etcd's load generator; BENCH selects others
+#   make run            builds etcd and etcdctl quickly, and starts one member on 127.0.0.1:2379
+#   make build          builds all binaries into bin/, optimised and static
+#   make demo           starts a Kubernetes cluster on this machine, with the operator and three members
+#   make test           runs the tests that any user can run; the last line is `N passed, M failed`
+#   make test-all       adds those that need root, a browser or Kubernetes; GROUPS="..." selects groups for both targets
+#   make verify         runs the checks that a commit must pass; changes nothing
+#   make fix            formats the code, applies clippy's suggestions, and writes crds/ and other generated files
+#   make compatibility  updates the tables of docs/compatibility.md
+#   make pictures       writes the pictures of the console in docs/images/
+#   make cargo          runs cargo, for example with ARGS="test -p quorate-consensus"
+#   make fuzz           fuzzes each parser of untrusted input for a minute
+#   make simulate       simulates clusters whose machines, disks and links fail, until Ctrl-C or for example with ARGS="--seeds 1000"
+#   make mutants        puts deliberate mistakes into a copy of the server, and shows which of them the simulator finds
+#   make release        makes packages, archives, images and charts in bin/release/; TARGETS=x86_64 or TARGETS=aarch64 for one architecture
+#   make publish        uploads them: the images and charts to REGISTRY, all files to GitHub
+#   make bench          compares three of our members with three of upstream's under etcd's load generator; BENCH selects others
 
-# Builds are kept outside the checkout, so that they stay when it is deleted: compiling RocksDB alone takes minutes.
-export QUORATE_CACHE ?= $(or $(HOME),$(CURDIR))/.cache/quorate
-export CARGO_TARGET_DIR ?= $(QUORATE_CACHE)/target
-# Folder of the RocksDB library, which scripts/build-rocksdb compiles and the crate librocksdb-sys links. Its name changes with the crate's
-# version and with the script.
-ROCKSDB_VERSION := $(shell sed -n '/^name = "librocksdb-sys"/{n;s/^version = "\(.*\)"/\1/p}' Cargo.lock)
-ROCKSDB_RECIPE := $(firstword $(shell cksum scripts/build-rocksdb))
-export ROCKSDB_LIB_DIR ?= $(QUORATE_CACHE)/rocksdb/$(ROCKSDB_VERSION)-$(ROCKSDB_RECIPE)
-export ROCKSDB_STATIC ?= 1
+NEED = dev/scripts/install-packages
+XTASK = cargo xtask
+DEBUG = $(or $(CARGO_TARGET_DIR),target)/debug
 
-XTASK = cargo run --release --quiet --bin xtask --
+test: override GROUPS := $(or $(GROUPS),in-process simulation processes-basic)
+test-all: override GROUPS := $(or $(GROUPS),in-process simulation processes kubernetes install)
 
 # One of side-by-side, fan-out, leases, growth, kubernetes, surface-marks, large-answers, large-store, console, failover, hardship, catch-up,
 # restore, operator-marks, operator-scale and backup-marks.
 BENCH ?= side-by-side
 
-.PHONY: build run demo test verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
+.PHONY: build run demo test test-all verify fix compatibility pictures cargo fuzz simulate mutants release publish bench
 
 build:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
+	@$(NEED) build
 	@$(XTASK) build
 
 run:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) build etcd etcdctl
+	@$(NEED) build
+	cargo build --bin etcd --bin etcdctl
+	@install -D --target-directory=bin "$(DEBUG)/etcd" "$(DEBUG)/etcdctl"
 	@printf '%s\n' '' \
 	  'A member starts on http://127.0.0.1:2379 with its data in ./default.etcd. In another terminal:' \
 	  '  bin/etcdctl put greeting hello' \
 	  '  bin/etcdctl get greeting' \
 	  '  bin/etcdctl watch --prefix greet' \
-	  'Ctrl-C ends it; the data stays. Other flags: make run ARGS="--listen-client-urls=..."' ''
+	  'Ctrl-C ends it; the data stays. Other flags: make run ARGS="--listen-client-urls=..."' \
+	  'These are development builds. For production and benchmarks, use `make build`.' ''
 	@exec bin/etcd $(ARGS)
 
 demo:
-	@dev/scripts/install-packages test
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) build
+	@$(NEED) kubernetes
 	@$(XTASK) tools etcd coredns helm versitygw kube-router kubernetes
+	@cargo build --workspace --bins
 	@$(XTASK) images
-	@cargo run --release --quiet --bin demo -- $(ARGS)
+	@"$(DEBUG)/demo" $(ARGS)
 
-test:
-	@dev/scripts/install-packages $(if $(filter-out in-process simulation,$(or $(GROUPS),all)),test,build)
-	@scripts/build-rocksdb
-	@scripts/claim-target
+test test-all:
+	@$(NEED) $(GROUPS)
 	@$(XTASK) test $(GROUPS)
 
-verify:
-	@dev/scripts/install-packages test
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) verify
-
-fix:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) fix
+verify fix:
+	@$(NEED) workspace
+	@$(XTASK) $@
 
 compatibility:
-	@dev/scripts/install-packages test
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) build
+	@$(NEED) processes-basic
 	@$(XTASK) tools etcd
-	@QUORATE_WRITE_PAGE=1 cargo test --release --quiet --workspace --test compat surface::
+	@cargo build
+	@QUORATE_WRITE_PAGE=1 cargo test --workspace --test compat surface:: -- --include-ignored
 
 pictures:
-	@dev/scripts/install-packages test
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) build
+	@$(NEED) processes
 	@$(XTASK) tools etcd
-	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --release --quiet --workspace --config .cargo/checks.toml --config .cargo/tests.toml --test server console::
+	@cargo build
+	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --workspace --test server console:: -- --include-ignored
 
 cargo:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
+	@$(NEED) workspace
 	@cargo $(ARGS)
 
-fuzz:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) fuzz $(ARGS)
+fuzz mutants:
+	@$(NEED) build
+	@$(XTASK) $@ $(ARGS)
 
 simulate:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@cargo run --release --quiet --config .cargo/checks.toml --bin quorate-simulator -- $(ARGS)
-
-mutants:
-	@dev/scripts/install-packages build
-	@scripts/build-rocksdb
-	@scripts/claim-target
-	@$(XTASK) mutants $(ARGS)
+	@$(NEED) build
+	@cargo build --workspace --bin quorate-simulator
+	@"$(DEBUG)/quorate-simulator" $(ARGS)
 
 release:
-	@dev/scripts/install-packages release
-	@scripts/build-rocksdb
-	@scripts/claim-target
+	@$(NEED) packaging
 	@$(XTASK) release $(TARGETS)
 
 publish:
 	@dev/scripts/publish $(REGISTRY)
 
+# Benchmarks measure release builds.
+bench: export QUORATE_BIN = $(CURDIR)/bin
 bench:
-	@dev/scripts/install-packages test
-	@scripts/build-rocksdb
-	@scripts/claim-target
+	@$(NEED) processes kubernetes
 	@$(XTASK) build
 	@$(XTASK) tools $(if $(filter operator-% backup-%,$(BENCH)),,etcd etcd-tools $(filter kubernetes,$(BENCH)))
 	@$(if $(filter operator-% backup-%,$(BENCH)),$(XTASK) images)
-	@cargo run --release --bin quorate-bench -- $(BENCH) $(ARGS)
+	@cargo run --release --package quorate-bench -- $(BENCH) $(ARGS)

@@ -12,7 +12,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged
+      options: --privileged --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
@@ -26,8 +26,6 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
-      # Otherwise Debian's compiler, which is another version, makes the programs for ARM.
-      - run: rustup target add aarch64-unknown-linux-gnu
       - run: make test GROUPS="release emulated"
       - run: make release
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2

@@ -5,34 +5,36 @@ on: [push, pull_request]
 permissions:
   contents: read
 
+env:
+  CARGO_INCREMENTAL: "0"
+
 jobs:
   make:
     runs-on: ubuntu-24.04
-    # The tests start servers, networks and containers of their own.
+    # The tests start servers, networks and containers of their own. containerd's overlayfs can't be on top of Docker's, so /tmp is a volume.
     container:
       image: rust:1.95.0-bookworm
-      options: --privileged
-    timeout-minutes: 180
+      options: --privileged --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
         target:
           - verify
-          - test GROUPS=in-process
-          - test GROUPS=simulation
-          - test GROUPS=processes
+          - test
+          - test GROUPS=processes-extra
           - test GROUPS=kubernetes
           - test GROUPS=install
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
           persist-credentials: false
-          # One test upgrades from an earlier commit.
+          # Some tests upgrade from earlier commits.
           fetch-depth: 0
-      # The checkout belongs to another user than the container's.
-      - run: git config --global --add safe.directory "$PWD"
-      - uses: actions/setup-go@d35c59abb061a4a6fb18e82ac0862c26744d6ab5 # v5.5.0
+      - uses: ./.github/actions/prepare
         with:
-          go-version: "1.26"
-          cache: false
+          cache: ${{ matrix.target }}
+      # In CI, the tests of these languages' clients may not be skipped.
+      - if: contains(matrix.target, 'processes-extra')
+        run: apt-get update && apt-get install --yes --no-install-recommends nodejs npm default-jdk-headless maven
       - run: make ${{ matrix.target }}

@@ -1,13 +1,13 @@
-//! Builds our programs with cargo, shows the progress, and copies them to `bin/`.
+//! Builds our binaries with cargo.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
 
+use crate::files;
 use crate::place::Place;
-use crate::progress::Progress;
+use crate::processor::Processor;
 use crate::run::{self, Failure};
 
 /// All of our programs, each with its package.
@@ -20,95 +20,62 @@ pub const PROGRAMS: [(&str, &str); 6] = [
     ("kubectl-quorate", "quorate-plugin"),
 ];
 
-/// Seconds that one processor needs for each of the largest packages. The table needs an update only if estimates are far from the truth.
-const COSTS: [(&str, f64); 16] = [
-    ("quorate-server", 270.0),
-    ("quorate-operator", 210.0),
-    ("object_store", 70.0),
-    ("k8s-openapi", 70.0),
-    ("quorate-backup", 70.0),
-    ("aws-lc-sys", 60.0),
-    ("quorate-ctl", 50.0),
-    ("quorate-plugin", 50.0),
-    ("zstd-sys", 45.0),
-    ("kube-client", 40.0),
-    ("quorate-store", 25.0),
-    ("rustls", 20.0),
-    ("reqwest", 20.0),
-    ("tonic", 15.0),
-    ("openraft", 15.0),
-    ("lz4-sys", 15.0),
-];
-/// Cost of all other packages.
-const SMALL: f64 = 1.5;
+/// A way to build the binaries.
+#[derive(Clone, Copy)]
+pub enum Build {
+    /// As a plain `cargo build`: quickly, and linked dynamically.
+    Development,
+    /// Optimised, and linked statically.
+    Release(Processor),
+}
 
-/// Builds the named programs, or all if `names` is empty, and copies them to `bin/`.
-pub fn binaries(place: &Place, names: &[String]) -> Result<(), Failure> {
-    let all: Vec<&str> = PROGRAMS.iter().map(|(program, _)| *program).collect();
-    if let Some(unknown) = names.iter().find(|name| !all.contains(&name.as_str())) {
-        return Err(Failure(format!("no program is named {unknown}: choose from {}", all.join(", "))));
+impl Build {
+    pub fn processor(self) -> Processor {
+        match self {
+            Build::Development => Processor::HERE,
+            Build::Release(processor) => processor,
+        }
     }
-    let chosen = if names.is_empty() { all } else { names.iter().map(String::as_str).collect() };
-    let bin = place.bin();
-    std::fs::create_dir_all(&bin).map_err(Failure::io(format!("making {}", bin.display())))?;
-    for executable in compile(place, run::cargo(place, &["build"]), &chosen)? {
-        let name =
-            executable.file_name().ok_or_else(|| Failure(format!("{} has no file name", executable.display())))?;
-        replace(&executable, &bin.join(name))?;
-        eprintln!("bin/{}", name.to_string_lossy());
+
+    /// Returns the command `cargo build`, without a choice of packages.
+    pub fn command(self, place: &Place) -> Result<Command, Failure> {
+        match self {
+            Build::Development => Ok(run::cargo(place, &["build"])),
+            Build::Release(processor) => processor.release_build(place),
+        }
+    }
+}
+
+pub fn all() -> [&'static str; 6] {
+    PROGRAMS.map(|(program, _)| program)
+}
+
+/// Makes release builds of the named programs, or of all if `names` is empty, and copies them to `bin/`.
+pub fn binaries(place: &Place, names: &[String]) -> Result<(), Failure> {
+    if let Some(unknown) = names.iter().find(|name| !all().contains(&name.as_str())) {
+        return Err(Failure(format!("no program is named {unknown}: choose from {}", all().join(", "))));
+    }
+    let chosen = if names.is_empty() { all().to_vec() } else { names.iter().map(String::as_str).collect() };
+    files::make_folder(&place.bin())?;
+    for executable in compile(place, Build::Release(Processor::HERE), &chosen)? {
+        let name = executable.file_name().unwrap_or_default();
+        replace(&executable, &place.bin().join(name))?;
+        eprintln!("bin/{}", name.display());
     }
     Ok(())
 }
 
-/// Builds programs and returns their paths. `build` is the command `cargo build`, with options such as those for another processor.
-pub fn compile(place: &Place, mut build: Command, programs: &[&str]) -> Result<Vec<PathBuf>, Failure> {
-    // With `--workspace`, dependencies have the features that all of our crates need together. So a later build of other programs doesn't
-    // compile them again. Only what the named programs need is compiled.
-    build.args(["--release", "--workspace", "--quiet", "--message-format=json-render-diagnostics"]);
+/// Builds programs and returns their paths.
+pub fn compile(place: &Place, build: Build, programs: &[&str]) -> Result<Vec<PathBuf>, Failure> {
+    Ok(executables(&messages(build.command(place)?, programs)?))
+}
+
+/// Runs the command `cargo build` for these programs, and returns its JSON messages.
+pub fn messages(mut build: Command, programs: &[&str]) -> Result<String, Failure> {
+    // With `--workspace`, dependencies have the same features in every build, so cargo compiles them once.
+    build.args(["--workspace", "--message-format=json-render-diagnostics"]);
     build.args(programs.iter().flat_map(|program| ["--bin", program]));
-    let mut missing = packages(place, programs)?;
-    let mut progress = Progress::new("compiling", missing.iter().map(|package| cost(package)).sum());
-    let mut found = Vec::new();
-    run::follow(build, |line| {
-        let message = line.and_then(|line| serde_json::from_str::<Value>(line).ok()).unwrap_or_default();
-        found.extend(message["executable"].as_str().map(PathBuf::from));
-        if let Some(package) = finished(&message).filter(|package| missing.remove(*package)) {
-            progress.finish(cost(package), message["fresh"] == true);
-        }
-        progress.show();
-    })?;
-    Ok(found)
-}
-
-/// Returns the names of all packages that the programs need, with their own.
-fn packages(place: &Place, programs: &[&str]) -> Result<BTreeSet<String>, Failure> {
-    let mut tree = run::cargo(place, &["tree", "--quiet", "--edges=normal,build", "--prefix=none", "--format={p}"]);
-    let own = PROGRAMS.iter().filter(|(program, _)| programs.contains(program));
-    tree.args(own.flat_map(|(_, package)| ["--package", package]));
-    let names = run::output(tree)?;
-    Ok(names
-        .lines()
-        .filter_map(|line| line.split(' ').next())
-        .filter(|name| !name.is_empty())
-        .map(str::to_owned)
-        .collect())
-}
-
-fn cost(package: &str) -> f64 {
-    COSTS.iter().find(|(name, _)| *name == package).map_or(SMALL, |(_, cost)| *cost)
-}
-
-/// Returns the package whose library or program a message of cargo reports as compiled. Its id ends with `#NAME@VERSION`, or with
-/// `/NAME#VERSION` if the folder has the package's name.
-fn finished(message: &Value) -> Option<&str> {
-    if message["reason"] != "compiler-artifact" || message["target"]["kind"][0] == "custom-build" {
-        return None;
-    }
-    let (folder, version) = message["package_id"].as_str()?.rsplit_once('#')?;
-    match version.split_once('@') {
-        Some((name, _)) => Some(name),
-        None => folder.rsplit('/').next(),
-    }
+    run::output(build)
 }
 
 /// Returns the paths of the executables that cargo's JSON messages name.
@@ -136,20 +103,6 @@ mod tests {
         let messages = "{\"reason\":\"compiler-artifact\",\"executable\":null}\n\
             {\"reason\":\"compiler-artifact\",\"executable\":\"/t/release/etcd\"}\n{\"reason\":\"build-finished\"}\n";
         assert_eq!(executables(messages), [PathBuf::from("/t/release/etcd")]);
-    }
-
-    #[test]
-    fn a_finished_package_is_known_by_its_library_and_not_by_its_build_script() {
-        let message = |id: &str, kind: &str| {
-            let target = serde_json::json!({"kind": [kind]});
-            serde_json::json!({"reason": "compiler-artifact", "package_id": id, "target": target})
-        };
-        let registry = "registry+https://github.com/rust-lang/crates.io-index#serde@1.0.229";
-        assert_eq!(finished(&message(registry, "lib")), Some("serde"));
-        assert_eq!(finished(&message(registry, "custom-build")), None);
-        assert_eq!(finished(&message("path+file:///a/server#quorate-server@0.1.0", "lib")), Some("quorate-server"));
-        assert_eq!(finished(&message("path+file:///a/xtask#0.1.0", "bin")), Some("xtask"));
-        assert_eq!(finished(&serde_json::json!({"reason": "build-finished", "success": true})), None);
     }
 
     #[test]

@@ -51,7 +51,7 @@ struct Target<'a> {
 
 impl<'a> Target<'a> {
     fn new(place: &'a Place, program: &'a Path, name: &'a str) -> Result<Self, Failure> {
-        let folder = place.checkout.join("fuzz");
+        let folder = place.checkout.join("dev/fuzz");
         let kept = folder.join("corpus").join(name);
         if !kept.is_dir() {
             return Err(Failure(format!(
@@ -102,8 +102,8 @@ impl<'a> Target<'a> {
 
 /// Builds the program that contains all targets, and returns its path.
 fn program(place: &Place) -> Result<PathBuf, Failure> {
-    let mut arguments = vec!["build", "--release", "--message-format=json-render-diagnostics"];
-    arguments.extend(["--package", "quorate-fuzz", "--features", "libfuzzer", "--bin", "fuzz"]);
+    let mut arguments = vec!["build", "--message-format=json-render-diagnostics"];
+    arguments.extend(["--workspace", "--features", "quorate-fuzz/libfuzzer", "--bin", "fuzz"]);
     let mut command = run::cargo(place, &arguments);
     command.env("RUSTC_WORKSPACE_WRAPPER", place.checkout.join("dev/scripts/rustc-counting"));
     let messages = run::output(command)?;

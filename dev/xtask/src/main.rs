@@ -1,30 +1,18 @@
 //! Automation that `make` calls, with the same commands on a developer's machine and in CI.
 //!
-//! - [`build`] builds our binaries into `bin/`.
-//! - [`tools`] builds the foreign tools of the tests from Go modules. [`mixin`] adds etcd's alerting rules and promtool.
-//! - [`clients`] builds test programs in other languages. [`mod@schemathesis`] installs a test client for the HTTP gateway, and [`mod@azurite`]
-//!   an emulator of Azure's storage.
-//! - [`release`] makes packages, archives and images for users, for each [`processor`].
-//! - [`debian`] makes a Debian in which the tests install our package.
-//! - [`images`] builds archives of the container images for the tests' Kubernetes.
-//! - [`earlier`] builds the programs of earlier releases, and their images.
-//! - [`mod@test`] runs the tests in groups, and [`count`] counts them and lists the slowest.
-//! - [`verify`] runs the checks that a commit must pass, and repairs what can be repaired automatically.
-//! - [`mod@fuzz`] fuzzes the parsers of untrusted input.
-//! - [`mutants`] shows which deliberate mistakes the simulator finds.
-//! - [`tidy`] checks the layout rules of ARCHITECTURE.md.
-//! - [`place`] has the paths of the checkout and the cache, and [`sources`] lists the checkout's files. [`files`] reads and writes files,
-//!   [`run`] runs commands, and [`progress`] estimates how long a build takes.
+//! - [`build`] builds our binaries. [`release`] makes packages, archives and images of them, for each [`processor`].
+//! - [`prerequisite`] builds the tools and images that tests need. [`mod@test`] runs the tests.
+//! - [`verify`] runs the checks that a commit must pass, among them the layout rules of [`tidy`].
+//! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] shows which deliberate mistakes the simulator finds.
+//! - [`place`], [`sources`], [`files`] and [`run`] have the paths, files and commands of all tasks.
 
 mod build;
-mod count;
 mod files;
 mod fuzz;
 mod mutants;
 mod place;
 mod prerequisite;
 mod processor;
-mod progress;
 mod release;
 mod run;
 mod sources;
@@ -34,8 +22,11 @@ mod verify;
 
 use std::process::ExitCode;
 
+use build::Build;
 use clap::{Parser, Subcommand};
 use place::Place;
+use prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
+use processor::Processor;
 use run::Failure;
 
 #[derive(Parser)]
@@ -47,7 +38,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Builds our binaries and copies them to bin/.
+    /// Makes release builds of our binaries and copies them to bin/.
     Build {
         /// Names of the binaries. All if omitted.
         names: Vec<String>,
@@ -61,7 +52,7 @@ enum Task {
     Clients,
     /// Makes the root folder of a Debian for the tests, and links it in bin/tools/.
     Debian,
-    /// Builds archives of the container images from bin/ and bin/tools/, and links them in bin/images/.
+    /// Builds archives of the container images from the binaries of `cargo build` and bin/tools/, and links them in bin/images/.
     Images,
     /// Builds the programs of the first release, and the images of earlier releases. Links them in bin/earlier/ and bin/images/.
     Earlier,
@@ -70,11 +61,11 @@ enum Task {
     /// Makes the files of a release in bin/release/.
     Release {
         /// Processors to build for. All if omitted.
-        processors: Vec<processor::Processor>,
+        processors: Vec<Processor>,
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
-        /// Groups to run: in-process, simulation, processes, kubernetes, install, release, emulated. The first five if omitted.
+        /// Groups to run. The first three if omitted.
         groups: Vec<test::Group>,
     },
     /// Checks formatting, clippy, layout rules, dependencies and documentation. Changes nothing.
@@ -104,15 +95,18 @@ fn perform(task: Task) -> Result<(), Failure> {
     let place = Place::find()?;
     match task {
         Task::Build { names } => build::binaries(&place, &names),
-        Task::Tools { groups } => prerequisite::tools::build(&place, &groups),
-        Task::Clients => prerequisite::clients::build(&place)
-            .and_then(|()| prerequisite::schemathesis::build(&place))
-            .and_then(|()| prerequisite::azurite::build(&place)),
-        Task::Debian => prerequisite::debian::build(&place),
-        Task::Images => prerequisite::images::build(&place),
-        Task::Earlier => prerequisite::earlier::build(&place),
-        Task::Previous => prerequisite::earlier::previous(&place),
-        Task::Release { processors } => release::make(&place, &processors),
+        Task::Tools { groups } => tools::build(&place, &groups),
+        Task::Clients => {
+            clients::build(&place).and_then(|()| schemathesis::build(&place)).and_then(|()| azurite::build(&place))
+        }
+        Task::Debian => debian::build(&place),
+        Task::Images => images::build(&place),
+        Task::Earlier => earlier::build(&place),
+        Task::Previous => earlier::previous(&place),
+        Task::Release { processors } => {
+            let processors = if processors.is_empty() { Processor::ALL.to_vec() } else { processors };
+            release::make(&place, &processors.into_iter().map(Build::Release).collect::<Vec<_>>(), place.release())
+        }
         Task::Test { groups } => test::run(&place, &groups),
         Task::Verify => verify::verify(&place),
         Task::Fix => verify::fix(&place),

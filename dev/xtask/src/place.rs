@@ -1,6 +1,6 @@
 //! Paths of the checkout and of the cache. The cache stays when the checkout is deleted.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::run::Failure;
 
@@ -11,29 +11,33 @@ pub struct Place {
     pub checkout: PathBuf,
     /// `QUORATE_CACHE` if set, else `~/.cache/quorate`. Without a home folder, `.cache/quorate` in the checkout.
     pub cache: PathBuf,
-    /// `CARGO_TARGET_DIR` if set, else `target` in the cache.
+    /// `CARGO_TARGET_DIR` if set, else `target` in the checkout.
     pub target: PathBuf,
 }
 
 impl Place {
     /// Reads the folders from environment variables.
     pub fn find() -> Result<Place, Failure> {
-        // Read at run time, not compiled in: another checkout with the same target folder may have built this program.
         let crate_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-        let checkout = crate_dir.as_deref().and_then(Path::parent);
+        let checkout = crate_dir.as_deref().and_then(|directory| directory.ancestors().nth(2));
         let checkout = checkout.ok_or_else(|| Failure("start this program with `cargo xtask`".into()))?.to_path_buf();
         let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
         let cache = match std::env::var_os("QUORATE_CACHE") {
             Some(cache) => PathBuf::from(cache),
             None => home.unwrap_or_else(|| checkout.clone()).join(".cache/quorate"),
         };
-        let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| cache.join("target"), PathBuf::from);
+        let target = checkout.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
         Ok(Place { checkout, cache, target })
     }
 
     /// Returns the folder that contains copies of our binaries.
     pub fn bin(&self) -> PathBuf {
         self.checkout.join("bin")
+    }
+
+    /// Returns the directory of the binaries of `cargo build`, which tests use.
+    pub fn development(&self) -> PathBuf {
+        self.target.join("debug")
     }
 
     /// Returns the folder with links to the archives of container images.

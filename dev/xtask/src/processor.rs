@@ -1,12 +1,12 @@
-//! Processors that our programs are built for. All builds have the same description: the flags in `.cargo/config.toml`, the RocksDB of
-//! `scripts/build-rocksdb`, and for another processor than this machine's the compilers of Debian.
+//! The architectures that releases are built for, and the settings of a release build.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::ValueEnum;
 
-use crate::build;
+use crate::build::{self, Build};
 use crate::files;
 use crate::place::Place;
 use crate::run::{self, Failure};
@@ -21,6 +21,8 @@ pub enum Processor {
 
 impl Processor {
     pub const ALL: [Processor; 2] = [Processor::X86, Processor::Arm];
+    /// The architecture of this machine.
+    pub const HERE: Processor = if cfg!(target_arch = "aarch64") { Processor::Arm } else { Processor::X86 };
 
     /// Returns the name that the kernel, GCC and Rust use.
     pub fn name(self) -> &'static str {
@@ -38,44 +40,55 @@ impl Processor {
         }
     }
 
-    /// Returns true if this machine has such a processor.
-    pub fn is_here(self) -> bool {
-        self.name() == std::env::consts::ARCH
-    }
-
-    /// Returns the command `cargo build` for this processor, and prepares everything that it needs.
-    pub fn build(self, place: &Place) -> Result<Command, Failure> {
-        let mut build = run::cargo(place, &["build"]);
-        if self.is_here() {
-            return Ok(build);
-        }
+    /// Returns the command `cargo build` for static, reproducible binaries of this architecture, and installs what it needs.
+    pub fn release_build(self, place: &Place) -> Result<Command, Failure> {
         let name = self.name();
         let triple = format!("{name}-unknown-linux-gnu");
-        let script = |script: &str| place.checkout.join("scripts").join(script);
-        run::run(run::command(place, script("install-packages"), &["release", name]))?;
-        run::run(run::command(place, script("build-rocksdb"), &[name]))?;
-        let rustc = run::output(run::command(place, script("rustc-for"), &[name]))?;
-        let rocksdb = std::env::var("ROCKSDB_LIB_DIR").map_err(|_| Failure("call this task through make".into()))?;
-        // This compiler may be newer than the one that `etcd --version` names by default.
-        let version = run::output(run::command(place, rustc.trim(), &["--version"]))?;
-        build.envs(version.split(' ').nth(1).map(|number| ("QUORATE_RUSTC_VERSION", number)));
-        build.env("RUSTC", rustc.trim()).env("ROCKSDB_LIB_DIR", format!("{rocksdb}-{name}"));
-        build.env(
-            format!("CARGO_TARGET_{}_LINKER", triple.to_uppercase().replace('-', "_")),
-            format!("{name}-linux-gnu-gcc"),
-        );
-        // RocksDB's interface is read by libclang, which looks for the C library's headers only where this machine has its own.
-        let headers = format!("-isystem /usr/{name}-linux-gnu/include");
-        build.env(format!("BINDGEN_EXTRA_CLANG_ARGS_{}", triple.replace('-', "_")), headers);
-        build.args(["--target", &triple]);
+        let mut build = run::cargo(place, &["build", "--release", "--target", &triple]);
+        let mut compiler = "c++".to_owned();
+        if self != Processor::HERE {
+            run::run(run::command(place, place.checkout.join("dev/scripts/install-packages"), &[name]))?;
+            run::run(run::command(place, "rustup", &["target", "add", &triple]))?;
+            compiler = format!("{name}-linux-gnu-g++");
+            build.arg(format!("--config=target.{triple}.linker='{name}-linux-gnu-gcc'"));
+            // bindgen's libclang knows only the C headers of this machine.
+            let headers = format!("-isystem /usr/{name}-linux-gnu/include");
+            build.env(format!("BINDGEN_EXTRA_CLANG_ARGS_{}", triple.replace('-', "_")), headers);
+        }
+        // librocksdb-sys asks for a shared C++ library. The linker takes the static one if it finds that first.
+        let libraries = place.target.join(&triple).join("static");
+        let cxx = run::output(run::command(place, compiler, &["-print-file-name=libstdc++.a"]))?;
+        run::link(Path::new(cxx.trim()), &libraries, "libstdc++.a")?;
+
+        let mut flags = vec!["-Ctarget-feature=+crt-static".to_owned(), format!("-Lnative={}", libraries.display())];
+        if self == Processor::Arm {
+            // Here Rust uses GNU ld, which reads each library once. The C++ library comes after the C library and needs more of it.
+            flags.push("-Clink-arg=-Wl,-Bstatic,--start-group,-lc,-lgcc,-lgcc_eh,--end-group".to_owned());
+        }
+        flags.extend(remapped(place).map(|(from, to)| format!("--remap-path-prefix={}={to}", from.display())));
+        // Cargo adds these to the flags of .cargo/config.toml. RUSTFLAGS would replace them.
+        build.arg(format!("--config=target.{triple}.rustflags={}", serde_json::json!(flags)));
         Ok(build)
     }
 }
 
+/// Returns the directories of this machine that panic messages would name, each with a name that is the same on all machines.
+fn remapped(place: &Place) -> impl Iterator<Item = (PathBuf, &'static str)> {
+    let home = || std::env::home_dir().unwrap_or_default().join(".cargo");
+    let cargo = std::env::var_os("CARGO_HOME").map_or_else(home, PathBuf::from);
+    // With a mirror of crates.io, the directory of the crates has the mirror's name.
+    let sources = cargo.join("registry/src");
+    let registries = files::names(&sources).unwrap_or_default().into_iter().map(move |name| sources.join(name));
+    let registries = registries.map(|path| (path, "cargo/registry/src/index.crates.io-1949cf8c6b5b557f"));
+    [(cargo, "cargo"), (place.target.clone(), "target")].into_iter().chain(registries)
+}
+
 /// Builds the server and its tools for another processor than this machine's, and puts scripts into `bin/emulated/` that run them with qemu.
 pub fn emulated(place: &Place) -> Result<(), Failure> {
-    let Some(other) = Processor::ALL.into_iter().find(|processor| !processor.is_here()) else { return Ok(()) };
-    for program in build::compile(place, other.build(place)?, &["etcd", "etcdctl", "etcdutl"])? {
+    let Some(other) = Processor::ALL.into_iter().find(|processor| *processor != Processor::HERE) else {
+        return Ok(());
+    };
+    for program in build::compile(place, Build::Release(other), &["etcd", "etcdctl", "etcdutl"])? {
         let script = place.emulated().join(program.file_name().unwrap_or_default());
         files::write(
             &script,

@@ -1,11 +1,8 @@
 //! Runs commands, and defines the error type of all tasks.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::time::Duration;
 
 use crate::place::Place;
 
@@ -28,12 +25,28 @@ pub fn command<A: AsRef<OsStr>>(place: &Place, program: impl AsRef<OsStr>, argum
     command
 }
 
-/// Returns a command for the cargo that started this task, with the target folder of `place`.
+/// Returns a command for the cargo that started this task.
 pub fn cargo<A: AsRef<OsStr>>(place: &Place, arguments: &[A]) -> Command {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = command(place, cargo, arguments);
+    like_cargo(place, std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments)
+}
+
+/// Returns a command for cargo or one of its plugins, with the target directory of `place`.
+pub fn like_cargo<A: AsRef<OsStr>>(place: &Place, program: impl AsRef<OsStr>, arguments: &[A]) -> Command {
+    let mut command = command(place, program, arguments);
+    // `cargo run` has set these for xtask. Some build scripts run again when they change.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            command.env_remove(name);
+        }
+    }
     command.env("CARGO_TARGET_DIR", &place.target);
     command
+}
+
+/// Runs a command without output, and returns whether it succeeds.
+pub fn succeeds(command: &[&str]) -> bool {
+    let mut tried = Command::new(command[0]);
+    tried.args(&command[1..]).stdin(Stdio::null()).output().is_ok_and(|output| output.status.success())
 }
 
 /// Prints the command and runs it. Any exit code except 0 is a failure.
@@ -56,32 +69,8 @@ pub fn output(mut command: Command) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Prints the command, runs it and passes on each line of its standard output. Also calls `see` with `None` after each second without a line.
-pub fn follow(mut command: Command, mut see: impl FnMut(Option<&str>)) -> Result<(), Failure> {
-    let shown = show(&command);
-    eprintln!("$ {shown}");
-    let mut child = command.stdout(Stdio::piped()).spawn().map_err(Failure::io(format!("starting `{shown}`")))?;
-    let (sender, receiver) = sync_channel(64);
-    let stdout = child.stdout.take();
-    let reader = std::thread::spawn(move || {
-        let lines = stdout.into_iter().flat_map(|stdout| BufReader::new(stdout).lines());
-        // Sending fails only if the loop below has ended early.
-        let _ = lines.map_while(Result::ok).try_for_each(|line| sender.send(line));
-    });
-    loop {
-        match receiver.recv_timeout(Duration::from_secs(1)) {
-            Ok(line) => see(Some(&line)),
-            Err(RecvTimeoutError::Timeout) => see(None),
-            Err(RecvTimeoutError::Disconnected) => break,
-        }
-    }
-    let _ = reader.join();
-    let status = child.wait().map_err(Failure::io(format!("waiting for `{shown}`")))?;
-    if status.success() { Ok(()) } else { Err(Failure(format!("`{shown}` failed: {status}"))) }
-}
-
 /// Formats the command as a user would type it.
-pub fn show(command: &Command) -> String {
+fn show(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
     std::iter::once(program).chain(command.get_args()).map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
 }

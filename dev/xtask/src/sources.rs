@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::run::Failure;
 
 /// Folders and files that aren't part of the source.
-const SKIPPED: [&str; 5] = [".git", "target", "bin", ".cache", ".cargo/build.toml"];
+const SKIPPED: [&str; 4] = [".git", "target", "bin", ".cache"];
 /// Extension of members' data folders, which `make run` creates in the checkout.
 const DATA: &str = "etcd";
 
@@ -41,8 +41,7 @@ mod tests {
     #[test]
     fn only_files_of_the_source_are_listed() {
         let checkout = tempfile::tempdir().unwrap();
-        for file in ["a/bin/b.rs", "c.toml", "bin/etcd", "default.etcd/member/wal", ".git/config", ".cargo/build.toml"]
-        {
+        for file in ["a/bin/b.rs", "c.toml", "bin/etcd", "default.etcd/member/wal", ".git/config"] {
             let path = checkout.path().join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use crate::place::Place;
 use crate::run::{self, Failure};
-use crate::test::CHECKED;
 use crate::{build, sources};
 
 /// Builds the simulator with other `texts` for some files, which are named relative to the checkout. Returns the program's path.
@@ -15,8 +14,8 @@ pub fn build(place: &Place, texts: &BTreeMap<PathBuf, String>) -> Result<PathBuf
     // The usual target folder belongs to the checkout: cargo takes the crates of a copy for those of the checkout.
     let copy = Place { checkout: folder.join("source"), cache: place.cache.clone(), target: folder.join("target") };
     update(&place.checkout, &copy.checkout, texts)?;
-    let arguments = ["build", "--release", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];
-    let messages = run::output(run::cargo(&copy, &[&arguments[..], &CHECKED].concat()))?;
+    let arguments = ["build", "--workspace", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];
+    let messages = run::output(run::cargo(&copy, &arguments))?;
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 

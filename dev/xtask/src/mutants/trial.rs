@@ -54,7 +54,9 @@ fn search(
     let try_seeds = || {
         while found.get().is_none() && begun.elapsed() < limit {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            let Some(finding) = simulate(mutant, seed)? else { continue };
+            let Some(finding) = simulate(mutant, seed)? else {
+                continue;
+            };
             // A seed that finds something in the product itself says nothing about the mutant.
             if simulate("", seed)?.is_none() {
                 // Another processor may have found the mutant at the same time.

@@ -7,15 +7,10 @@ use crate::run::{self, Failure};
 
 const NAME: &str = "azurite";
 
-/// Installs Azurite unless the cache has it, and links its server for blobs in `bin/tools/`. If npm can't install it, the tests do without it.
+/// Installs Azurite unless the cache has it, and links its server for blobs in `bin/tools/`.
 pub fn build(place: &Place) -> Result<(), Failure> {
     let sources = place.checkout.join("e2e").join(NAME);
     let folder = place.cache.join("tools").join(format!("{NAME}-{}", clients::key(&sources)?));
-    match clients::complete(folder, |folder| clients::packages(place, &sources, folder)) {
-        Ok(built) => run::link(&built.join("node_modules/.bin/azurite-blob"), &place.tools(), "azurite-blob"),
-        Err(Failure(text)) => {
-            eprintln!("skipping the tests with Azure's emulator: {text}");
-            Ok(())
-        }
-    }
+    let built = clients::complete(folder, |folder| clients::packages(place, &sources, folder))?;
+    run::link(&built.join("node_modules/.bin/azurite-blob"), &place.tools(), "azurite-blob")
 }

@@ -1,11 +1,9 @@
 //! Builds small programs that use a cluster through the client libraries of other languages.
 //!
 //! Each language has a folder in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a build is cached in a folder named by
-//! the hash of its sources, and `bin/clients/` links to it. Every machine that runs the tests has Go. Other languages are skipped, with a
-//! message, if their toolchain is missing.
+//! the hash of its sources, and `bin/clients/` links to it. If a toolchain is missing, its test is skipped.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use sha2::{Digest, Sha256};
 
@@ -31,25 +29,22 @@ const LANGUAGES: [Language; 4] = [
 
 /// Builds the programs that the cache lacks, and links all of them in `bin/clients/`.
 pub fn build(place: &Place) -> Result<(), Failure> {
-    for language in &LANGUAGES {
-        match language.toolchain.iter().find(|command| !succeeds(command)) {
-            Some(command) => {
-                eprintln!(
-                    "skipping the test client in {}, because its toolchain is missing: `{}` fails",
-                    language.name,
-                    command.join(" ")
-                );
-            }
-            None => run::link(&build_one(place, language)?, &place.clients(), language.name)?,
-        }
+    for language in LANGUAGES.iter().filter(|language| language.is_installed()) {
+        run::link(&build_one(place, language)?, &place.clients(), language.name)?;
     }
     Ok(())
 }
 
-fn succeeds(command: &[&str]) -> bool {
-    let mut tried = Command::new(command[0]);
-    tried.args(&command[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    tried.status().is_ok_and(|status| status.success())
+/// Returns whether the toolchain with this name is installed, or `None` if no language has it.
+pub fn has_toolchain(name: &str) -> Option<bool> {
+    let has = |language: &&Language| language.name == name || language.toolchain[0][0] == name;
+    LANGUAGES.iter().find(has).map(Language::is_installed)
+}
+
+impl Language {
+    fn is_installed(&self) -> bool {
+        self.toolchain.iter().all(|command| run::succeeds(command))
+    }
 }
 
 fn build_one(place: &Place, language: &Language) -> Result<PathBuf, Failure> {

@@ -2,13 +2,12 @@
 //! what they store.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
+use crate::build::{self, Build};
+use crate::files;
 use crate::place::Place;
 use crate::prerequisite::{clients, images};
 use crate::run::{self, Failure};
-use crate::test::QUICKLY;
-use crate::{build, files};
 
 /// A release, and the programs of it that tests and samples need.
 struct Release {
@@ -34,20 +33,20 @@ const PREVIOUS: Release = Release {
     link: "previous",
 };
 /// Dependencies of which this checkout uses more features than a release.
-const GROWN: [&str; 3] = ["aws-lc-sys", "libmimalloc-sys", "tonic"];
+const GROWN: [&str; 4] = ["aws-lc-sys", "libmimalloc-sys", "tokio", "tonic"];
 
 /// Builds all programs of the first release, and the images of both releases.
 pub fn build(place: &Place) -> Result<(), Failure> {
-    if FIRST.is_in_history(place) {
+    if is_available(place) {
         programs(place)?;
     }
     images(place)
 }
 
 /// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in `bin/images/`. A checkout
-/// without history does without them, and the test says so.
+/// without history does without them.
 pub fn images(place: &Place) -> Result<(), Failure> {
-    if !FIRST.is_in_history(place) || !PREVIOUS.is_in_history(place) {
+    if !is_available(place) {
         return Ok(());
     }
     let (first, previous) = (FIRST_OPERATOR.provide(place)?, PREVIOUS.provide(place)?);
@@ -75,25 +74,21 @@ pub fn programs(place: &Place) -> Result<PathBuf, Failure> {
 }
 
 /// Builds the previous release's programs unless the cache has them, and links their folder as `bin/previous`. A checkout without history
-/// does without them, and the tests say so.
+/// does without them.
 pub fn previous(place: &Place) -> Result<(), Failure> {
-    if PREVIOUS.is_in_history(place) {
+    if is_available(place) {
         PREVIOUS.provide(place)?;
     }
     Ok(())
 }
 
-impl Release {
-    /// Returns whether this checkout has the release's commit. If not, says that the release is skipped.
-    fn is_in_history(&self, place: &Place) -> bool {
-        let mut known = run::command(place, "git", &["cat-file", "-e", self.commit]);
-        let is_known = known.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        if !is_known {
-            eprintln!("skipping an earlier release, because this checkout has no commit {}", self.commit);
-        }
-        is_known
-    }
+/// Returns whether the checkout has the commits of both releases. A shallow clone doesn't.
+pub fn is_available(place: &Place) -> bool {
+    let checkout = place.checkout.to_string_lossy();
+    [FIRST, PREVIOUS].iter().all(|release| run::succeeds(&["git", "-C", &checkout, "cat-file", "-e", release.commit]))
+}
 
+impl Release {
     fn provide(&self, place: &Place) -> Result<PathBuf, Failure> {
         // The name has all programs, so that a cached folder with other programs isn't used.
         let folder = self.cache(place).join(self.programs.join("+"));
@@ -113,8 +108,10 @@ impl Release {
         // Cargo reads `.cargo/` of the folder in which it runs, which is this checkout. With the same settings, it needn't compile many
         // dependencies again.
         let mut cargo = run::cargo(place, &["build", "--manifest-path"]);
-        cargo.arg(source.join("Cargo.toml")).args(QUICKLY);
-        for program in build::compile(place, cargo, self.programs)? {
+        // The release's own crates compile in a fifth of the time without optimisation.
+        let profile = ["--config=profile.dev.opt-level=0", "--config=profile.dev.package.'*'.opt-level=1"];
+        cargo.arg(source.join("Cargo.toml")).args(profile).env("LIBRARY_PATH", rocksdb(place)?);
+        for program in build::executables(&build::messages(cargo, self.programs)?) {
             let mut strip = run::command(place, "strip", &["--strip-debug", "-o"]);
             strip.arg(folder.join(program.file_name().unwrap_or_default())).arg(&program);
             run::run(strip)?;
@@ -134,6 +131,14 @@ impl Release {
         files::write(&source.join("features.rs"), "")?;
         files::write(&manifest, adapted)
     }
+}
+
+/// Returns the directory of the RocksDB library that this checkout has compiled. The releases expect to find one.
+fn rocksdb(place: &Place) -> Result<PathBuf, Failure> {
+    let messages = build::messages(Build::Development.command(place)?, &["etcdutl"])?;
+    let mut directories = messages.split("\"native=").filter_map(|rest| rest.split('"').next()).map(PathBuf::from);
+    let found = directories.find(|directory| directory.join("librocksdb.a").is_file());
+    found.ok_or_else(|| Failure("cargo reports no directory with librocksdb.a".into()))
 }
 
 /// Returns the `Cargo.toml` of the release `commit` for a build in the target folder of this checkout, whose own is `present`.

@@ -20,11 +20,14 @@ struct Group {
     images: &'static [&'static str],
     /// Other files of the checkout that affect the images.
     sources: &'static [&'static str],
-    /// Binaries in `bin/` that go into the images. The flag is true if the group can be built without the binary.
-    binaries: &'static [(&'static str, bool)],
+    /// Binaries that go into the images, and their directory.
+    binaries: &'static [&'static str],
+    directory: fn(&Place) -> PathBuf,
     /// Fills an empty folder with the files that the Dockerfile copies.
     lay_out: fn(&Place, &Path) -> Result<(), Failure>,
 }
+
+const FOREIGN: [&str; 5] = ["coredns", "etcd", "etcdctl", "etcdutl", "versitygw"];
 
 const GROUPS: [Group; 2] = [
     Group {
@@ -32,13 +35,8 @@ const GROUPS: [Group; 2] = [
         dockerfile: "Dockerfile",
         images: &["server", "debug", "operator"],
         sources: &["dev/scripts/image-root"],
-        binaries: &[
-            ("etcd", false),
-            ("etcdctl", false),
-            ("etcdutl", false),
-            ("quorate-operator", true),
-            ("quorate-backup", true),
-        ],
+        binaries: &["etcd", "etcdctl", "etcdutl", "quorate-operator", "quorate-backup"],
+        directory: binaries,
         lay_out: lay_out_ours,
     },
     Group {
@@ -46,13 +44,8 @@ const GROUPS: [Group; 2] = [
         dockerfile: "e2e/images/Dockerfile",
         images: &["pause", "coredns", "upstream-etcd", "versitygw"],
         sources: &["e2e/images/pause.c"],
-        binaries: &[
-            ("tools/coredns", false),
-            ("tools/etcd", false),
-            ("tools/etcdctl", false),
-            ("tools/etcdutl", false),
-            ("tools/versitygw", false),
-        ],
+        binaries: &FOREIGN,
+        directory: Place::tools,
         lay_out: lay_out_foreign,
     },
 ];
@@ -60,7 +53,7 @@ const GROUPS: [Group; 2] = [
 /// Time without use after which the archives of an earlier build are removed.
 const UNUSED_LIMIT: Duration = Duration::from_hours(24);
 
-/// Builds the archives that the cache lacks from the binaries in `bin/`, and links all archives in `bin/images/`.
+/// Builds the archives that the cache lacks, and links all archives in `bin/images/`.
 pub fn build(place: &Place) -> Result<(), Failure> {
     for group in &GROUPS {
         let built = build_group(place, group)?;
@@ -125,8 +118,13 @@ pub fn clear(unfinished: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the directory of our binaries. As for the e2e tests, `QUORATE_BIN` chooses others than the development builds.
+fn binaries(place: &Place) -> PathBuf {
+    std::env::var_os("QUORATE_BIN").map_or_else(|| place.development(), PathBuf::from)
+}
+
 fn lay_out_ours(place: &Place, context: &Path) -> Result<(), Failure> {
-    lay_out(place, &place.bin(), context)
+    lay_out(place, &binaries(place), context)
 }
 
 /// Fills `context` with the files of the images that contain these programs.
@@ -137,7 +135,7 @@ pub fn lay_out(place: &Place, binaries: &Path, context: &Path) -> Result<(), Fai
 }
 
 fn lay_out_foreign(place: &Place, context: &Path) -> Result<(), Failure> {
-    for name in ["coredns", "etcd", "etcdctl", "etcdutl", "versitygw"] {
+    for name in FOREIGN {
         std::fs::copy(place.tools().join(name), context.join(name)).map_err(Failure::io(format!("copying {name}")))?;
     }
     let mut command = run::command(place, "cc", &["-static", "-Os", "-s", "-Wall", "-Werror", "-o"]);
@@ -149,8 +147,7 @@ fn lay_out_foreign(place: &Place, context: &Path) -> Result<(), Failure> {
 fn key(place: &Place, group: &Group) -> Result<String, Failure> {
     let mut files: Vec<PathBuf> = vec![place.checkout.join(group.dockerfile)];
     files.extend(group.sources.iter().map(|source| place.checkout.join(source)));
-    let binaries = group.binaries.iter().map(|(name, is_optional)| (place.bin().join(name), *is_optional));
-    files.extend(binaries.filter(|(path, is_optional)| !is_optional || path.exists()).map(|(path, _)| path));
+    files.extend(group.binaries.iter().map(|name| (group.directory)(place).join(name)));
     let mut hash = Sha256::new();
     for path in files {
         let bytes = std::fs::read(&path).map_err(Failure::io(format!("reading {}", path.display())))?;
@@ -167,7 +164,9 @@ fn remove_unused(built: &Path, group: &Group) -> Result<(), Failure> {
     let now = SystemTime::now();
     let used = std::fs::File::open(built).and_then(|folder| folder.set_modified(now));
     used.map_err(Failure::io(format!("touching {}", built.display())))?;
-    let Some(all) = built.parent() else { return Ok(()) };
+    let Some(all) = built.parent() else {
+        return Ok(());
+    };
     let listing = || format!("listing {}", all.display());
     for entry in std::fs::read_dir(all).map_err(Failure::io(listing()))? {
         let entry = entry.map_err(Failure::io(listing()))?;

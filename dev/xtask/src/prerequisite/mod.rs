@@ -1,6 +1,7 @@
-//! Builds the programs and images of others that the e2e tests need, and keeps them in the cache.
+//! Builds the tools and images that tests and checks need, and keeps them in the cache.
 
 pub(crate) mod azurite;
+pub(crate) mod cargo_tool;
 pub(crate) mod clients;
 pub(crate) mod debian;
 pub(crate) mod earlier;

@@ -11,7 +11,6 @@ use sha2::{Digest, Sha256};
 
 use crate::place::Place;
 use crate::prerequisite::mixin;
-use crate::progress::Progress;
 use crate::run::{self, Failure};
 
 /// Tools that share a `go.mod`.
@@ -20,26 +19,18 @@ struct Group {
     name: &'static str,
     /// Options for Go's linker.
     ldflags: &'static str,
-    /// Seconds that one processor needs for each tool, for the estimate.
-    cost: f64,
     /// Names of the binaries, each with its Go package.
     tools: &'static [(&'static str, &'static str)],
 }
 
 /// All groups in the order in which they are built, the quickest first.
 const GROUPS: [Group; 9] = [
-    Group {
-        name: "mixin",
-        ldflags: "-s -w",
-        cost: 20.0,
-        tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")],
-    },
+    Group { name: "mixin", ldflags: "-s -w", tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")] },
     // A program of ours that calls the library of this name.
-    Group { name: "kstatus", ldflags: "-s -w", cost: 30.0, tools: &[("kstatus", "quorate.test/tools/kstatus")] },
+    Group { name: "kstatus", ldflags: "-s -w", tools: &[("kstatus", "quorate.test/tools/kstatus")] },
     Group {
         name: "etcd",
         ldflags: "-s -w",
-        cost: 70.0,
         tools: &[
             ("etcd", "go.etcd.io/etcd/server/v3"),
             ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
@@ -49,32 +40,28 @@ const GROUPS: [Group; 9] = [
     Group {
         name: "etcd-tools",
         ldflags: "-s -w",
-        cost: 30.0,
         tools: &[
             ("benchmark", "go.etcd.io/etcd/v3/tools/benchmark"),
             ("etcd-dump-logs", "go.etcd.io/etcd/v3/tools/etcd-dump-logs"),
         ],
     },
     // CoreDNS with only the plugins that the tests use.
-    Group { name: "coredns", ldflags: "-s -w", cost: 200.0, tools: &[("coredns", "quorate.test/tools/coredns")] },
-    Group { name: "helm", ldflags: "-s -w", cost: 200.0, tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
+    Group { name: "coredns", ldflags: "-s -w", tools: &[("coredns", "quorate.test/tools/coredns")] },
+    Group { name: "helm", ldflags: "-s -w", tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
     Group {
         name: "versitygw",
         ldflags: "-s -w",
-        cost: 170.0,
         tools: &[("versitygw", "github.com/versity/versitygw/cmd/versitygw")],
     },
     Group {
         name: "kube-router",
         ldflags: "-s -w",
-        cost: 180.0,
         tools: &[("kube-router", "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router")],
     },
     Group {
         name: "kubernetes",
         // An unstamped build reports a placeholder as its version, which kubectl refuses.
         ldflags: "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3",
-        cost: 200.0,
         tools: &[
             ("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
             ("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
@@ -94,11 +81,8 @@ pub fn build(place: &Place, names: &[String]) -> Result<(), Failure> {
         return Err(Failure(format!("no group of tools is named {unknown}: choose from {}", known.join(", "))));
     }
     let is_chosen = |group: &&Group| names.is_empty() || names.iter().any(|name| name == group.name);
-    let chosen: Vec<&Group> = GROUPS.iter().filter(is_chosen).collect();
-    let costs = chosen.iter().flat_map(|group| group.tools.iter().map(move |_| group.cost));
-    let mut progress = Progress::new("building tools", costs.sum());
-    for group in chosen {
-        let built = build_group(place, group, &mut progress)?;
+    for group in GROUPS.iter().filter(is_chosen) {
+        let built = build_group(place, group)?;
         for (name, _) in group.tools {
             run::link(&built.join(name), &place.tools(), name)?;
         }
@@ -109,11 +93,10 @@ pub fn build(place: &Place, names: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn build_group(place: &Place, group: &Group, progress: &mut Progress) -> Result<PathBuf, Failure> {
+fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
     let module = place.checkout.join("e2e/tools").join(group.name);
     let folder = place.cache.join("tools").join(format!("{}-{}", group.name, key(&module, group)?));
     if folder.is_dir() {
-        group.tools.iter().for_each(|_| progress.finish(group.cost, true));
         return Ok(folder);
     }
     // Built in another folder and then renamed, so that a folder with the final name is always complete.
@@ -123,8 +106,6 @@ fn build_group(place: &Place, group: &Group, progress: &mut Progress) -> Result<
         let mut command = go_build(place, group.ldflags, &unfinished.join(name));
         command.arg(package).current_dir(&module);
         run::run(command)?;
-        progress.finish(group.cost, false);
-        progress.show();
     }
     match std::fs::rename(&unfinished, &folder) {
         // Another run may have finished the same build first.

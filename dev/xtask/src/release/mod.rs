@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::build::{self, PROGRAMS};
+use crate::build::{self, Build};
 use crate::files;
 use crate::place::Place;
 use crate::processor::Processor;
@@ -61,23 +61,22 @@ fn version(place: &Place) -> Result<String, Failure> {
     version.map(str::to_owned).ok_or_else(|| Failure("Cargo.toml has no version".into()))
 }
 
-/// Makes all files for the processors, or for all of them if `processors` is empty.
-pub fn make(place: &Place, processors: &[Processor]) -> Result<(), Failure> {
-    let processors = if processors.is_empty() { &Processor::ALL } else { processors };
-    let release = Release::of(place, place.release())?;
+/// Makes all files of a release in `folder`, with the binaries of these builds.
+pub fn make(place: &Place, builds: &[Build], folder: PathBuf) -> Result<(), Failure> {
+    let release = Release::of(place, folder)?;
     // Files of an earlier release would be taken for files of this one.
     let work = release.folder.join("work");
     let _ = std::fs::remove_dir_all(&release.folder);
     files::make_folder(&work)?;
     let components = components::find(place)?;
     let licences = components::licences(&components)?;
-    for processor in processors {
-        let programs = compile(place, &release, *processor, &work)?;
-        parcel::server(place, &release, *processor, &programs, &licences)?;
-        parcel::plugin(place, &release, *processor, &programs, &licences)?;
-        debian::package(place, &release, *processor, &programs, &licences)?;
+    for build in builds {
+        let programs = compile(place, &release, *build, &work)?;
+        parcel::server(place, &release, build.processor(), &programs, &licences)?;
+        parcel::plugin(place, &release, build.processor(), &programs, &licences)?;
+        debian::package(place, &release, build.processor(), &programs, &licences)?;
     }
-    image::layout(place, &release, processors, &work)?;
+    image::layout(place, &release, &builds.iter().map(|build| build.processor()).collect::<Vec<_>>(), &work)?;
     chart::pack(place, &release)?;
     bundle::pack(place, &release, &work)?;
     notes::write(place, &release)?;
@@ -90,20 +89,22 @@ pub fn make(place: &Place, processors: &[Processor]) -> Result<(), Failure> {
 /// Makes only the Debian package in `folder`, for this machine, from programs that may be of another version.
 pub fn package(place: &Place, programs: &Path, version: &str, folder: &Path) -> Result<(), Failure> {
     let release = Release { version: version.to_owned(), ..Release::of(place, folder.to_owned())? };
-    let here = Processor::ALL.into_iter().find(|processor| processor.is_here());
-    let here = here.ok_or_else(|| Failure("there are no packages for this machine's processor".into()))?;
     let licences = components::licences(&components::find(place)?)?;
-    debian::package(place, &release, here, programs, &licences)
+    debian::package(place, &release, Processor::HERE, programs, &licences)
 }
 
 /// Builds all programs for the processor, and returns a folder with copies that have no line tables. The linker's id is removed too: it is a
 /// hash over the line tables, which name the folder of the checkout.
-fn compile(place: &Place, release: &Release, processor: Processor, work: &Path) -> Result<PathBuf, Failure> {
+fn compile(place: &Place, release: &Release, build: Build, work: &Path) -> Result<PathBuf, Failure> {
+    let processor = build.processor();
     let folder = work.join(processor.name());
     files::make_folder(&folder)?;
-    let mut build = processor.build(place)?;
-    build.env("QUORATE_GIT_SHA", &release.commit[..release.commit.len().min(9)]);
-    for program in build::compile(place, build, &PROGRAMS.map(|(program, _)| program))? {
+    let mut cargo = build.command(place)?;
+    // In a development build, a new value would make cargo compile the server again.
+    if matches!(build, Build::Release(_)) {
+        cargo.env("QUORATE_GIT_SHA", &release.commit[..release.commit.len().min(9)]);
+    }
+    for program in build::executables(&build::messages(cargo, &build::all())?) {
         let options = ["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"];
         let mut strip = run::command(place, format!("{}-linux-gnu-strip", processor.name()), &options);
         strip.arg(folder.join(program.file_name().unwrap_or_default())).arg(&program);

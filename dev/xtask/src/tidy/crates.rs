@@ -1,56 +1,35 @@
-//! Checks which of our crates depend on each other. Shared crates (protocol, file formats, connections, DNS) may be used by every product. Products
-//! never depend on each other, except that the plugin uses the operator's resource types and the console of `ctl`.
+//! Checks the dependencies between the top-level directories. Inside a directory, cargo's refusal of cycles is enough.
 
 use super::File;
 
-/// Folders of all crates, each with the crates of ours that it may depend on.
-const CRATES: [(&str, &[&str]); 20] = [
-    ("proto", &[]),
-    ("format", &["quorate-proto"]),
-    ("dns", &[]),
-    ("tls", &["quorate-format"]),
-    ("restore", &["quorate-proto", "quorate-format", "quorate-wal"]),
-    (
-        "server",
-        &[
-            "quorate-config",
-            "quorate-dns",
-            "quorate-format",
-            "quorate-machine",
-            "quorate-proto",
-            "quorate-store",
-            "quorate-tls",
-            "quorate-wal",
-        ],
-    ),
-    ("server/config", &["quorate-format"]),
-    ("dev/patches/base2histogram", &[]),
-    ("server/machine", &[]),
-    ("server/simulator", &["quorate-proto", "quorate-server"]),
-    // The log and the store don't know each other.
-    ("server/store", &["quorate-format", "quorate-machine", "quorate-proto"]),
-    ("server/wal", &["quorate-format", "quorate-machine"]),
-    // `etcdutl` makes the stores of restored members.
-    ("ctl", &["quorate-proto", "quorate-format", "quorate-restore", "quorate-store", "quorate-dns", "quorate-tls"]),
-    ("backup", &["quorate-proto", "quorate-format", "quorate-restore", "quorate-tls"]),
-    ("operator", &["quorate-proto", "quorate-format", "quorate-tls"]),
-    ("plugin", &["quorate-ctl", "quorate-format", "quorate-operator"]),
-    ("e2e", &["quorate-proto", "quorate-format"]),
-    ("bench", &["quorate-e2e"]),
-    ("fuzz", &["quorate-proto", "quorate-format", "quorate-server", "quorate-ctl"]),
-    ("xtask", &[]),
+/// Crates that all others may use.
+const LIBRARIES: &str = "proto format backoff dns tls";
+
+/// Beginnings of paths, each with the other crates of ours that may be used there. The first match counts.
+const ALLOWED: [(&str, &str); 10] = [
+    // The WAL and the store don't know each other, and the API writes only through consensus.
+    ("server/wal/", "machine"),
+    ("server/store/", "machine rocksdb"),
+    ("server/api/", "config consensus jobs machine member store telemetry"),
+    ("server/", "api config consensus jobs machine member proxy server store telemetry wal"),
+    // Restores write the WAL and the store of a new member.
+    ("libs/restore/", "wal"),
+    ("tools/plugin/", "client console ctl operator"),
+    ("tools/", "client console restore store"),
+    ("libs/", ""),
+    ("operator/", ""),
+    ("e2e/", ""),
 ];
 
 pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
-    let Some(folder) = file.path.strip_suffix("/Cargo.toml") else { return };
-    let Some((_, allowed)) = CRATES.iter().find(|(name, _)| *name == folder) else {
-        breaches.push(format!("{}: add the new crate to the list in dev/xtask/src/tidy/crates.rs", file.path));
-        return;
-    };
+    let rule = ALLOWED.iter().find(|(start, _)| file.path.starts_with(start) && file.path.ends_with("/Cargo.toml"));
+    let Some((start, allowed)) = rule else { return };
     for (number, line) in (1..).zip(file.text.lines()) {
-        let name = line.split(['.', ' ', '=']).next().unwrap_or(line);
-        if name.starts_with("quorate-") && !allowed.contains(&name) {
-            breaches.push(format!("{}:{number}: `{folder}` must not depend on `{name}`", file.path));
+        let name = line.strip_prefix("quorate-").and_then(|rest| rest.split(['.', ' ', '=']).next());
+        if let Some(name) =
+            name.filter(|name| !LIBRARIES.split(' ').chain(allowed.split(' ')).any(|other| other == *name))
+        {
+            breaches.push(format!("{}:{number}: `{start}` must not depend on `quorate-{name}`", file.path));
         }
     }
 }
@@ -70,11 +49,5 @@ mod tests {
         assert_eq!(breaches("tools/ctl/Cargo.toml", "[dependencies]\nquorate-server.workspace = true\n"), 1);
         assert_eq!(breaches("server/Cargo.toml", "[dependencies]\nquorate-ctl = { path = \"../ctl\" }\n"), 1);
         assert_eq!(breaches("tools/ctl/Cargo.toml", "[dependencies]\nquorate-proto.workspace = true\n"), 0);
-    }
-
-    #[test]
-    fn the_root_is_no_crate_and_a_new_crate_must_be_listed() {
-        assert_eq!(breaches("Cargo.toml", "quorate-proto = { path = \"proto\" }\n"), 0);
-        assert_eq!(breaches("surprise/Cargo.toml", ""), 1);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::File;
 
 /// Folder whose tests name pages that don't exist.
-const MADE_UP: &str = "xtask/";
+const MADE_UP: &str = "dev/xtask/";
 
 pub(super) fn check(files: &[File], breaches: &mut Vec<String>) {
     let pages = files.iter().filter(|file| is_page(file));

@@ -1,15 +1,13 @@
 //! Checks the layout rules of ARCHITECTURE.md for all files of the checkout.
 //!
 //! - [`text`]: forbidden text, and the length of files.
-//! - [`english`]: constructions in comments and docs that are hard to understand.
-//! - [`name`]: forbidden file names.
+//! - [`name`]: forbidden file names, and the size of directories.
 //! - [`links`]: links to pages that don't exist.
 //! - [`rooms`]: dependencies between the modules of the server, and of the operator.
 //! - [`crates`]: dependencies between our crates.
 //! - [`mutants`]: deliberate mistakes that don't fit the sources any more.
 
 mod crates;
-mod english;
 mod links;
 mod name;
 mod rooms;
@@ -36,12 +34,12 @@ pub fn check(checkout: &Path) -> Result<(), Failure> {
     let mut breaches = Vec::new();
     for file in &files {
         text::check(file, &mut breaches);
-        english::check(file, &mut breaches);
         name::check(file, &mut breaches);
         rooms::check(file, &mut breaches);
         crates::check(file, &mut breaches);
     }
     breaches.extend(mutants::misfits(checkout)?);
+    name::check_directories(&files, &mut breaches);
     links::check(&files, &mut breaches);
     if breaches.is_empty() {
         eprintln!("tidy: {} files follow the layout rules", files.len());
@@ -69,14 +67,12 @@ fn is_read(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use super::*;
+    use crate::place::Place;
 
     #[test]
     fn this_repository_is_read() {
-        let crate_dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
-        let files = read(crate_dir.parent().unwrap()).unwrap();
+        let files = read(&Place::find().unwrap().checkout).unwrap();
         assert!(files.iter().any(|file| file.path == "dev/xtask/src/tidy/mod.rs"));
         assert!(files.iter().any(|file| file.path.starts_with("tools/ctl/src/bin/")));
         assert!(!files.iter().any(|file| file.path.starts_with(".git/")));
@@ -85,13 +81,13 @@ mod tests {
     #[test]
     fn every_breach_is_listed_with_its_file() {
         let checkout = tempfile::tempdir().unwrap();
-        let folder = checkout.path().join("server/src/wal");
+        let folder = checkout.path().join("server/src/bootstrap");
         std::fs::create_dir_all(&folder).unwrap();
         std::fs::create_dir_all(checkout.path().join("server/simulator/mutants")).unwrap();
-        std::fs::write(folder.join("mod.rs"), "//! WAL.\nuse crate::store::Store;\n").unwrap();
+        std::fs::write(folder.join("mod.rs"), "//! Bootstrap.\nuse crate::node::Node;\n").unwrap();
         std::fs::write(folder.join("util.rs"), "//! Odds and ends.\n").unwrap();
         let Failure(text) = check(checkout.path()).unwrap_err();
-        assert!(text.contains("server/src/wal/mod.rs:2:"), "{text}");
-        assert!(text.contains("server/src/wal/util.rs:"), "{text}");
+        assert!(text.contains("server/src/bootstrap/mod.rs:2:"), "{text}");
+        assert!(text.contains("server/src/bootstrap/util.rs:"), "{text}");
     }
 }

@@ -8,35 +8,16 @@ struct Crate {
     modules: &'static [(&'static str, &'static [&'static str])],
     /// Modules that connect all others, and entry points.
     wiring: &'static [&'static str],
-    /// Listed modules that those may use that aren't listed, such as `traffic` and `metrics`. Every module may use these.
+    /// Listed modules that those may use that aren't listed, such as `digest`. Every module may use these.
     shared: &'static [&'static str],
 }
 
-/// `http -> raft -> {wal, store}`.
+/// `bootstrap <- recovery <- node`. The other parts of the server are crates.
 const SERVER: Crate = Crate {
     sources: "server/src/",
-    modules: &[
-        // `store` for reads and subscriptions, `jobs` for the expiry times of leases. Writes go through `raft`.
-        ("http", &["raft", "store", "jobs", "config"]),
-        ("raft", &["wal", "store", "config"]),
-        // Crates of their own.
-        ("wal", &[]),
-        ("store", &[]),
-        ("config", &[]),
-        // Reads `store` to decide what to propose, and writes only through `raft`.
-        ("jobs", &["raft", "store", "config"]),
-        // Prepares a data folder before the other modules start. The folder may come from etcd.
-        ("bootstrap", &["raft", "wal", "store", "config"]),
-        // Decides what a member does about lost or damaged data.
-        ("recovery", &["bootstrap", "raft", "wal", "store", "config"]),
-        // Runs in front of members but is not a member itself.
-        ("proxy", &["http", "config"]),
-        // A separate service that stores its data in a cluster and connects to it like the proxy.
-        ("discovery", &["http", "proxy", "config"]),
-        ("node", &[]),
-    ],
-    wiring: &["node", "program", "main", "lib", "fuzzing"],
-    shared: &["config"],
+    modules: &[("bootstrap", &[]), ("recovery", &["bootstrap"]), ("node", &[])],
+    wiring: &["node", "program", "main", "lib"],
+    shared: &[],
 };
 
 /// `crd <- desired <- certificates <- observe <- plan <- act <- reconcile`.
@@ -70,8 +51,7 @@ pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
 impl Crate {
     fn check(&self, file: &File, inside: &str, breaches: &mut Vec<String>) {
         let own = inside.split('/').next().unwrap_or(inside).trim_end_matches(".rs");
-        let is_for_tests = inside.ends_with("_test.rs") || inside.contains("/fixture");
-        if self.wiring.contains(&own) || is_for_tests {
+        if self.wiring.contains(&own) || inside.contains("/fixture") {
             return;
         }
         let allowed =
@@ -85,10 +65,11 @@ impl Crate {
     }
 }
 
-/// Returns the line and name of every module after `crate::` in the code, including lists such as
+/// Returns the line and name of every module after `crate::` in the code before the unit tests, including lists such as
 /// `use crate::{clock, raft::Handle};`.
 fn named_modules(text: &str) -> Vec<(usize, String)> {
-    let code: Vec<&str> = text.lines().map(|line| line.split("//").next().unwrap_or(line)).collect();
+    let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+    let code: Vec<&str> = lines.map(|line| line.split("//").next().unwrap_or(line)).collect();
     let code = code.join("\n");
     let mut named = Vec::new();
     for (at, path) in code.match_indices("crate::") {
@@ -133,13 +114,10 @@ mod tests {
     #[test]
     fn the_direction_of_dependencies_is_kept() {
         for (path, allowed) in [
-            ("server/api/src/client/kv/mod.rs", "use crate::raft::Handle;"),
-            ("server/api/src/client/watch.rs", "use crate::store::watch::Hub;"),
-            ("server/consensus/src/log.rs", "use crate::wal::Wal;"),
-            ("server/consensus/src/request/read.rs", "use crate::position::Position;"),
-            ("server/consensus/src/request/read.rs", "use crate::raft::Error;"),
-            ("server/src/node.rs", "use crate::{http, raft, store, wal};"),
-            ("tools/ctl/src/main.rs", "use crate::store::X;"),
+            ("server/src/recovery/start.rs", "use crate::bootstrap::Found;"),
+            ("server/src/recovery/start.rs", "mod tests {\nuse crate::node::Host;"),
+            ("server/src/node.rs", "use crate::{bootstrap, recovery};"),
+            ("tools/ctl/src/main.rs", "use crate::node::X;"),
             ("operator/src/plan/membership/grow.rs", "use crate::observe::View;"),
             ("operator/src/watch.rs", "use crate::reconcile;"),
         ] {
@@ -150,14 +128,9 @@ mod tests {
     #[test]
     fn an_edge_against_the_direction_is_refused() {
         for (path, refused) in [
-            ("server/api/src/peer/append.rs", "use crate::wal::Wal;"),
-            ("server/consensus/src/log.rs", "use crate::http::status;"),
-            ("server/api/src/lib.rs", "fn f(w: &crate::wal::Wal) {}"),
-            ("server/telemetry/src/traffic.rs", "use crate::{clock, raft::{Handle, Status}};"),
-            ("server/telemetry/src/traffic.rs", "use crate::{\n    clock,\n    raft::{Handle, Status},\n};"),
-            ("server/jobs/src/lib.rs", "use crate::wal;"),
-            ("server/src/memory.rs", "use crate::raft::Handle;"),
-            ("server/api/src/lib.rs", "use crate::node::Node;"),
+            ("server/src/bootstrap/mod.rs", "fn f(w: &crate::recovery::Error) {}"),
+            ("server/src/memory.rs", "use crate::{clock, node::{Handle, Status}};"),
+            ("server/src/memory.rs", "use crate::{\n    clock,\n    node::{Handle, Status},\n};"),
             ("operator/src/observe/members/auth.rs", "use crate::plan::auth::Found;"),
             ("operator/src/quorum_size.rs", "use crate::observe::View;"),
         ] {
@@ -167,6 +140,6 @@ mod tests {
 
     #[test]
     fn a_comment_is_no_dependency() {
-        assert!(breaches("server/api/src/lib.rs", "//! Unlike [`crate::wal`], bytes only.").is_empty());
+        assert!(breaches("server/src/recovery/mod.rs", "//! Unlike [`crate::node`], bytes only.").is_empty());
     }
 }

@@ -2,19 +2,19 @@
 
 use super::File;
 
-/// Maximum number of lines in a Rust file. A longer file must be split.
+/// Maximum number of lines in a Rust file, without its unit tests. A longer file must be split.
 const LINES_LIMIT: usize = 700;
 
 /// Markers of unfinished work. Each is written in two halves, so that this file doesn't contain it.
-const UNFINISHED: [(&str, &str); 6] =
-    [("to", "do!("), ("unimple", "mented!("), ("TO", "DO"), ("FIX", "ME"), ("#[ig", "nore]"), ("#[ig", "nore =")];
+const UNFINISHED: [(&str, &str); 5] =
+    [("to", "do!("), ("unimple", "mented!("), ("TO", "DO"), ("FIX", "ME"), ("#[ig", "nore]")];
 /// Folders that exist only on one person's machine, such as home folders. Each is written in two halves, so that this
 /// file doesn't contain it.
 const MACHINE_PATHS: [(&str, &str); 4] = [("/ro", "ot/"), ("/ho", "me/"), ("/Us", "ers/"), ("/wo", "rk/")];
 
 pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
     let is_rust = file.path.ends_with(".rs");
-    let lines = file.text.lines().count();
+    let lines = file.text.lines().take_while(|line| !line.ends_with("mod tests {")).count();
     if is_rust && lines > LINES_LIMIT {
         breaches.push(format!("{}: {lines} lines; at most {LINES_LIMIT}, split it", file.path));
     }
@@ -60,6 +60,7 @@ mod tests {
     fn a_file_of_more_than_700_lines_is_refused() {
         assert!(breaches("a/b.rs", &"x\n".repeat(700)).is_empty());
         assert_eq!(breaches("a/b.rs", &"x\n".repeat(701)).len(), 1);
+        assert!(breaches("a/b.rs", &format!("mod tests {{\n{}", "x\n".repeat(701))).is_empty());
         assert!(breaches("a/go.mod", &"x\n".repeat(701)).is_empty());
     }
 

@@ -1,0 +1,147 @@
+//! The groups of tests, and what must be built for each.
+
+use std::path::Path;
+use std::process::Command;
+
+use clap::ValueEnum;
+
+use super::needs;
+use crate::build::{self, Build};
+use crate::place::Place;
+use crate::prerequisite::{azurite, clients, debian, earlier, images, schemathesis, tools};
+use crate::processor::{self, Processor};
+use crate::release;
+use crate::run::Failure;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Group {
+    /// Unit tests, and the integration tests of single crates.
+    InProcess,
+    /// Simulated clusters.
+    Simulation,
+    /// The quick tests of the e2e suites `server` and `compat` that any user can run. They need our binaries and etcd's.
+    ProcessesBasic,
+    /// The other tests of these suites. They are slow, or need root, a browser or other tools.
+    ProcessesExtra,
+    /// Both of these groups.
+    Processes,
+    /// The e2e suite `operator`. It runs Kubernetes.
+    Kubernetes,
+    /// The e2e suite `install`, on packages of the development binaries.
+    Install,
+    /// The e2e suites `install` and `release`, on a real release for all architectures. It compiles for more than an hour.
+    Release,
+    /// The transcripts of the e2e suite `compat`, with release binaries for the other architecture.
+    Emulated,
+}
+
+impl Group {
+    /// The groups of `make test`.
+    pub const FIRST_TIER: [Group; 3] = [Group::InProcess, Group::Simulation, Group::ProcessesBasic];
+
+    /// Returns the group's name on the command line.
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    pub fn needs_root(self) -> bool {
+        matches!(self, Group::Kubernetes | Group::Install | Group::Release)
+    }
+
+    /// Returns the group's integration tests, by their names in the crates' directories `tests/`.
+    fn suites(self) -> &'static [&'static str] {
+        match self {
+            Group::InProcess => &["bbolt", "store", "wal"],
+            Group::Simulation => &["seeds"],
+            Group::ProcessesBasic | Group::ProcessesExtra | Group::Processes => &["server", "compat"],
+            Group::Kubernetes => &["operator"],
+            Group::Install => &["install"],
+            Group::Release => &["install", "release"],
+            Group::Emulated => &["compat"],
+        }
+    }
+
+    /// Returns the arguments that select the group's tests for nextest.
+    pub fn arguments(self) -> Vec<&'static str> {
+        let mut arguments: Vec<_> = self.suites().iter().flat_map(|suite| ["--test", suite]).collect();
+        arguments.extend::<&[_]>(match self {
+            Group::InProcess => &["--run-ignored=all", "--lib", "--bin=xtask"],
+            Group::ProcessesBasic => &[],
+            Group::ProcessesExtra => &["--run-ignored=only"],
+            _ => &["--run-ignored=all"],
+        });
+        arguments
+    }
+
+    pub fn filter(self) -> &'static str {
+        if self == Group::Emulated { "test(transcripts::)" } else { "all()" }
+    }
+
+    /// Returns whether the group runs the tests with `#[ignore]` in this source file.
+    pub fn has_ignored_tests_of(self, file: &Path) -> bool {
+        match self {
+            Group::InProcess => !file.starts_with("e2e/tests"),
+            Group::ProcessesBasic | Group::Emulated => false,
+            _ => self.suites().iter().any(|suite| file.starts_with(Path::new("e2e/tests").join(suite))),
+        }
+    }
+
+    /// Builds what the group's tests run, and tells them where it is.
+    pub fn prepare(self, place: &Place, tests: &mut Command) -> Result<(), Failure> {
+        if matches!(self, Group::InProcess | Group::Simulation) {
+            return Ok(());
+        }
+        build::compile(place, Build::Development, &build::all())?;
+        tests.env("QUORATE_BIN", if self == Group::Emulated { place.emulated() } else { place.development() });
+        if matches!(self, Group::ProcessesBasic | Group::Emulated) {
+            tools::build(place, &["etcd".to_owned(), "etcd-tools".to_owned()])?;
+        } else {
+            tools::build(place, &[])?;
+        }
+        match self {
+            Group::InProcess | Group::Simulation | Group::ProcessesBasic => Ok(()),
+            Group::ProcessesExtra | Group::Processes => {
+                clients::build(place)?;
+                schemathesis::build(place)?;
+                if needs::is_met(place, "node")? {
+                    azurite::build(place)?;
+                }
+                earlier::previous(place)
+            }
+            Group::Kubernetes => images::build(place).and_then(|()| earlier::images(place)),
+            Group::Install => {
+                images::build(place)?;
+                debian::build(place)?;
+                // Not bin/release/, which `make publish` would upload.
+                let directory = place.development().join("packages");
+                tests.env("QUORATE_RELEASE", &directory);
+                release::make(place, &[Build::Development], directory)
+            }
+            Group::Release => {
+                images::build(place)?;
+                debian::build(place)?;
+                debian::earlier(place)?;
+                tests.env("QUORATE_STATIC", "1");
+                release::make(place, &Processor::ALL.map(Build::Release), place.release())
+            }
+            Group::Emulated => processor::emulated(place),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::sources;
+
+    #[test]
+    fn every_integration_test_belongs_to_a_group() {
+        let files = sources::list(&Place::find().unwrap().checkout).unwrap();
+        let suite = |file: &str| Some(file.split_once("/tests/")?.1.split(['/', '.']).next()?.to_owned());
+        let found: BTreeSet<String> = files.iter().filter_map(|file| suite(file.to_str()?)).collect();
+        let known = Group::value_variants().iter().flat_map(|group| group.suites());
+        assert_eq!(found, known.map(|name| (*name).to_owned()).collect());
+    }
+}

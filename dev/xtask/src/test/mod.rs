@@ -1,0 +1,73 @@
+//! Runs the tests with cargo-nextest, one group after the other. The last line is the count of all groups.
+//!
+//! - [`group`]: the groups, and what must be built for each.
+//! - [`needs`]: tests with prerequisites, which this machine may lack.
+//! - [`report`]: the results of all groups.
+
+mod group;
+mod needs;
+mod report;
+
+use std::process::Command;
+use std::time::Instant;
+
+pub use group::Group;
+use report::Report;
+
+use crate::place::Place;
+use crate::prerequisite::cargo_tool;
+use crate::run::{self, Failure};
+
+/// Runs the groups, or those of `make test` if `groups` is empty. Fails if a test failed or no test ran. In CI, a skipped test fails too.
+pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
+    let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
+    let mut report = Report::default();
+    for group in groups {
+        let start = Instant::now();
+        // A failed build must not prevent the other groups from running.
+        if let Err(Failure(text)) = run_group(place, *group, &mut report) {
+            report.failed.push(text);
+        }
+        report.durations.push((group.name(), start.elapsed()));
+    }
+    if std::env::var_os("CI").is_some_and(|value| !value.is_empty()) {
+        report.failed.extend(report.skipped.drain(..).map(|test| format!("{test}, and CI must run every test")));
+    }
+    println!("{report}");
+    if report.failed.is_empty() && report.passed > 0 { Ok(()) } else { Err(Failure("the tests did not pass".into())) }
+}
+
+fn run_group(place: &Place, group: Group, report: &mut Report) -> Result<(), Failure> {
+    if group.needs_root() && !needs::is_root() {
+        report.skipped.push(format!("the group {} needs root", group.name()));
+        return Ok(());
+    }
+    let mut nextest = nextest(place, group)?;
+    group.prepare(place, &mut nextest)?;
+    let mut filter = group.filter().to_owned();
+    for test in needs::unmet(place, |file| group.has_ignored_tests_of(file))? {
+        filter += &format!(" and not test(/(^|::){}$/)", test.name);
+        report.skipped.push(format!("{} needs {}", test.name, test.need));
+    }
+    nextest.args(["--filterset", &filter]);
+
+    // .config/nextest.toml names this file.
+    let junit = place.checkout.join("target/nextest/default/junit.xml");
+    let _ = std::fs::remove_file(&junit);
+    let (failed_before, outcome) = (report.failed.len(), run::run(nextest));
+    report.add(&std::fs::read_to_string(junit).unwrap_or_default());
+    // Without a failed test, the failure is that of the build or of nextest.
+    if report.failed.len() == failed_before { outcome } else { Ok(()) }
+}
+
+fn nextest(place: &Place, group: Group) -> Result<Command, Failure> {
+    let mut nextest = run::like_cargo(place, cargo_tool::nextest(place)?, &["nextest", "run", "--workspace"]);
+    nextest.args(group.arguments());
+    if !matches!(group, Group::InProcess | Group::Simulation) {
+        // Each test starts up to three members, so three tests keep two CPUs busy.
+        nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| "3".to_owned()));
+        // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames of tokio.
+        nextest.env("RUST_BACKTRACE", "0");
+    }
+    Ok(nextest)
+}

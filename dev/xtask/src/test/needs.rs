@@ -1,0 +1,82 @@
+//! Tests with prerequisites have an attribute such as `#[ignore = "needs root, ipv6"]`, so a plain `cargo test` reports them as ignored.
+//! `make` runs those whose prerequisites this machine has.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::place::Place;
+use crate::prerequisite::{clients, earlier};
+use crate::run::{self, Failure};
+use crate::{files, sources};
+
+/// A prerequisite of a test.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Need {
+    /// Name of the test's function.
+    pub name: String,
+    pub need: String,
+}
+
+/// Returns the tests in the chosen files that can't run on this machine, each with its first missing prerequisite.
+pub fn unmet(place: &Place, is_chosen: impl Fn(&Path) -> bool) -> Result<Vec<Need>, Failure> {
+    let mut unmet: Vec<Need> = Vec::new();
+    for file in sources::list(&place.checkout)? {
+        if file.extension().is_some_and(|extension| extension == "rs") && is_chosen(&file) {
+            for test in declared(&files::read(&place.checkout.join(file))?) {
+                if !is_met(place, &test.need)? && unmet.last().is_none_or(|last| last.name != test.name) {
+                    unmet.push(test);
+                }
+            }
+        }
+    }
+    Ok(unmet)
+}
+
+fn declared(source: &str) -> Vec<Need> {
+    let (mut found, mut needs) = (Vec::new(), None);
+    for line in source.lines().map(str::trim) {
+        if let Some(list) = line.strip_prefix("#[ignore = \"needs ") {
+            needs = list.strip_suffix("\"]");
+        } else if let Some((_, rest)) = line.split_once("fn ")
+            && let Some(needs) = needs.take()
+        {
+            let name = rest.split('(').next().unwrap_or(rest);
+            found.extend(needs.split(", ").map(|need| Need { name: name.to_owned(), need: need.to_owned() }));
+        }
+    }
+    found
+}
+
+pub fn is_met(place: &Place, need: &str) -> Result<bool, Failure> {
+    Ok(match need {
+        // These only move a test to the second tier, whose preparation provides the tools.
+        "time" | "tools" => true,
+        "root" => is_root(),
+        "ipv6" => std::net::TcpListener::bind("[::1]:0").is_ok(),
+        "history" => earlier::is_available(place),
+        "browser" => run::succeeds(&["chromedriver", "--version"]),
+        _ => clients::has_toolchain(need).ok_or_else(|| Failure(format!("no prerequisite is named {need:?}")))?,
+    })
+}
+
+pub fn is_root() -> bool {
+    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn needs_belong_to_the_next_function() {
+        let source = "fn a() {}\n#[test]\n    #[ignore = \"needs root, ipv6\"]\n    async fn b() {}\nfn c() {}\n";
+        let need = |need: &str| Need { name: "b".to_owned(), need: need.to_owned() };
+        assert_eq!(declared(source), [need("root"), need("ipv6")]);
+    }
+
+    #[test]
+    fn an_unknown_prerequisite_is_refused() {
+        let Failure(text) = is_met(&Place::find().unwrap(), "luck").unwrap_err();
+        assert_eq!(text, "no prerequisite is named \"luck\"");
+    }
+}
