@@ -3,10 +3,12 @@
 //! Applying entries is deterministic: it depends on no clock, network or random number. The same entries give the same
 //! rows, events and replies on every member, whatever batches they are applied in.
 //!
-//! Path of a write: [`apply::Writer::apply`] -> `apply/kv` -> `kv/index` and one write batch of the `backend` ->
-//! [`watch::Hub::publish`].
+//! - [`Writer`] writes: [`apply`] changes the index in [`kv`], writes one batch to the [`backend`], and publishes events to [`watch`].
+//! - [`Store`] reads: [`kv`] finds the rows in the index, and the [`backend`] returns them.
+//! - [`lease`], [`auth`], [`alarm`], [`cluster`]: the state besides keys.
+//! - [`snapshot`]: copies, import and export. [`integrity`]: detects damage. [`repair`]: corrects flipped bits offline.
 //!
-//! Path of a read: [`Store::range`] -> `kv/selection` finds the rows in the index -> the `backend` reads them.
+//! This crate is internal to Quorate's binaries.
 
 pub mod alarm;
 pub mod apply;
@@ -29,9 +31,6 @@ mod size;
 pub mod snapshot;
 mod state;
 pub mod watch;
-
-#[cfg(test)]
-mod tests;
 
 pub use apply::Writer;
 pub use cluster::Downgrade;

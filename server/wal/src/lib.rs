@@ -1,20 +1,18 @@
 //! The write-ahead log (WAL). It stores log entries, votes and snapshot markers durably and in order, and doesn't interpret the
 //! entries.
 //!
-//! A log is a folder of segment files in etcd's format, so etcd's tools can read it (see `quorate_format::wal`). One thread writes
-//! entries, votes and snapshot markers as a single stream:
+//! A log is a directory of segment files in etcd's format ([`quorate_format::wal`]), so etcd's tools can read it.
 //! - [`Wal`] is the handle. It checks and queues commands, and reads entries from memory or disk.
-//! - `writer` takes all queued commands, writes them, syncs once, and calls their callbacks. Commands that arrive during a sync form
-//!   the next batch.
-//! - `recovery` reads the log at start. It cuts off a torn write at the end, and refuses to open a damaged log. Before that, `rewrite`
-//!   writes again what may never have reached the disk. `salvage` makes a new log of what can be read of a damaged one, if an
-//!   administrator wants to continue with that.
+//! - [`writer`]: the one thread that writes. It takes all queued commands, syncs once (group commit), and calls their callbacks.
+//! - [`recovery`] reads the log at start. It cuts off a torn write at the end, and refuses to open a damaged log.
 //! - [`Disk`](disk::Disk) abstracts the file operations, so that a simulation can tear writes and lose syncs.
 //!
 //! Invariants:
 //! - A callback reports success only when its command is durable. Callbacks come in the order of the commands.
 //! - A failed write or sync ends the log, and is never tried again.
 //! - All queues and caches are bounded by [`Options`].
+//!
+//! This crate is internal to Quorate's binaries.
 
 mod catalog;
 mod entry;
@@ -27,9 +25,6 @@ mod shared;
 mod tail;
 mod terms;
 mod writer;
-
-#[cfg(test)]
-mod tests;
 
 pub use entry::{ConfState, Entry, EntryKind, HardState, Metadata};
 pub use error::{Error, Failure};

@@ -178,9 +178,137 @@ fn check_order(mut applied: Position, batch: &[Entry]) -> Result<(), Error> {
 }
 
 #[cfg(test)]
-impl Writer {
-    /// Stops the compactor. The rows that it hasn't removed yet stay until the store is opened again.
-    pub(crate) fn stop_compaction(&mut self) {
-        self.compactor.stop();
+mod tests {
+    use std::ops::ControlFlow;
+    use std::sync::Arc;
+    use std::thread;
+    use std::time::Duration;
+
+    use quorate_proto::served::etcdserverpb as pb;
+
+    use super::*;
+    use crate::apply::Payload;
+    use crate::backend::{Family, Memory, View};
+    use crate::{Options, Store};
+
+    fn open(memory: &Memory, compaction_hashes: bool) -> (Store, Writer) {
+        let options = Options {
+            compaction_batch_rows: 3,
+            compaction_pause: Duration::from_micros(1),
+            compaction_hashes,
+            ..Options::default()
+        };
+        Store::open_on(Arc::new(memory.clone()), options).unwrap()
+    }
+
+    fn apply((store, writer): &mut (Store, Writer), request: pb::InternalRaftRequest) {
+        let position = Position::new(2, store.applied().index + 1);
+        writer
+            .apply(vec![Entry { position, payload: Payload::Request(Box::new(request)) }])
+            .unwrap()
+            .remove(0)
+            .unwrap();
+    }
+
+    fn put(value: impl ToString) -> pb::InternalRaftRequest {
+        let put = pb::PutRequest { key: "key".into(), value: value.to_string().into(), ..Default::default() };
+        pb::InternalRaftRequest { put: Some(put), ..Default::default() }
+    }
+
+    fn get() -> pb::RangeRequest {
+        pb::RangeRequest { key: "key".into(), ..Default::default() }
+    }
+
+    fn compact(revision: i64) -> pb::InternalRaftRequest {
+        pb::InternalRaftRequest {
+            compaction: Some(pb::CompactionRequest { revision, physical: false }),
+            ..Default::default()
+        }
+    }
+
+    async fn compacted(store: &Store, revision: i64) {
+        tokio::time::timeout(Duration::from_secs(30), store.wait_compaction(revision)).await.unwrap().unwrap();
+    }
+
+    fn rows(memory: &Memory) -> usize {
+        let mut rows = 0;
+        let mut count = |_: &[u8], _: &[u8]| {
+            rows += 1;
+            ControlFlow::Continue(())
+        };
+        memory.scan(Family::Key, &[], None, &mut count).unwrap();
+        rows
+    }
+
+    /// Returns a store that has applied a compaction, but has removed no rows.
+    fn interrupted(memory: &Memory, compaction_hashes: bool, puts: u32, revision: i64) -> Store {
+        let mut opened = open(memory, compaction_hashes);
+        (0..puts).for_each(|value| apply(&mut opened, put(value)));
+        opened.1.compactor.stop();
+        apply(&mut opened, compact(revision));
+        opened.0
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_compaction_continues_after_a_restart() {
+        let memory = Memory::default();
+        let hash = interrupted(&memory, false, 50, 40).hash_kv(0).unwrap();
+        assert_eq!(rows(&memory), 50);
+        let (store, _writer) = open(&memory, false);
+        assert_eq!(store.compact_revision(), 40);
+        compacted(&store, 40).await;
+        assert_eq!(rows(&memory), 12);
+        assert_eq!(store.hash_kv(0).unwrap(), hash);
+    }
+
+    #[tokio::test]
+    async fn a_compaction_that_was_interrupted_has_no_hash() {
+        let memory = Memory::default();
+        interrupted(&memory, true, 9, 4);
+        let mut opened = open(&memory, true);
+        compacted(&opened.0, 4).await;
+        assert_eq!(opened.0.compaction_hashes(), []);
+        apply(&mut opened, compact(7));
+        compacted(&opened.0, 7).await;
+        let spans: Vec<_> =
+            opened.0.compaction_hashes().iter().map(|hash| (hash.compact_revision, hash.hash_revision)).collect();
+        assert_eq!(spans, [(4, 7)]);
+    }
+
+    #[test]
+    fn readers_continue_while_a_write_waits_for_the_disk() {
+        let disk = Memory::default();
+        let mut opened = open(&disk, false);
+        apply(&mut opened, put("before"));
+        let store = opened.0.clone();
+        let value = || store.range(&get()).unwrap().kvs[0].decode().unwrap().value;
+        let stalled = disk.stall();
+        thread::scope(|scope| {
+            let writing = scope.spawn(move || apply(&mut opened, put("after")));
+            while !store.shared.is_written() {
+                thread::yield_now();
+            }
+            assert_eq!(value(), "before");
+            drop(stalled);
+            writing.join().unwrap();
+            assert_eq!(value(), "after");
+        });
+    }
+
+    #[test]
+    fn heartbeats_votes_and_short_reads_never_wait_for_a_large_write() {
+        let mut opened = open(&Memory::default(), false);
+        apply(&mut opened, put("before"));
+        let (store, applied) = (opened.0.clone(), opened.0.applied());
+        assert_eq!(store.range_soon(&get()).unwrap().unwrap(), store.range(&get()).unwrap());
+        // The writer holds this lock until its whole batch is written.
+        let _writing = opened.0.shared.write();
+        let (answer, answered) = std::sync::mpsc::sync_channel(1);
+        thread::spawn(move || {
+            let about_members = (store.is_removed_member(1), store.member_attributes(), store.cluster_version());
+            assert_eq!((about_members, store.alarms()), ((false, vec![], None), vec![]));
+            answer.send((store.applied(), store.range_soon(&get()).is_none() && !store.is_free()))
+        });
+        assert_eq!(answered.recv_timeout(Duration::from_secs(30)), Ok((applied, true)));
     }
 }

@@ -38,11 +38,6 @@ pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     disk.sync_dir(dir).map_err(Error::io("sync folder", dir))
 }
 
-#[cfg(test)]
-pub(crate) fn create(dir: &Path, metadata: Metadata, options: &Options) -> Result<(), Error> {
-    create_with(dir, metadata, &[], options)
-}
-
 pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: &Options) -> Result<(), Error> {
     let (mut encoder, mut content) = begin(metadata);
     for entry in first {

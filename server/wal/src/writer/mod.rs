@@ -1,3 +1,5 @@
+//! The thread that writes the log.
+
 pub(crate) mod create;
 pub(crate) mod receipt;
 pub(crate) mod segment;
@@ -137,7 +139,7 @@ impl Writer {
     }
 
     /// Frees the memory of durable entries that were there at the previous call too. They are read from disk if they are needed again.
-    pub(super) fn free_old(&mut self) {
+    fn free_old(&mut self) {
         let old = self.shared.state.lock().tail.take_old(self.durable_ticket);
         // The state isn't locked any more.
         drop(old);
@@ -453,5 +455,54 @@ impl Drop for PoisonOnUnwind {
     fn drop(&mut self) {
         let source = std::io::Error::other("its thread has panicked");
         fail(&self.shared, Failure::new("write", &self.path, source), VecDeque::new());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_format::position::Position;
+
+    use super::*;
+    use crate::disk::{Disk, MemoryDisk};
+    use crate::{Entry, EntryKind, Metadata, Options, Wal};
+
+    /// Returns an empty log with its writer, and entries for it.
+    fn open(tail_bytes: usize, count: u64) -> (Wal, Writer, Vec<Entry>) {
+        let (disk, dir) = (MemoryDisk::default(), PathBuf::from("/member/wal"));
+        disk.create_dir("/member".as_ref()).unwrap();
+        let options = Options { segment_bytes: 1 << 20, tail_bytes, disk: Arc::new(disk), ..Options::default() };
+        Wal::write_new(&dir, Metadata { node_id: 1, cluster_id: 2 }, &[], &options).unwrap();
+        let (wal, _, writer) = Wal::open_by_hand(&dir, options).unwrap();
+        let entry =
+            |index| Entry { kind: EntryKind::Normal, position: Position::new(1, index), data: "v".repeat(100).into() };
+        (wal, writer, (1..=count).map(entry).collect())
+    }
+
+    #[tokio::test]
+    async fn entries_stay_in_memory_until_they_are_durable_and_then_up_to_a_limit() {
+        let (wal, mut writer, entries) = open(1000, 100);
+        wal.append(entries[..50].to_vec(), drop).await.unwrap();
+        assert_eq!(writer.shared.state.lock().tail.first_index(), Some(1));
+        writer.step();
+        assert_eq!(writer.shared.state.lock().tail.first_index(), Some(46));
+        wal.append(entries[50..].to_vec(), drop).await.unwrap();
+        assert_eq!(wal.read(1..u64::MAX, usize::MAX).unwrap(), entries);
+    }
+
+    #[tokio::test]
+    async fn a_durable_entry_leaves_the_memory_at_the_second_look() {
+        let (wal, mut writer, entries) = open(1 << 20, 10);
+        wal.append(entries[..5].to_vec(), drop).await.unwrap();
+        writer.step();
+        writer.free_old();
+        assert!(wal.is_recent(1));
+        wal.append(entries[5..9].to_vec(), drop).await.unwrap();
+        writer.step();
+        wal.append(entries[9..].to_vec(), drop).await.unwrap();
+        writer.free_old();
+        assert!(wal.is_recent(6) && !wal.is_recent(5));
+        writer.free_old();
+        assert!(wal.is_recent(10) && !wal.is_recent(9));
+        assert_eq!(wal.read(1..u64::MAX, usize::MAX).unwrap(), entries);
     }
 }

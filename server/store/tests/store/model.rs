@@ -10,7 +10,10 @@ use pb::{
 use proptest::{prelude::*, sample::select};
 
 use super::*;
-use crate::apply::header;
+
+fn header(revision: i64) -> Option<pb::ResponseHeader> {
+    Some(pb::ResponseHeader { revision, ..Default::default() })
+}
 
 #[derive(Debug, Clone)]
 pub(super) enum Action {

@@ -1,5 +1,7 @@
 //! Tests of the log on a simulated disk that may lose everything that wasn't synced.
 
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "in a test, that is the report")]
+
 mod commands;
 mod damage;
 mod failed_syncs;
@@ -14,10 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_format::position::Position;
-
-use super::disk::{Disk, MemoryDisk};
-use super::writer::create;
-use super::*;
+use quorate_machine::disk::{self, Disk, MemoryDisk};
+use quorate_wal::*;
 
 const METADATA: Metadata = Metadata { node_id: 0x8e9e_05c5_2164_694d, cluster_id: 0xcdf8_18194e3a8c32 };
 
@@ -64,7 +64,7 @@ fn new_disk(segment_bytes: u64) -> MemoryDisk {
     let disk = MemoryDisk::default();
     disk.create_dir(Path::new("/member")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
-    create::create(&dir(), METADATA, &options(&disk, segment_bytes, 1 << 20)).unwrap();
+    Wal::write_new(&dir(), METADATA, &[], &options(&disk, segment_bytes, 1 << 20)).unwrap();
     disk
 }
 

@@ -6,23 +6,25 @@ use super::{
     model::{Action, actions, to_request},
     *,
 };
-use crate::{
-    backend::{Backend, Batch, Family, View, Visit},
+use quorate_store::{
+    backend::{Backend, Batch, Engine, Family, RocksEngine, View, Visit},
     kv::{
         hash::HashKv,
         row::{Pair, RowKey},
     },
-    open::for_each,
 };
 
-fn rows(backend: &dyn Backend) -> Vec<String> {
+fn for_each_row(view: &dyn View, mut each: impl FnMut(&[u8], &[u8])) {
+    let mut visit = |key: &[u8], value: &[u8]| {
+        each(key, value);
+        std::ops::ControlFlow::Continue(())
+    };
+    view.scan(Family::Key, &[], None, &mut visit).unwrap();
+}
+
+fn rows(view: &dyn View) -> Vec<String> {
     let mut rows = Vec::new();
-    let row = |key: &[u8]| format!("{:?}", RowKey::parse(key).unwrap());
-    for_each(backend, Family::Key, |key, _| {
-        rows.push(row(key));
-        Ok(())
-    })
-    .unwrap();
+    for_each_row(view, |key, _| rows.push(format!("{:?}", RowKey::parse(key).unwrap())));
     rows
 }
 
@@ -63,7 +65,9 @@ fn compaction_keeps_the_newest_live_rows_and_a_tombstone_at_its_revision() {
 
 #[test]
 fn compaction_takes_a_lease_s_tombstones_and_many_keys_in_steps() {
-    on_each_backend(|mut subject| {
+    let directory = tempfile::tempdir().unwrap();
+    for backend in [RocksEngine.open(directory.path(), &options()).unwrap(), Arc::new(Memory::default())] {
+        let mut subject = Subject::of(Store::open_on(backend.clone(), options()).unwrap());
         subject.grant(7);
         for round in 0..3 {
             for key in 0..20 {
@@ -74,11 +78,10 @@ fn compaction_takes_a_lease_s_tombstones_and_many_keys_in_steps() {
         let last = subject.put("end", "1");
         subject.compact(last);
         assert_eq!(subject.range(range("\0", "\0")).count, 1);
-        let backend = subject.store.shared.read().backend.clone();
         assert_eq!(rows(&*backend), [format!("{last}_0")]);
         let only = subject.store.size().in_use;
         assert_eq!(only, Subject::in_memory().store.size().in_use + 4096);
-    });
+    }
 }
 
 #[test]
@@ -95,29 +98,6 @@ fn a_batch_of_several_steps_removes_all_of_its_rows() {
     assert_eq!(subject.store.hash_kv(201).unwrap().hash, hash);
 }
 
-#[test]
-fn an_interrupted_compaction_continues_after_a_restart() {
-    let memory = Memory::default();
-    let mut subject = Subject::on(&memory);
-    for value in 0..50 {
-        subject.put("a", &value.to_string());
-    }
-    // Without the compactor's thread, no rows are removed.
-    let Subject { store, mut writer, index } = subject;
-    writer.stop_compaction();
-    let entry = Entry { position: Position::new(2, index + 1), payload: Payload::Request(Box::new(compact(40))) };
-    writer.apply(vec![entry]).unwrap();
-    assert_eq!(rows(&memory).len(), 50);
-    let hash = store.hash_kv(0).unwrap();
-    drop((store, writer));
-
-    let subject = Subject::on(&memory);
-    assert_eq!(subject.store.compact_revision(), 40);
-    subject.wait(40);
-    assert_eq!(rows(&memory).len(), 12);
-    assert_eq!(subject.store.hash_kv(0).unwrap(), hash);
-}
-
 /// A backend that fails to look up rows by their keys.
 struct Unreadable(Memory);
 
@@ -127,7 +107,7 @@ impl View for Unreadable {
     }
 
     fn rows(&self, _: &[RowKey]) -> Result<Vec<Option<Bytes>>, Error> {
-        Err(Error::file("table")(std::io::Error::other("fails on purpose")))
+        Err(Error::File { path: "table".into(), source: std::io::Error::other("fails on purpose") })
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>, each: &mut Visit<'_>) -> Result<(), Error> {
@@ -255,27 +235,6 @@ fn compactions_that_wait_are_hashed_one_by_one() {
 }
 
 #[test]
-fn a_compaction_that_was_interrupted_has_no_hash() {
-    let memory = Memory::default();
-    let hashing = Options { compaction_hashes: true, ..options() };
-    let open = || Subject::of(Store::open_on(Arc::new(memory.clone()), hashing.clone()).unwrap());
-    let mut subject = open();
-    for round in 0..9 {
-        subject.put("a", &format!("{round}"));
-    }
-    subject.writer.stop_compaction();
-    subject.apply(compact(4)).unwrap();
-    drop(subject);
-    let mut subject = open();
-    subject.wait(4);
-    assert_eq!(subject.store.compaction_hashes(), []);
-    subject.compact(7);
-    let spans: Vec<_> =
-        subject.store.compaction_hashes().iter().map(|hash| (hash.compact_revision, hash.hash_revision)).collect();
-    assert_eq!(spans, [(4, 7)]);
-}
-
-#[test]
 fn the_hash_follows_etcds_rule_before_and_after_compaction() {
     let (memory, whole) = (Memory::default(), Memory::default());
     let (mut subject, mut copy) = (Subject::on(&memory), Subject::on(&whole));
@@ -290,11 +249,9 @@ fn the_hash_follows_etcds_rule_before_and_after_compaction() {
         both(delete("b", ""));
     }
     let mut history = Vec::new();
-    for_each(&whole as &dyn View, Family::Key, |key, value| {
+    for_each_row(&whole, |key, value| {
         history.push((key.to_vec(), Bytes::copy_from_slice(value)));
-        Ok(())
-    })
-    .unwrap();
+    });
     assert_eq!(history.len(), 16);
     for revision in 2..=17 {
         let hash = subject.store.hash_kv(revision).unwrap();

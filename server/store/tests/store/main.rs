@@ -1,5 +1,7 @@
 //! Tests of the store's guarantees, on every backend.
 
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "in a test, that is the report")]
+
 mod alarms;
 mod compaction;
 mod concurrency;
@@ -22,13 +24,10 @@ use quorate_proto::{
     mvccpb::KeyValue,
     served::etcdserverpb::{self as pb, request_op::Request},
 };
-
-use super::{
+use quorate_store::{
+    Error, Options, Refusal, Store,
     apply::{Entry, Outcome, Payload, Response, Writer},
     backend::Memory,
-    error::{Error, Refusal},
-    handle::Store,
-    options::Options,
 };
 
 /// The store under test, and the log index of its last entry.

@@ -12,14 +12,14 @@ fn a_new_log_starts_in_front_of_entry_1() {
 #[test]
 fn a_second_log_is_not_made_in_the_same_folder() {
     let disk = new_disk(4096);
-    let result = create::create(&dir(), METADATA, &options(&disk, 4096, 0));
+    let result = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 4096, 0));
     assert!(matches!(result, Err(Error::Exists(_))));
 }
 
 #[test]
 fn a_log_that_is_made_for_a_store_continues_after_its_last_entry() {
     let disk = new_disk(4096);
-    create::remove(&disk, &dir()).unwrap();
+    Wal::remove(&dir(), &options(&disk, 4096, 0)).unwrap();
     Wal::write_after(&dir(), METADATA, at(4, 100), &options(&disk, 4096, 0)).unwrap();
     let mut log = Log::open(&disk, 4096, 1 << 20).unwrap();
     let Recovered { metadata, state: found, purged, last, .. } = log.recovered;
@@ -326,34 +326,4 @@ fn a_full_queue_makes_the_caller_wait_and_not_lose_its_command() {
         third.await.unwrap();
         assert_eq!(wal.last(), at(1, 3));
     });
-}
-
-#[test]
-fn a_durable_entry_leaves_the_memory_at_the_second_look() {
-    let mut log = Log::new(1 << 20, 1 << 20);
-    let entries: Vec<_> = (1..=10).map(|index| entry(1, index, "x")).collect();
-    log.append(&entries[..5]).unwrap();
-    log.writer.step();
-    log.writer.free_old();
-    assert!(log.wal.is_recent(1));
-    log.append(&entries[5..9]).unwrap();
-    log.writer.step();
-    log.append(&entries[9..]).unwrap();
-    log.writer.free_old();
-    assert!(log.wal.is_recent(6) && !log.wal.is_recent(5));
-    log.writer.free_old();
-    assert!(log.wal.is_recent(10) && !log.wal.is_recent(9));
-    assert_eq!(log.all(), entries);
-}
-
-#[test]
-fn entries_stay_in_memory_until_they_are_durable_and_then_up_to_a_limit() {
-    let mut log = Log::new(1 << 20, 1000);
-    let entries: Vec<Entry> = (1..=100).map(|index| entry(1, index, &"v".repeat(100))).collect();
-    log.append(&entries[..50]).unwrap();
-    assert_eq!(log.writer.shared.state.lock().tail.first_index(), Some(1));
-    log.writer.step();
-    assert_eq!(log.writer.shared.state.lock().tail.first_index(), Some(46));
-    log.append(&entries[50..]).unwrap();
-    assert_eq!(log.all(), entries);
 }

@@ -400,7 +400,7 @@ fn segments_that_were_kept_earlier_are_not_overwritten() {
         assert!(Wal::salvage(&dir(), METADATA, at(1, 5), &options).unwrap());
         assert_eq!(disk.list(&dir().join("damaged")).unwrap().len(), count);
         Wal::remove(&dir(), &options).unwrap();
-        create::create(&dir(), METADATA, &options).unwrap();
+        Wal::write_new(&dir(), METADATA, &[], &options).unwrap();
     }
 }
 
@@ -433,7 +433,7 @@ fn another_members_segment_is_refused() {
     let (path, _) = files(&disk).remove(1);
     let other = MemoryDisk::default();
     other.create_dir(Path::new("/member")).unwrap();
-    create::create(&dir(), Metadata { node_id: 1, cluster_id: 2 }, &options(&other, SEGMENT_BYTES, 0)).unwrap();
+    Wal::write_new(&dir(), Metadata { node_id: 1, cluster_id: 2 }, &[], &options(&other, SEGMENT_BYTES, 0)).unwrap();
     let foreign = files(&other).remove(0).1;
     assert!(matches!(Log::open(&with(&disk, &path, foreign), SEGMENT_BYTES, 0), Err(Error::Damaged { .. })));
 }

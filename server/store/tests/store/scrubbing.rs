@@ -5,7 +5,7 @@ use std::{os::unix::fs::FileExt, path::PathBuf};
 use quorate_machine::disk::{Disk, MemoryDisk};
 
 use super::*;
-use crate::backend::{Backend, Engine};
+use quorate_store::backend::{Backend, Engine};
 
 /// Returns the number of parts that a complete check reads.
 fn parts(store: &Store, folder: &Path) -> Result<usize, Error> {

@@ -1,7 +1,7 @@
 //! Tests of leases and their keys.
 
 use super::*;
-use crate::lease::{Change, LeaseView, MAX_TTL_SECONDS};
+use quorate_store::lease::{Change, LeaseView, MAX_TTL_SECONDS};
 
 fn attached(subject: &Subject, id: i64) -> Vec<String> {
     subject.store.lease(id).unwrap().keys.iter().map(|key| text(key)).collect()

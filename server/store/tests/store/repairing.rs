@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use super::*;
-use crate::repair::{Flip, Whole, repair};
+use quorate_store::repair::{Flip, Whole, repair};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 

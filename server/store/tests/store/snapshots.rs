@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::*;
-use crate::snapshot::{
+use quorate_store::snapshot::{
     checkpoint::Checkpoint,
     export::{Bucket, MemberRows},
     import::import,

@@ -256,7 +256,7 @@ fn an_entry_that_was_applied_is_not_taken_again() {
 fn a_refused_request_leaves_nothing_but_its_position() {
     let mut subject = Subject::in_memory();
     let request = pb::InternalRaftRequest { auth_enable: Some(Default::default()), ..Default::default() };
-    assert_eq!(subject.apply(request), Err(Refusal::Auth(crate::auth::Refusal::RootUserMissing)));
+    assert_eq!(subject.apply(request), Err(Refusal::Auth(quorate_store::auth::Refusal::RootUserMissing)));
     assert!(matches!(subject.apply(Default::default()), Err(Refusal::NotSupported(_))));
     assert_eq!((subject.store.revision(), subject.store.applied().index), (1, 2));
 }

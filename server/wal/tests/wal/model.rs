@@ -2,8 +2,8 @@ use std::ops::{Range, RangeInclusive};
 
 use proptest::prelude::*;
 
-use super::disk::{Fault, Operation};
 use super::*;
+use quorate_machine::disk::{Fault, Operation};
 
 /// Something that a caller or the disk can do. The numbers are adapted to the log's content at that time.
 #[derive(Debug, Clone)]

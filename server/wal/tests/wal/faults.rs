@@ -2,8 +2,8 @@ use std::io::ErrorKind;
 
 use quorate_machine::full_disk::Patience;
 
-use super::disk::{Fault, Operation};
 use super::*;
+use quorate_machine::disk::{Fault, Operation};
 
 fn fault(operation: Operation, error: ErrorKind) -> Option<Fault> {
     Some(Fault { operation, after: 0, error })
@@ -150,13 +150,13 @@ fn a_crash_at_any_sync_of_a_new_log_leaves_a_complete_log_or_no_log() {
             disk.create_dir(Path::new("/member")).unwrap();
             disk.sync_dir(Path::new("/")).unwrap();
             disk.set_fault(Some(Fault { operation, after, error: ErrorKind::Other }));
-            let made = create::create(&dir(), METADATA, &options(&disk, 1024, 0));
+            let made = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 1024, 0));
             for disk in [disk.crash(|| false), disk.crash(|| true), disk] {
                 disk.set_fault(None);
                 let options = options(&disk, 1024, 0);
                 if !Wal::exists(&dir(), &options).unwrap() {
                     assert!(made.is_err());
-                    create::create(&dir(), METADATA, &options).unwrap();
+                    Wal::write_new(&dir(), METADATA, &[], &options).unwrap();
                 }
                 Log::open(&disk, 1024, 0).unwrap();
             }
@@ -174,13 +174,13 @@ fn a_power_loss_at_any_operation_of_a_new_log_leaves_a_complete_log_or_no_log() 
             disk.sync_dir(Path::new("/")).unwrap();
             disk.set_survivors(model::sectors(seed * 7));
             disk.set_fault(Some(Fault { operation: Operation::Any, after: operations, error: ErrorKind::Other }));
-            let is_made = create::create(&dir(), METADATA, &options(&disk, 1024, 0)).is_ok();
+            let is_made = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 1024, 0)).is_ok();
             made += u64::from(is_made);
             let disk = disk.crash(model::sectors(seed));
             let options = options(&disk, 1024, 0);
             if !Wal::exists(&dir(), &options).unwrap() {
                 assert!(!is_made, "{operations} {seed}");
-                create::create(&dir(), METADATA, &options).unwrap();
+                Wal::write_new(&dir(), METADATA, &[], &options).unwrap();
             }
             Log::open(&disk, 1024, 0).unwrap();
         }
@@ -200,7 +200,7 @@ fn a_new_log_ignores_files_of_other_logs() {
         disk.remove_file(&dir().join(name)).unwrap();
     }
     disk.create_dir(Path::new("/member/wal.tmp")).unwrap();
-    create::create(&dir(), METADATA, &options(&disk, 4096, 0)).unwrap();
+    Wal::write_new(&dir(), METADATA, &[], &options(&disk, 4096, 0)).unwrap();
     assert_eq!(Log::open(&disk, 4096, 0).unwrap().recovered.last, at(0, 0));
     assert_eq!(disk.list(Path::new("/member")).unwrap(), ["wal"]);
 }

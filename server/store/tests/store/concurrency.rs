@@ -111,26 +111,6 @@ fn a_replaced_store_answers_readers_all_the_while() {
 }
 
 #[test]
-fn readers_continue_while_a_write_waits_for_the_disk() {
-    let disk = Memory::default();
-    let mut subject = Subject::on(&disk);
-    subject.put("key", "before");
-    let store = subject.store.clone();
-    let value = || pairs(&store.range(&range("key", "")).unwrap().kvs)[0].value.clone();
-    let stalled = disk.stall();
-    thread::scope(|scope| {
-        let writing = scope.spawn(move || subject.put("key", "after"));
-        while !store.shared.is_written() {
-            thread::yield_now();
-        }
-        assert_eq!(value(), "before");
-        drop(stalled);
-        writing.join().unwrap();
-        assert_eq!(value(), "after");
-    });
-}
-
-#[test]
 fn readers_continue_after_the_disk_became_full_during_a_write() {
     let (disk, patience) = (Memory::default(), Patience::new());
     patience.expect_restarts();
@@ -144,22 +124,4 @@ fn readers_continue_after_the_disk_became_full_during_a_write() {
     assert_eq!(subject.value("key").as_deref(), Some("before"));
     // The writer can be closed, although the compaction may still want to write.
     patience.wait_for_restart();
-}
-
-#[test]
-fn heartbeats_votes_and_short_reads_never_wait_for_a_large_write() {
-    let mut subject = Subject::in_memory();
-    subject.put("key", "before");
-    let (store, applied) = (subject.store.clone(), subject.store.applied());
-    let short = range("key", "");
-    assert_eq!(subject.store.range_soon(&short).unwrap().unwrap(), subject.range(short.clone()));
-    // The writer holds this lock until its whole batch is written.
-    let _writing = subject.store.shared.write();
-    let (answer, answered) = std::sync::mpsc::sync_channel(1);
-    thread::spawn(move || {
-        let about_members = (store.is_removed_member(1), store.member_attributes(), store.cluster_version());
-        assert_eq!((about_members, store.alarms()), ((false, vec![], None), vec![]));
-        answer.send((store.applied(), store.range_soon(&short).is_none() && !store.is_free()))
-    });
-    assert_eq!(answered.recv_timeout(Duration::from_secs(30)), Ok((applied, true)));
 }

@@ -1,7 +1,7 @@
 //! Tests of the events for watchers, both new ones and those from history.
 
 use super::*;
-use crate::{
+use quorate_store::{
     kv::revision::Revision,
     watch::{Batch, Cursor, Filters, History, Interest, Kind, Range},
 };

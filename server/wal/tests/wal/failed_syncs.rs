@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::disk::{Fault, Operation};
 use super::*;
+use quorate_machine::disk::{Fault, Operation};
 
 const SEGMENT_BYTES: u64 = 4096;
 
