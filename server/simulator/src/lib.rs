@@ -1,37 +1,18 @@
-//! Simulates whole clusters in one thread, from a seed. The same seed always gives the same events.
+//! Simulates whole clusters in one thread. The same seed always gives the same events. This crate is internal to Quorate's binaries.
 //!
-//! Each member runs the product's own recovery, log, store, Raft, leases, jobs and peer port. Only what surrounds them is simulated:
+//! Each [`member`] runs the server's own recovery, WAL, store, Raft, leases, jobs and peer port. Only its [`environment`] is simulated.
 //!
-//! | module | what it stands for |
-//! |---|---|
-//! | [`kernel`] | time, random numbers, and waiting for something to happen |
-//! | [`hardware`] | clocks that are too fast or too slow, and what the disk is doing |
-//! | [`machine`] | a computer that runs one program |
-//! | [`network`] | links and connections between the machines |
-//! | [`disk`] | a disk that is slow or full, loses what wasn't synced, and flips bits |
-//! | [`database`] | RocksDB |
+//! - [`cluster`] has the machines, the network and the [`agenda`] of events.
+//! - [`workload`] has the clients and the administrator.
+//! - [`faults`] breaks processes, links, disks and data in storms, and repairs them in calms.
+//! - [`checks`] compares the members with each other, and with the answers to clients.
+//! - [`world`] passes each event to one of these. Some simulations follow one of its drills instead of storms.
 //!
-//! [`process`] is the program of a member, with its [`flags`]. [`host`] and [`member`] connect it with its machine and its disk. In the
-//! [`world`], time jumps from one event of the [`agenda`] to the next:
-//!
-//! - [`clients`] make requests ([`operation`]), [`watchers`] share a [`stream`] of changes, and some clients hold [`leases`].
-//! - An [`administrator`] changes the members and their [`voters`], and does their [`maintenance`].
-//! - [`fate`] breaks things in storms: [`process_faults`], [`link_faults`], [`disk_faults`], and [`damage`] to data. Transfers of [`snapshots`] are
-//!   interrupted. Some storms follow [`scenarios`]. After each storm comes a [`calm`]. Near the end, a member's disk may [`relapse`].
-//! - Some simulations have no storms, but one of the [`drills`].
-//!
-//! The checks:
-//!
-//! - [`checks`] compares the members with each other after each of their steps, and [`elections`] their leaders and votes.
-//! - [`ledger`] has the history that all of them must share, and with which the answers to clients must agree.
-//! - [`liveness`] asks in each calm whether the cluster works, and [`bounds`] limits what a member may need.
-//!
-//! [`trace`] tells the story, and [`said`] has the members' own words. [`simulation`] runs one seed, [`runs`] many of them, and [`tally`] sums up
-//! their reports.
+//! [`trace`] records the events, and [`said`] the members' logs. [`simulation`] runs one seed, [`runs`] many, and [`tally`] sums up their reports.
 
 mod agenda;
 mod checks;
-mod drills;
+mod cluster;
 mod environment;
 mod faults;
 mod member;

@@ -66,12 +66,12 @@ fn run(Options { seed, length, is_traced }: Options) -> Report {
     said::listen();
     let threads_before = count_threads();
     let mut world = World::new(seed, length, Trace::new(is_traced));
-    let mut finding = world.run().err().map(|reason| format!("after {:?}: {reason}", world.now));
-    let faults = world.fate.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
-    if finding.is_none() && count_threads().ok() != threads_before.ok() {
-        finding = Some("a member has started a thread, so the same seed may have another result next time".to_owned());
+    let mut report = world.report(seed);
+    if report.finding.is_none() && count_threads().ok() != threads_before.ok() {
+        report.finding =
+            Some("a member has started a thread, so the same seed may have another result next time".to_owned());
     }
-    Report { seed, trace: world.trace.hash(), answered: world.clients.answered, faults, finding }
+    report
 }
 
 impl Report {

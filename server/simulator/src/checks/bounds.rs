@@ -1,9 +1,9 @@
 //! Checks that the members take a bounded amount of memory. After a while without requests, nothing may be left of the earlier ones.
 
 use crate::Id;
+use crate::cluster::Cluster;
 use crate::member::Member;
 use crate::member::process::Parts;
-use crate::world::World;
 
 /// Maximum number of tasks of an idle member. Each connection to another member has several.
 const TASKS: usize = 500;
@@ -16,30 +16,28 @@ const CONNECTIONS: usize = 16;
 /// Maximum number of requests that an idle member still tries to complete, such as those of its background jobs.
 const PENDING: u64 = 10;
 
-impl World {
-    /// Checks a member after each of its steps, also while requests pile up behind a fault.
-    pub fn check_load(&self, id: Id, parts: &Parts) -> Result<(), String> {
-        let (tasks, pending) = (self.members.get(&id).map_or(0, Member::tasks), parts.raft.pending());
-        if tasks > BUSY_TASKS || pending > BUSY_PENDING {
-            return Err(format!("it has {tasks} tasks and {pending} pending requests"));
-        }
-        Ok(())
+/// Checks a member after each of its steps, also while requests pile up behind a fault.
+pub fn check_load(cluster: &Cluster, id: Id, parts: &Parts) -> Result<(), String> {
+    let (tasks, pending) = (cluster.members.get(&id).map_or(0, Member::tasks), parts.raft.pending());
+    if tasks > BUSY_TASKS || pending > BUSY_PENDING {
+        return Err(format!("it has {tasks} tasks and {pending} pending requests"));
     }
+    Ok(())
+}
 
-    /// Checks a member at the end, when no client has made requests for a while.
-    pub fn check_bounds(&self, id: Id) -> Result<(), String> {
-        let Some((member, parts)) = self.members.get(&id).and_then(|member| Some((member, member.parts()?))) else {
-            return Ok(());
-        };
-        let (tasks, connections, pending) = (member.tasks(), self.network.connections(id), parts.raft.pending());
-        if tasks > TASKS || connections > CONNECTIONS * self.members.len() || pending > PENDING {
-            return Err(format!(
-                "member {id} is idle, but has {tasks} tasks, {connections} connections and {pending} pending requests"
-            ));
-        }
-        if member.disk.has_long_tail() {
-            return Err(format!("the log of member {id} has too many entries in memory"));
-        }
-        Ok(())
+/// Checks a member at the end, when no client has made requests for a while.
+pub fn check_bounds(cluster: &Cluster, id: Id) -> Result<(), String> {
+    let Some((member, parts)) = cluster.members.get(&id).and_then(|member| Some((member, member.parts()?))) else {
+        return Ok(());
+    };
+    let (tasks, connections, pending) = (member.tasks(), cluster.network.connections(id), parts.raft.pending());
+    if tasks > TASKS || connections > CONNECTIONS * cluster.members.len() || pending > PENDING {
+        return Err(format!(
+            "member {id} is idle, but has {tasks} tasks, {connections} connections and {pending} pending requests"
+        ));
     }
+    if member.disk.has_long_tail() {
+        return Err(format!("the log of member {id} has too many entries in memory"));
+    }
+    Ok(())
 }

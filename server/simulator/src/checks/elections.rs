@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::Cluster;
 use crate::member::machine_of;
-use crate::world::World;
 use crate::{Id, Time, said};
 
 #[derive(Default)]
@@ -19,40 +19,39 @@ impl Elections {
     pub fn term(&self) -> u64 {
         self.leaders.last_key_value().map_or(0, |(term, _)| *term)
     }
-}
 
-impl World {
-    /// Checks the leader that a member follows. `leader` is 0 if it follows no member.
-    pub fn check_leader(&mut self, term: u64, leader: Id) -> Result<(), String> {
+    /// Checks the leader that a member follows. `leader` is 0 if it follows no member. Returns the machine of a newly elected leader.
+    pub fn check_leader(&mut self, cluster: &Cluster, term: u64, leader: Id) -> Result<Option<Id>, String> {
         if leader == 0 {
-            return Ok(());
+            return Ok(None);
         }
-        match self.elections.leaders.insert(term, leader) {
-            Some(known) if known == leader => Ok(()),
+        match self.leaders.insert(term, leader) {
+            Some(known) if known == leader => Ok(None),
             Some(known) => Err(format!("it follows {leader} in term {term}, and another member {known}")),
             None => {
                 // Late votes may elect the leader of a term that is already over.
-                if term == self.elections.term() {
-                    self.elections.last = self.now;
-                    self.note_election(machine_of(leader));
+                let is_newest = term == self.term();
+                if is_newest {
+                    self.last = cluster.now;
                 }
-                self.check_votes(term, leader)
+                check_votes(cluster, term, leader)?;
+                Ok(is_newest.then(|| machine_of(leader)))
             }
         }
     }
+}
 
-    /// Checks that no loss of power can make a quorum forget its vote.
-    fn check_votes(&self, term: u64, leader: Id) -> Result<(), String> {
-        let votes = self.members.values().map(|member| member.has_vote_on_disk(term, leader));
-        let votes = votes.collect::<Result<Vec<bool>, String>>()?.into_iter().filter(|has_voted| *has_voted).count();
-        // The logs speak of losses that never were.
-        drop(said::take_lines());
-        // The leader may already have removed a voter that this doesn't know of.
-        let voters = self.voters().machines().len();
-        let needed = voters.saturating_sub(1) / 2 + 1;
-        if votes >= needed {
-            return Ok(());
-        }
-        Err(format!("{leader} leads term {term}, but only {votes} of {voters} voters have that vote on their disks"))
+/// Checks that no loss of power can make a quorum forget its vote.
+fn check_votes(cluster: &Cluster, term: u64, leader: Id) -> Result<(), String> {
+    let votes = cluster.members.values().map(|member| member.has_vote_on_disk(term, leader));
+    let votes = votes.collect::<Result<Vec<bool>, String>>()?.into_iter().filter(|has_voted| *has_voted).count();
+    // The logs speak of losses that never were.
+    drop(said::take_lines());
+    // The leader may already have removed a voter that this doesn't know of.
+    let voters = cluster.voters().machines().len();
+    let needed = voters.saturating_sub(1) / 2 + 1;
+    if votes >= needed {
+        return Ok(());
     }
+    Err(format!("{leader} leads term {term}, but only {votes} of {voters} voters have that vote on their disks"))
 }

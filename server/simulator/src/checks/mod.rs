@@ -17,6 +17,8 @@ use crate::member::process::Parts;
 #[derive(Default)]
 pub struct Checks {
     pub ledger: Ledger,
+    pub elections: elections::Elections,
+    pub liveness: liveness::Liveness,
     /// Checksums of everything that was written up to some log entries, by the index of the entry.
     sums: BTreeMap<u64, Sum>,
     /// State of each process at the last comparison.

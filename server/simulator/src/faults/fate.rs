@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use crate::Id;
 use crate::agenda::Event;
+use crate::cluster::Cluster;
 use crate::faults::scenarios::Scenario;
-use crate::member::Death;
+use crate::faults::{damage, disk_faults, link_faults, process_faults};
+use crate::member::{Death, Member};
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::world::World;
 
 pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
@@ -18,98 +19,84 @@ const SCENARIOS: u64 = 30;
 
 pub struct Fate {
     pub random: Random,
-    is_calm: bool,
-    /// Whether no storm follows.
-    pub is_over: bool,
     /// A leader that reaches only a minority in this calm, and the machines that it doesn't reach.
     pub minority_leader: Option<(Id, Vec<Id>)>,
     /// Members that lose power as soon as they write a newer term, because they vote or follow another leader.
-    pub ambushed: BTreeMap<Id, u64>,
+    pub(super) ambushed: BTreeMap<Id, u64>,
     /// What this storm does instead of random faults.
-    pub scenario: Option<Scenario>,
+    pub(super) scenario: Option<Scenario>,
     /// Members that stay away in the next calm, as far as the others have a quorum. If this is empty, chance decides.
-    pub absent: Vec<Id>,
-    /// Number of faults of each kind.
-    pub faults: BTreeMap<&'static str, u64>,
+    pub(super) absent: Vec<Id>,
 }
 
 impl Fate {
     pub fn new(random: Random) -> Self {
-        Self {
-            random,
-            is_calm: true,
-            is_over: false,
-            minority_leader: None,
-            ambushed: BTreeMap::new(),
-            scenario: None,
-            absent: Vec::new(),
-            faults: BTreeMap::new(),
-        }
+        Self { random, minority_leader: None, ambushed: BTreeMap::new(), scenario: None, absent: Vec::new() }
     }
 
-    pub fn is_calm(&self) -> bool {
-        self.is_calm
-    }
-
-    /// Notes that everything works from now on.
-    pub fn begin_calm(&mut self, is_last: bool) {
-        (self.is_calm, self.is_over, self.minority_leader) = (true, is_last, None);
-        self.ambushed.clear();
-        self.scenario = None;
-    }
-
-    /// Counts a fault of this kind.
-    pub fn count(&mut self, kind: &'static str) {
-        *self.faults.entry(kind).or_default() += 1;
-    }
-}
-
-impl World {
     /// Begins a storm.
-    pub fn storm(&mut self) {
-        self.fate.is_calm = false;
-        self.fate.absent.clear();
-        self.clients.is_quiet = self.fate.random.chance(30);
-        self.trace.log(self.now, Actor::Fate, "a storm begins");
-        let end = self.now + self.fate.random.time(5 * SECOND, 15 * SECOND);
-        self.agenda.add(end, Event::Calm);
-        if !(self.fate.random.chance(SCENARIOS) && self.begin_scenario()) {
-            self.agenda.add(self.now, Event::Strike);
+    pub fn storm(&mut self, cluster: &mut Cluster) {
+        cluster.phase.is_calm = false;
+        self.absent.clear();
+        cluster.phase.is_quiet = self.random.chance(30);
+        cluster.trace.log(cluster.now, Actor::Fate, "a storm begins");
+        let end = cluster.now + self.random.time(5 * SECOND, 15 * SECOND);
+        cluster.agenda.add(end, Event::Calm);
+        if !(self.random.chance(SCENARIOS) && self.begin_scenario(cluster)) {
+            cluster.agenda.add(cluster.now, Event::Strike);
         }
     }
 
     /// Breaks something.
-    pub fn strike(&mut self) -> Result<(), String> {
-        let next = self.now + self.fate.random.time(50 * MS, 2 * SECOND);
-        self.agenda.add(next, Event::Strike);
-        let ids = self.used_machines();
-        let random = &mut self.fate.random;
+    pub fn strike(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let next = cluster.now + self.random.time(50 * MS, 2 * SECOND);
+        cluster.agenda.add(next, Event::Strike);
+        let ids = cluster.used_machines();
+        let random = &mut self.random;
         let (Some(id), Some(other)) = (random.pick(&ids), random.pick(&ids)) else { return Ok(()) };
         let kind = match random.below(100) {
-            0..10 => self.break_process(id, Death::Killed),
-            10..19 => self.break_process(id, Death::PowerLoss),
-            19..23 => self.black_out(&ids),
-            23..27 => self.ambush(&ids),
-            27..36 => self.pause(id),
-            36..39 => self.change_time_of_day(id),
-            39..52 => self.cut(id, other),
-            52..59 => self.isolate(id, &ids),
-            59..65 => self.slow_down_link(id, other),
-            65..71 => self.lose_packets(id, other),
-            71..75 => self.break_connections(id, other),
-            75..78 => self.close_link(id, other),
-            78..83 => self.slow_down_disk(id),
-            83..88 => self.fill_disk(id),
-            88..92 => self.fail_sync(id),
-            92..96 => self.stall_store(id),
-            96..99 => self.damage_data(id)?,
-            _ => self.destroy_machine(id),
+            0..10 => process_faults::break_process(cluster, random, id, Death::Killed),
+            10..19 => process_faults::break_process(cluster, random, id, Death::PowerLoss),
+            19..23 => process_faults::black_out(cluster, random, &ids),
+            23..27 => self.ambush(cluster, &ids),
+            27..36 => process_faults::pause(cluster, random, id),
+            36..39 => process_faults::change_time_of_day(cluster, random, id),
+            39..52 => link_faults::cut(cluster, random, id, other),
+            52..59 => link_faults::isolate(cluster, random, id, &ids),
+            59..65 => link_faults::slow_down_link(cluster, random, id, other),
+            65..71 => link_faults::lose_packets(cluster, random, id, other),
+            71..75 => link_faults::break_connections(cluster, random, id, other),
+            75..78 => link_faults::close_link(cluster, random, id, other),
+            78..83 => disk_faults::slow_down_disk(cluster, random, id),
+            83..88 => disk_faults::fill_disk(cluster, random, id),
+            88..92 => disk_faults::fail_sync(cluster, id),
+            92..96 => disk_faults::stall_store(cluster, random, id),
+            96..99 => damage::damage_data(cluster, random, id)?,
+            _ => damage::destroy_machine(cluster, random, id),
         };
-        self.fate.count(kind);
+        cluster.count_fault(kind);
         Ok(())
     }
 
-    pub fn log_fault(&mut self, what: std::fmt::Arguments<'_>) {
-        self.trace.log(self.now, Actor::Fate, what);
+    /// Prepares power losses in the next election.
+    fn ambush(&mut self, cluster: &mut Cluster, ids: &[Id]) -> &'static str {
+        cluster.log_fault(format_args!("members will lose power while they vote"));
+        for id in ids {
+            let term = cluster.members.get(id).and_then(Member::parts).map(|parts| parts.raft.term());
+            self.ambushed.extend(term.map(|term| (*id, term)));
+        }
+        "ambushes"
+    }
+
+    /// Takes the power from an ambushed member that is writing a newer term.
+    pub fn spring_ambush(&mut self, cluster: &mut Cluster, id: Id) {
+        let Some(known) = self.ambushed.get(&id) else { return };
+        let Some(member) = cluster.members.get(&id) else { return };
+        if member.parts().is_some_and(|parts| parts.raft.term() > *known) && member.disk.is_writing() {
+            self.ambushed.remove(&id);
+            cluster.log_fault(format_args!("member {id} loses power while it votes"));
+            cluster.end_process(id, Death::PowerLoss);
+            process_faults::plan_restart(cluster, &mut self.random, id);
+        }
     }
 }

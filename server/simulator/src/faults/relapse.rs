@@ -8,13 +8,19 @@
 //! In half of all cases, all members lose power at the same time, some of them lag, and the disk may be the leader's. Then the member needn't
 //! notice anything, but no entry may be lost for the cluster.
 
+use std::time::Duration;
+
 use crate::Id;
 use crate::agenda::Event;
+use crate::checks::Checks;
+use crate::cluster::Cluster;
 use crate::member::process::Parts;
 use crate::member::{Death, Member, machine_of};
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::world::{RELAPSE, World};
+
+/// Time between the copy of a disk and its relapse. The clients are silent three times as long after that.
+pub const RELAPSE: Duration = Duration::from_secs(1);
 
 pub struct Relapse {
     random: Random,
@@ -45,76 +51,74 @@ impl Relapse {
     pub fn is_of(&self, host: Id) -> bool {
         self.has_happened && self.copied.is_some_and(|copied| copied.host == host)
     }
-}
 
-impl World {
     /// Copies a disk in most simulations.
-    pub fn copy_disk(&mut self) {
+    pub fn copy_disk(&mut self, cluster: &mut Cluster) {
         // If another member has lost its data too, there may be no quorum without this one.
-        let whole = self.most_advanced().filter(|_| self.is_whole());
+        let whole = cluster.most_advanced().filter(|_| cluster.is_whole());
         let Some(status) = whole.map(|parts| parts.raft.status()) else { return };
-        let is_for_blackout = self.relapse.random.chance(50);
+        let is_for_blackout = self.random.chance(50);
         let ids = status.members.iter().map(|member| member.id);
         let ids: Vec<Id> = ids.filter(|id| is_for_blackout || *id != status.leader).collect();
-        let chosen = self.relapse.random.pick(&ids).filter(|_| self.relapse.random.chance(70));
-        let Some((id, member)) = chosen.and_then(|id| Some((id, self.members.get_mut(&machine_of(id))?))) else {
+        let chosen = self.random.pick(&ids).filter(|_| self.random.chance(70));
+        let Some((id, member)) = chosen.and_then(|id| Some((id, cluster.members.get_mut(&machine_of(id))?))) else {
             return;
         };
         let Some(parts) = member.parts() else { return };
         member.disk.copy();
         let host = machine_of(id);
         let (applied, logged) = (parts.store.applied().index, parts.log.last().index);
-        self.relapse.copied = Some(Copied { host, member: id, applied, logged, is_for_blackout });
-        self.trace.log(self.now, Actor::Fate, format_args!("the disk of member {host} is copied"));
-        self.agenda.add(self.now + RELAPSE, Event::Relapse);
+        self.copied = Some(Copied { host, member: id, applied, logged, is_for_blackout });
+        cluster.trace.log(cluster.now, Actor::Fate, format_args!("the disk of member {host} is copied"));
+        cluster.agenda.add(cluster.now + RELAPSE, Event::Relapse);
         if is_for_blackout {
-            self.let_some_lag([host, machine_of(status.leader)]);
-        }
-    }
-
-    /// Stops as many voters as the cluster can spare, except two machines.
-    fn let_some_lag(&mut self, without: [Id; 2]) {
-        let others = self.voters().machines().into_iter().filter(|id| !without.contains(id));
-        for id in others.take(self.spare_voters() as usize).collect::<Vec<Id>>() {
-            self.log_fault(format_args!("member {id} stops until a disk returns to its copy"));
-            self.end_process(id, Death::Killed);
+            let_some_lag(cluster, [host, machine_of(status.leader)]);
         }
     }
 
     /// Lets the disk return to its copy, if the member has applied entries since then. Starts all members that don't run.
-    pub fn relapse(&mut self) -> Result<(), String> {
-        let Some(Copied { host, member: id, applied, logged, is_for_blackout }) = self.relapse.copied else {
+    pub fn relapse(&mut self, cluster: &mut Cluster, checks: &mut Checks) -> Result<(), String> {
+        let Some(Copied { host, member: id, applied, logged, is_for_blackout }) = self.copied else {
             return Ok(());
         };
-        let parts = self.members.get(&host).and_then(Member::parts);
+        let parts = cluster.members.get(&host).and_then(Member::parts);
         let has_progressed = parts.as_ref().is_some_and(|parts| parts.store.applied().index > applied);
         let has_proof = parts.is_some_and(|parts| has_flushed_after(&parts, logged));
         if has_progressed {
-            let keeps_store = has_proof && !is_for_blackout && self.relapse.random.chance(50);
+            let keeps_store = has_proof && !is_for_blackout && self.random.chance(50);
             let part = if keeps_store { "log" } else { "disk" };
-            self.log_fault(format_args!("the {part} of member {host} returns to its copy"));
-            self.relapse.has_happened = true;
-            self.fate.count(if is_for_blackout { "relapsed disks in blackouts" } else { "relapsed disks" });
-            let ended = if is_for_blackout { self.used_machines() } else { vec![host] };
-            ended.into_iter().for_each(|id| self.end_process(id, Death::PowerLoss));
-            match self.members.get_mut(&host) {
+            cluster.log_fault(format_args!("the {part} of member {host} returns to its copy"));
+            self.has_happened = true;
+            cluster.count_fault(if is_for_blackout { "relapsed disks in blackouts" } else { "relapsed disks" });
+            let ended = if is_for_blackout { cluster.used_machines() } else { vec![host] };
+            ended.into_iter().for_each(|id| cluster.end_process(id, Death::PowerLoss));
+            match cluster.members.get_mut(&host) {
                 Some(member) if keeps_store => member.disk.restore_log().map_err(|error| error.to_string())?,
                 Some(member) => {
                     member.disk.restore_copy();
-                    self.checks.excuse_loss(id);
+                    checks.excuse_loss(id);
                 }
                 None => {}
             }
         }
-        self.used_machines().into_iter().try_for_each(|id| self.restart(id))
+        cluster.used_machines().into_iter().try_for_each(|id| cluster.restart(id))
     }
 
     /// Checks that the member has noticed what it lacks.
-    pub fn check_relapse(&self) -> Result<(), String> {
-        let copied = self.relapse.copied.filter(|copied| self.relapse.has_happened && !copied.is_for_blackout);
+    pub fn check_relapse(&self, cluster: &Cluster) -> Result<(), String> {
+        let copied = self.copied.filter(|copied| self.has_happened && !copied.is_for_blackout);
         let Some(Copied { host, member, .. }) = copied else { return Ok(()) };
-        let is_same = self.members.get(&host).is_some_and(|machine| machine.id == member);
+        let is_same = cluster.members.get(&host).is_some_and(|machine| machine.id == member);
         if is_same { Err(format!("member {host} has not noticed that its disk has lost entries")) } else { Ok(()) }
+    }
+}
+
+/// Stops as many voters as the cluster can spare, except two machines.
+fn let_some_lag(cluster: &mut Cluster, without: [Id; 2]) {
+    let others = cluster.voters().machines().into_iter().filter(|id| !without.contains(id));
+    for id in others.take(cluster.spare_voters() as usize).collect::<Vec<Id>>() {
+        cluster.log_fault(format_args!("member {id} stops until a disk returns to its copy"));
+        cluster.end_process(id, Death::Killed);
     }
 }
 

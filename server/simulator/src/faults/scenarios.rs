@@ -6,11 +6,14 @@ use quorate_consensus::Change;
 
 use crate::Id;
 use crate::agenda::Event;
+use crate::checks::Checks;
+use crate::cluster::Cluster;
 use crate::environment::disk::Lost;
 use crate::environment::network::url;
-use crate::faults::fate::{MS, SECOND};
+use crate::faults::damage;
+use crate::faults::fate::{Fate, MS, SECOND};
 use crate::member::Death;
-use crate::world::World;
+use crate::workload::Workload;
 
 static PLANS: [Plan; 7] = [
     Plan {
@@ -91,7 +94,15 @@ struct Plan {
     steps: &'static [Step],
 }
 
-type Step = (Cue, fn(&mut World, &Roles) -> Result<(), String>);
+type Step = (Cue, fn(&mut Stage, &Roles) -> Result<(), String>);
+
+/// What a step may act on.
+struct Stage<'a> {
+    cluster: &'a mut Cluster,
+    workload: &'a mut Workload,
+    checks: &'a Checks,
+    absent: &'a mut Vec<Id>,
+}
 
 /// What a step waits for.
 enum Cue {
@@ -130,205 +141,209 @@ impl Roles {
     }
 }
 
-impl World {
+impl Fate {
     /// Begins a scenario. Returns false if the cluster isn't ready for one.
-    pub fn begin_scenario(&mut self) -> bool {
-        let (voters, running) = (Vec::from_iter(self.voters().machines()), self.running());
-        let Some(leader) = self.known_leader().filter(|leader| voters.contains(leader)) else { return false };
-        if !self.is_whole() || !voters.iter().all(|id| running.contains(id)) {
+    pub fn begin_scenario(&mut self, cluster: &mut Cluster) -> bool {
+        let (voters, running) = (Vec::from_iter(cluster.voters().machines()), cluster.running());
+        let Some(leader) = cluster.known_leader().filter(|leader| voters.contains(leader)) else { return false };
+        if !cluster.is_whole() || !voters.iter().all(|id| running.contains(id)) {
             return false;
         }
         let plans: Vec<&Plan> = PLANS.iter().filter(|plan| plan.voters <= voters.len()).collect();
         let followers: Vec<Id> = voters.iter().copied().filter(|id| *id != leader).collect();
-        let random = &mut self.fate.random;
+        let random = &mut self.random;
         let (Some(plan), Some(witness)) = (random.pick(&plans), random.pick(&followers)) else { return false };
-        self.log_fault(format_args!("a scenario begins with leader {leader} and witness {witness}: {}", plan.name));
-        let roles = Roles { voters, former: leader, witness, leader, newcomer: self.administrator.next_id() };
-        self.fate.scenario = Some(Scenario { name: plan.name, steps: plan.steps, roles });
-        self.plan_step();
+        cluster.log_fault(format_args!("a scenario begins with leader {leader} and witness {witness}: {}", plan.name));
+        let roles = Roles { voters, former: leader, witness, leader, newcomer: cluster.next_id() };
+        self.scenario = Some(Scenario { name: plan.name, steps: plan.steps, roles });
+        self.plan_step(cluster);
         true
     }
 
     /// Tells the scenario that the member on this machine has won an election.
-    pub fn note_election(&mut self, leader: Id) {
-        let Some(scenario) = &mut self.fate.scenario else { return };
+    pub fn note_election(&mut self, cluster: &mut Cluster, leader: Id) {
+        let Some(scenario) = &mut self.scenario else { return };
         scenario.roles.leader = leader;
         if let [(Cue::Election, _), ..] = scenario.steps {
-            self.agenda.add(self.now, Event::Step);
+            cluster.agenda.add(cluster.now, Event::Step);
         }
     }
 
     /// Returns the machine whose snapshot a scenario waits for.
     pub fn awaited_snapshot(&self) -> Option<Id> {
-        let scenario = self.fate.scenario.as_ref()?;
+        let scenario = self.scenario.as_ref()?;
         matches!(scenario.steps, [(Cue::Snapshot, _), ..]).then_some(scenario.roles.witness)
     }
 
     /// Tells the scenario that the member on this machine has installed a snapshot.
-    pub fn note_snapshot(&mut self, host: Id) {
+    pub fn note_snapshot(&mut self, cluster: &mut Cluster, host: Id) {
         if self.awaited_snapshot() == Some(host) {
-            self.agenda.add(self.now, Event::Step);
+            cluster.agenda.add(cluster.now, Event::Step);
         }
     }
 
-    pub fn take_step(&mut self) -> Result<(), String> {
-        let Some(scenario) = &mut self.fate.scenario else { return Ok(()) };
+    pub fn take_step(&mut self, cluster: &mut Cluster, workload: &mut Workload, checks: &Checks) -> Result<(), String> {
+        let Some(scenario) = &mut self.scenario else { return Ok(()) };
         let Some(((_, act), rest)) = scenario.steps.split_first() else { return Ok(()) };
         scenario.steps = rest;
         let roles = scenario.roles.clone();
-        act(self, &roles)?;
-        self.plan_step();
+        act(&mut Stage { cluster, workload, checks, absent: &mut self.absent }, &roles)?;
+        self.plan_step(cluster);
         Ok(())
     }
 
     /// Plans the next step, or the calm after the last one. Only a scenario that gets so far counts as a fault.
-    fn plan_step(&mut self) {
-        let Some(Scenario { name, steps, .. }) = self.fate.scenario else { return };
+    fn plan_step(&mut self, cluster: &mut Cluster) {
+        let Some(Scenario { name, steps, .. }) = self.scenario else { return };
         match steps {
             [(Cue::Within(time), _), ..] => {
-                self.agenda.add(self.now + self.fate.random.time(*time / 2, *time), Event::Step);
+                cluster.agenda.add(cluster.now + self.random.time(*time / 2, *time), Event::Step);
             }
             [(Cue::Election | Cue::Snapshot, _), ..] => {}
             [] => {
-                self.fate.count(name);
-                self.agenda.add(self.now + self.fate.random.time(100 * MS, SECOND), Event::Calm);
+                cluster.count_fault(name);
+                cluster.agenda.add(cluster.now + self.random.time(100 * MS, SECOND), Event::Calm);
             }
         }
     }
 }
 
-fn pause_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.separate(&[roles.former], &roles.except(&[roles.former]));
-    if let Some(member) = world.members.get_mut(&roles.former) {
+fn pause_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.cluster.separate(&[roles.former], &roles.except(&[roles.former]));
+    if let Some(member) = stage.cluster.members.get_mut(&roles.former) {
         member.pause();
     }
     Ok(())
 }
 
-fn write_at_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.put_as_guest(roles.leader);
+fn write_at_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.workload.clients.put_as_guest(stage.cluster, &stage.checks.ledger, roles.leader);
     Ok(())
 }
 
 /// The former leader reaches a quorum, but not its successor. Only the followers can tell it that it was replaced.
-fn ask_former_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.connect(roles.former, &roles.except(&[roles.former, roles.leader]));
-    world.resume(roles.former);
-    world.get_as_guest(roles.former);
-    world.renew_leases(roles.former);
+fn ask_former_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.cluster.connect(roles.former, &roles.except(&[roles.former, roles.leader]));
+    stage.cluster.resume(roles.former);
+    stage.workload.clients.get_as_guest(stage.cluster, &stage.checks.ledger, roles.former);
+    stage.workload.leases.renew_leases(stage.cluster, &stage.checks.elections, roles.former);
     Ok(())
 }
 
-fn write_at_isolated_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.clients.is_quiet = true;
-    world.separate(&[roles.former], &roles.except(&[roles.former]));
-    (0..UNCOMMITTED).for_each(|_| world.put_as_guest(roles.former));
+fn write_at_isolated_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.cluster.phase.is_quiet = true;
+    stage.cluster.separate(&[roles.former], &roles.except(&[roles.former]));
+    (0..UNCOMMITTED)
+        .for_each(|_| stage.workload.clients.put_as_guest(stage.cluster, &stage.checks.ledger, roles.former));
     Ok(())
 }
 
 /// The former leader has the longest log, so it mostly wins again.
-fn restart_all(world: &mut World, roles: &Roles) -> Result<(), String> {
-    roles.voters.iter().for_each(|id| world.end_process(*id, Death::Killed));
-    world.connect(roles.former, &roles.except(&[roles.former]));
-    roles.voters.iter().try_for_each(|id| world.restart(*id))
+fn restart_all(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    roles.voters.iter().for_each(|id| stage.cluster.end_process(*id, Death::Killed));
+    stage.cluster.connect(roles.former, &roles.except(&[roles.former]));
+    roles.voters.iter().try_for_each(|id| stage.cluster.restart(*id))
 }
 
 /// The followers confirm the leader, but write nothing yet. So the read waits for the leader's first entry.
-fn read_beside_slow_followers(world: &mut World, roles: &Roles) -> Result<(), String> {
+fn read_beside_slow_followers(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     for id in roles.except(&[roles.leader]) {
-        if let Some(member) = world.members.get_mut(&id) {
+        if let Some(member) = stage.cluster.members.get_mut(&id) {
             member.disk.set_pace(2 * SECOND);
         }
     }
-    world.get_as_guest(roles.leader);
+    stage.workload.clients.get_as_guest(stage.cluster, &stage.checks.ledger, roles.leader);
     Ok(())
 }
 
 /// The followers forget the leader's entries, and elect one of themselves.
-fn restart_followers_without_leader(world: &mut World, roles: &Roles) -> Result<(), String> {
+fn restart_followers_without_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     let followers = roles.except(&[roles.leader]);
-    world.separate(&[roles.leader], &followers);
+    stage.cluster.separate(&[roles.leader], &followers);
     followers.into_iter().try_for_each(|id| {
-        world.end_process(id, Death::Killed);
-        world.mend_disk(id);
-        world.restart(id)
+        stage.cluster.end_process(id, Death::Killed);
+        stage.cluster.mend_disk(id);
+        stage.cluster.restart(id)
     })
 }
 
 /// The witness forwards a write. Only the leader and the witness get its entry.
-fn write_in_minority(world: &mut World, roles: &Roles) -> Result<(), String> {
+fn write_in_minority(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     let minority = [roles.former, roles.witness];
-    world.separate(&minority, &roles.except(&minority));
-    world.put_as_guest(roles.witness);
+    stage.cluster.separate(&minority, &roles.except(&minority));
+    stage.workload.clients.put_as_guest(stage.cluster, &stage.checks.ledger, roles.witness);
     Ok(())
 }
 
 /// The new leader replaces the entry in the log of the former one, and nowhere else.
-fn connect_leaders_only(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.separate(&[roles.leader], &roles.except(&[roles.leader, roles.former]));
-    world.connect(roles.leader, &[roles.former]);
+fn connect_leaders_only(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.cluster.separate(&[roles.leader], &roles.except(&[roles.leader, roles.former]));
+    stage.cluster.connect(roles.leader, &[roles.former]);
     Ok(())
 }
 
 /// Without the two leaders, the witness has the longest log. It wins, and commits the entry that the former leader has discarded.
-fn connect_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.separate(&[roles.witness], &[roles.former]);
-    world.connect(roles.witness, &roles.except(&[roles.witness, roles.former, roles.leader]));
+fn connect_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.cluster.separate(&[roles.witness], &[roles.former]);
+    stage.cluster.connect(roles.witness, &roles.except(&[roles.witness, roles.former, roles.leader]));
     Ok(())
 }
 
-fn leave_witness_behind(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.clients.is_quiet = false;
-    world.end_process(roles.witness, Death::Killed);
+fn leave_witness_behind(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.cluster.phase.is_quiet = false;
+    stage.cluster.end_process(roles.witness, Death::Killed);
     Ok(())
 }
 
-fn restart_witness_and_fail_copy(world: &mut World, roles: &Roles) -> Result<(), String> {
-    if let Some(member) = world.members.get(&roles.leader) {
+fn restart_witness_and_fail_copy(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    if let Some(member) = stage.cluster.members.get(&roles.leader) {
         member.disk.fail_next_copy();
     }
-    world.restart(roles.witness)
+    stage.cluster.restart(roles.witness)
 }
 
 /// The witness doesn't run, and the other followers can't replace the leader because they end too.
-fn hand_over_to_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
-    roles.except(&[roles.leader]).into_iter().for_each(|id| world.end_process(id, Death::Killed));
-    world.move_leader(roles.witness);
+fn hand_over_to_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    roles.except(&[roles.leader]).into_iter().for_each(|id| stage.cluster.end_process(id, Death::Killed));
+    stage.workload.maintenance.move_leader(stage.cluster, roles.witness);
     Ok(())
 }
 
 /// The others replace the witness by a member with an empty log. Its disk is so slow that the log shows nothing of its snapshot for a while.
-fn let_witness_begin_anew(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.take_files(roles.witness, Lost::Log)?;
-    if let Some(member) = world.members.get_mut(&roles.witness) {
+fn let_witness_begin_anew(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    damage::take_files(stage.cluster, roles.witness, Lost::Log)?;
+    if let Some(member) = stage.cluster.members.get_mut(&roles.witness) {
         member.disk.set_steady_pace(300 * MS);
     }
-    world.restart(roles.witness)
+    stage.cluster.restart(roles.witness)
 }
 
 /// The witness looks like a new member again. Only the leader knows that it has acknowledged a snapshot.
-fn take_store_from_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
-    match world.have_their_data(roles.except(&[roles.witness])) {
-        true => world.take_files(roles.witness, Lost::Store),
+fn take_store_from_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    match stage.cluster.have_their_data(roles.except(&[roles.witness])) {
+        true => damage::take_files(stage.cluster, roles.witness, Lost::Store),
         false => Ok(()),
     }
 }
 
-fn add_isolated_newcomer(world: &mut World, roles: &Roles) -> Result<(), String> {
+fn add_isolated_newcomer(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     let id = roles.newcomer;
-    world.separate(&[id], &roles.voters);
-    world.ask_for_change(Change::Add { id, peer_urls: vec![url(id)], learner: true });
+    stage.cluster.separate(&[id], &roles.voters);
+    stage
+        .workload
+        .administrator
+        .ask_for_change(stage.cluster, Change::Add { id, peer_urls: vec![url(id)], learner: true });
     Ok(())
 }
 
 /// No leader calls the newcomer any more, and it knows no member's id. It must find out by itself that it was removed.
-fn remove_newcomer(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.ask_for_change(Change::Remove(roles.newcomer));
+fn remove_newcomer(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    stage.workload.administrator.ask_for_change(stage.cluster, Change::Remove(roles.newcomer));
     Ok(())
 }
 
 /// Other followers stay away in the calm, so writes succeed only when the witness has caught up.
-fn depend_on_witness(world: &mut World, roles: &Roles) -> Result<(), String> {
-    world.fate.absent = roles.except(&[roles.leader, roles.witness]);
+fn depend_on_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
+    *stage.absent = roles.except(&[roles.leader, roles.witness]);
     Ok(())
 }

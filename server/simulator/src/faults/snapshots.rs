@@ -10,13 +10,15 @@ use quorate_proto::served::etcdserverpb::RangeRequest;
 use quorate_store::Store;
 
 use crate::agenda::Event;
+use crate::checks::Checks;
 use crate::checks::ledger::Ledger;
+use crate::cluster::Cluster;
 use crate::environment::disk::Space;
+use crate::faults::fate::Fate;
 use crate::member::Death;
 use crate::member::process::Parts;
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::world::World;
 use crate::{Id, Time};
 
 /// Number of operations of a disk while it receives and installs a snapshot, or a little more.
@@ -54,41 +56,45 @@ impl Snapshots {
     pub fn new(random: Random) -> Self {
         Self { random, interrupted_next: BTreeSet::new(), seen: BTreeMap::new() }
     }
-}
 
-impl World {
     /// Chooses a machine whose next snapshot will be interrupted.
-    pub fn plan_interruption(&mut self) {
-        let pause = self.snapshots.random.time(Duration::from_millis(100), PAUSE);
-        self.agenda.add(self.now + pause, Event::PlanInterruption);
-        let running = self.running();
-        if self.fate.is_calm() {
-            self.snapshots.interrupted_next.clear();
-        } else if let Some(host) = self.snapshots.random.pick(&running) {
+    pub fn plan_interruption(&mut self, cluster: &mut Cluster) {
+        let pause = self.random.time(Duration::from_millis(100), PAUSE);
+        cluster.agenda.add(cluster.now + pause, Event::PlanInterruption);
+        let running = cluster.running();
+        if cluster.phase.is_calm {
+            self.interrupted_next.clear();
+        } else if let Some(host) = self.random.pick(&running) {
             self.interrupt_next_snapshot(host);
         }
     }
 
     pub fn interrupt_next_snapshot(&mut self, host: Id) {
-        self.snapshots.interrupted_next.insert(host);
+        self.interrupted_next.insert(host);
     }
 
     /// Breaks something if a chosen machine is sending or receiving a snapshot. In a calm, only a member whose disk has relapsed is
     /// interrupted.
-    pub fn interrupt_snapshot(&mut self, host: Id) -> Result<(), String> {
-        let is_calm = self.fate.is_calm();
-        if !self.snapshots.interrupted_next.contains(&host) || is_calm && !self.relapse.is_of(host) {
+    pub fn interrupt_snapshot(
+        &mut self,
+        cluster: &mut Cluster,
+        host: Id,
+        has_relapsed: bool,
+        fate: &Fate,
+    ) -> Result<(), String> {
+        let is_calm = cluster.phase.is_calm;
+        if !self.interrupted_next.contains(&host) || is_calm && !has_relapsed {
             return Ok(());
         }
-        let has_snapshot = self.members.get(&host).is_some_and(|member| member.disk.has_snapshot());
-        if !has_snapshot || self.awaited_snapshot().is_some() {
+        let has_snapshot = cluster.members.get(&host).is_some_and(|member| member.disk.has_snapshot());
+        if !has_snapshot || fate.awaited_snapshot().is_some() {
             return Ok(());
         }
-        let may_lose_data = !is_calm && self.is_whole();
-        let Some(member) = self.members.get_mut(&host) else { return Ok(()) };
-        self.snapshots.interrupted_next.remove(&host);
-        let random = &mut self.snapshots.random;
-        let back = self.now + random.time(Duration::from_millis(100), Duration::from_secs(3));
+        let may_lose_data = !is_calm && cluster.is_whole();
+        let Some(member) = cluster.members.get_mut(&host) else { return Ok(()) };
+        self.interrupted_next.remove(&host);
+        let random = &mut self.random;
+        let back = cluster.now + random.time(Duration::from_millis(100), Duration::from_secs(3));
         let fault = match random.below(10) {
             _ if is_calm => Fault::End,
             0..2 if may_lose_data && member.disk.outgoing_snapshot().is_some() => Fault::FlippedBit,
@@ -102,70 +108,85 @@ impl World {
             Fault::FailedSync => member.disk.fail_next_sync(),
             Fault::FullDisk => {
                 member.disk.set_space(Space::Nothing);
-                self.agenda.add(back, Event::MendDisk(host));
+                cluster.agenda.add(back, Event::MendDisk(host));
             }
             Fault::FlippedBit => {
                 if member.disk.damage_outgoing_snapshot().map_err(|error| format!("flipping a bit: {error}"))? {
                     member.note_damage();
                 }
             }
-            Fault::CutLinks => self.cut_links(host, back),
+            Fault::CutLinks => cut_links(cluster, host, back),
         }
-        self.trace.log(self.now, Actor::Fate, format_args!("the snapshot of member {host} meets a fault: {fault:?}"));
-        self.fate.count("interrupted snapshots");
+        cluster.trace.log(
+            cluster.now,
+            Actor::Fate,
+            format_args!("the snapshot of member {host} meets a fault: {fault:?}"),
+        );
+        cluster.count_fault("interrupted snapshots");
         Ok(())
     }
 
-    fn cut_links(&mut self, host: Id, back: Time) {
-        let others: Vec<Id> = self.members.keys().copied().filter(|other| *other != host).collect();
-        self.separate_until(host, &others, back);
-    }
-
     /// Ends a member whose disk takes no more operations, because it has met [`Fault::End`].
-    pub fn end_interrupted(&mut self, host: Id) {
-        let random = &mut self.snapshots.random;
+    pub fn end_interrupted(&mut self, cluster: &mut Cluster, host: Id) {
+        let random = &mut self.random;
         let death = if random.chance(50) { Death::Killed } else { Death::PowerLoss };
-        let back = self.now + random.time(Duration::from_millis(5), Duration::from_secs(1));
-        self.trace.log(
-            self.now,
+        let back = cluster.now + random.time(Duration::from_millis(5), Duration::from_secs(1));
+        cluster.trace.log(
+            cluster.now,
             Actor::Fate,
             format_args!("member {host}: {death:?}, between two operations of its disk"),
         );
-        self.end_process(host, death);
-        self.agenda.add(back, Event::Restart(host));
+        cluster.end_process(host, death);
+        cluster.agenda.add(back, Event::Restart(host));
     }
 
     /// Compares everything in a store with the history if it has installed a snapshot since the last look.
-    pub fn check_snapshot(&mut self, host: Id, parts: &Parts) -> Result<(), String> {
+    pub fn check_snapshot(
+        &mut self,
+        cluster: &mut Cluster,
+        checks: &mut Checks,
+        fate: &mut Fate,
+        host: Id,
+        parts: &Parts,
+    ) -> Result<(), String> {
         let applied = parts.store.applied().index;
-        let seen = self.snapshots.seen.entry(host).or_default();
+        let seen = self.seen.entry(host).or_default();
         if std::mem::replace(&mut seen.applied, applied) == applied {
             return Ok(());
         }
         let installed = parts.store.installed().map_err(|error| error.to_string())?;
         let before = std::mem::replace(&mut seen.installed, installed);
         let Some(position) = installed.filter(|_| installed != before) else { return Ok(()) };
-        self.trace.log(self.now, Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));
-        self.fate.count("installed snapshots");
-        self.note_snapshot(host);
+        cluster.trace.log(
+            cluster.now,
+            Actor::Member(host),
+            format_args!("has installed a snapshot of entry {position}"),
+        );
+        cluster.count_fault("installed snapshots");
+        fate.note_snapshot(cluster, host);
         // Makes the comparison begin at the first revision that isn't compacted.
-        self.checks.forget(host);
-        self.checks.look_at(host, parts)?;
-        compare_keys(&parts.store, &self.checks.ledger)
+        checks.forget(host);
+        checks.look_at(host, parts)?;
+        compare_keys(&parts.store, &checks.ledger)
     }
+}
 
-    /// Checks that members with the same applied entries have the same rows. All of their compactions must be finished.
-    pub fn compare_stores(&self) -> Result<(), String> {
-        let mut hashes = BTreeMap::new();
-        for (host, parts) in self.members.iter().filter_map(|(host, member)| Some((*host, member.parts()?))) {
-            let (applied, hash) = (parts.store.applied(), parts.store.hash().map_err(|error| error.to_string())?);
-            let (other, known) = *hashes.entry(applied).or_insert((host, hash));
-            if known != hash {
-                return Err(format!("the stores of the members {other} and {host} differ after entry {applied}"));
-            }
+fn cut_links(cluster: &mut Cluster, host: Id, back: Time) {
+    let others: Vec<Id> = cluster.members.keys().copied().filter(|other| *other != host).collect();
+    cluster.separate_until(host, &others, back);
+}
+
+/// Checks that members with the same applied entries have the same rows. All of their compactions must be finished.
+pub fn compare_stores(cluster: &Cluster) -> Result<(), String> {
+    let mut hashes = BTreeMap::new();
+    for (host, parts) in cluster.members.iter().filter_map(|(host, member)| Some((*host, member.parts()?))) {
+        let (applied, hash) = (parts.store.applied(), parts.store.hash().map_err(|error| error.to_string())?);
+        let (other, known) = *hashes.entry(applied).or_insert((host, hash));
+        if known != hash {
+            return Err(format!("the stores of the members {other} and {host} differ after entry {applied}"));
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// Compares all keys of a store with the history.

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 
 use crate::agenda::Event;
 use crate::checks::ledger::Ledger;
+use crate::cluster::Cluster;
 use crate::random::Random;
 use crate::trace::Actor;
 use crate::workload::operation::{Answer, Failure, KEYS, Operation, Outcome};
-use crate::world::World;
 use crate::{Id, Time};
 
 /// Number of regular clients. Those with higher numbers are guests, which make only one request.
@@ -32,11 +32,7 @@ pub struct Clients {
     /// Number of requests with an answer.
     pub answered: u64,
     /// Time of the newest request that has changed a key.
-    pub last_change: Option<Time>,
-    /// Whether the clients hardly write for a while, so that nothing hides what depends on the next write.
-    pub is_quiet: bool,
-    /// Whether no more requests are made.
-    pub is_silent: bool,
+    last_change: Option<Time>,
 }
 
 #[derive(Default)]
@@ -71,152 +67,167 @@ impl Clients {
             answers: Arc::default(),
             answered: 0,
             last_change: None,
-            is_quiet: false,
-            is_silent: false,
         }
     }
 
     pub fn numbers(&self) -> Range<usize> {
         0..self.clients.len()
     }
-}
 
-impl World {
     /// Makes a client's next request, unless no member runs.
-    pub fn request(&mut self, client: usize) {
-        let running = self.running();
-        let Some(id) = self.clients.random.pick(&running) else { return self.continue_soon(client) };
-        let number = self.clients.clients[client].last + 1;
-        let Clients { random, is_quiet, .. } = &mut self.clients;
-        let may_write = !*is_quiet || !self.fate.is_calm() && random.chance(3);
-        let operation = choose(random, &self.checks.ledger, format!("{client}-{number}"), may_write);
-        self.send_request(client, number, id, operation);
+    pub fn request(&mut self, cluster: &mut Cluster, ledger: &Ledger, client: usize) {
+        let running = cluster.running();
+        let Some(id) = self.random.pick(&running) else { return self.continue_soon(cluster, client) };
+        let number = self.clients[client].last + 1;
+        let random = &mut self.random;
+        let may_write = !cluster.phase.is_quiet || !cluster.phase.is_calm && random.chance(3);
+        let operation = choose(random, ledger, format!("{client}-{number}"), may_write);
+        self.send_request(cluster, ledger, client, number, id, operation);
     }
 
     /// Lets a guest put a value at any running member.
-    pub fn put_anywhere(&mut self) {
-        let running = self.running();
-        if let Some(id) = self.clients.random.pick(&running) {
-            self.put_as_guest(id);
+    pub fn put_anywhere(&mut self, cluster: &mut Cluster, ledger: &Ledger) {
+        let running = cluster.running();
+        if let Some(id) = self.random.pick(&running) {
+            self.put_as_guest(cluster, ledger, id);
         }
     }
 
-    pub fn put_as_guest(&mut self, id: Id) {
-        let value = Bytes::from(format!("{}-1", self.clients.clients.len()));
-        self.request_as_guest(id, Operation::Put { key: KEYS[0].clone(), value });
+    pub fn put_as_guest(&mut self, cluster: &mut Cluster, ledger: &Ledger, id: Id) {
+        let value = Bytes::from(format!("{}-1", self.clients.len()));
+        self.request_as_guest(cluster, ledger, id, Operation::Put { key: KEYS[0].clone(), value });
     }
 
-    pub fn get_as_guest(&mut self, id: Id) {
-        self.request_as_guest(id, Operation::Get { key: None, is_serializable: false });
+    pub fn get_as_guest(&mut self, cluster: &mut Cluster, ledger: &Ledger, id: Id) {
+        self.request_as_guest(cluster, ledger, id, Operation::Get { key: None, is_serializable: false });
     }
 
-    fn request_as_guest(&mut self, id: Id, operation: Operation) {
-        self.clients.clients.push(Client::default());
-        self.send_request(self.clients.clients.len() - 1, 1, id, operation);
+    fn request_as_guest(&mut self, cluster: &mut Cluster, ledger: &Ledger, id: Id, operation: Operation) {
+        self.clients.push(Client::default());
+        self.send_request(cluster, ledger, self.clients.len() - 1, 1, id, operation);
     }
 
-    fn send_request(&mut self, client: usize, number: u64, id: Id, operation: Operation) {
-        let Some(member) = self.members.get_mut(&id) else { return };
+    fn send_request(
+        &mut self,
+        cluster: &mut Cluster,
+        ledger: &Ledger,
+        client: usize,
+        number: u64,
+        id: Id,
+        operation: Operation,
+    ) {
+        let Some(member) = cluster.members.get_mut(&id) else { return };
         let Some(parts) = member.parts() else { return };
-        self.trace.log(self.now, Actor::Client(client), format_args!("asks member {id}: {operation}"));
-        let (asked, answers) = (operation.clone(), self.clients.answers.clone());
+        cluster.trace.log(cluster.now, Actor::Client(client), format_args!("asks member {id}: {operation}"));
+        let (asked, answers) = (operation.clone(), self.answers.clone());
         member.spawn(async move {
             let result = asked.perform(&parts).await;
             answers.lock().push(Arrived { client, number, result });
         });
-        let before = self.checks.ledger.answered();
-        let waiting = Some(Request { number, member: id, operation, before, begun: self.now });
-        self.clients.clients[client] = Client { last: number, waiting };
+        let before = ledger.answered();
+        let waiting = Some(Request { number, member: id, operation, before, begun: cluster.now });
+        self.clients[client] = Client { last: number, waiting };
         // Each client tries several times before the time is up in which writes must succeed again.
-        let longest = Duration::from_secs(if self.fate.is_calm() { 2 } else { 8 });
-        let patience = self.clients.random.time(Duration::from_secs(1), longest);
-        self.agenda.add(self.now + patience, Event::GiveUp(client, number));
+        let longest = Duration::from_secs(if cluster.phase.is_calm { 2 } else { 8 });
+        let patience = self.random.time(Duration::from_secs(1), longest);
+        cluster.agenda.add(cluster.now + patience, Event::GiveUp(client, number));
     }
 
     /// Ends all requests for good.
-    pub fn silence(&mut self) {
-        self.clients.is_silent = true;
-        self.end_requests(|_| true);
-        self.agenda.cancel(|event| matches!(event, Event::Request(_)));
+    pub fn silence(&mut self, cluster: &mut Cluster) {
+        cluster.phase.is_silent = true;
+        self.end_requests(cluster, |_| true);
+        cluster.agenda.cancel(|event| matches!(event, Event::Request(_)));
     }
 
     /// Lets a client make its next request after a short pause.
-    fn continue_soon(&mut self, client: usize) {
-        if self.clients.is_silent || client >= CLIENTS {
+    fn continue_soon(&mut self, cluster: &mut Cluster, client: usize) {
+        if cluster.phase.is_silent || client >= CLIENTS {
             return;
         }
-        let pause = self.clients.random.time(Duration::from_millis(2), self.clients.longest_pause);
-        self.agenda.add(self.now + pause, Event::Request(client));
+        let pause = self.random.time(Duration::from_millis(2), self.longest_pause);
+        cluster.agenda.add(cluster.now + pause, Event::Request(client));
     }
 
     /// Checks the answers that have arrived.
-    pub fn take_answers(&mut self) -> Result<(), String> {
-        let arrived = std::mem::take(&mut *self.clients.answers.lock());
+    pub fn take_answers(&mut self, cluster: &mut Cluster, ledger: &mut Ledger) -> Result<(), String> {
+        let arrived = std::mem::take(&mut *self.answers.lock());
         for Arrived { client, number, result } in arrived {
             // A client that has stopped waiting doesn't learn the result.
-            let waiting = self.clients.clients[client].waiting.take_if(|waiting| waiting.number == number);
+            let waiting = self.clients[client].waiting.take_if(|waiting| waiting.number == number);
             let Some(request) = waiting else { continue };
-            self.check_answer(client, &request, result)
+            self.check_answer(cluster, ledger, client, &request, result)
                 .map_err(|reason| format!("client {client} asked for {}: {reason}", request.operation))?;
-            self.continue_soon(client);
+            self.continue_soon(cluster, client);
         }
         Ok(())
     }
 
     fn check_answer(
         &mut self,
+        cluster: &mut Cluster,
+        ledger: &mut Ledger,
         client: usize,
         Request { operation, before, begun, .. }: &Request,
         result: Result<Answer, Failure>,
     ) -> Result<(), String> {
         let actor = Actor::Client(client);
-        let ledger = &mut self.checks.ledger;
         match result {
             Ok(answer) => {
-                self.trace.log(self.now, actor, format_args!("gets {answer}"));
+                cluster.trace.log(cluster.now, actor, format_args!("gets {answer}"));
                 operation.check(&answer, *before, ledger)?;
                 ledger.note_answer(answer.revision);
-                self.clients.answered += 1;
+                self.answered += 1;
                 if matches!(answer.outcome, Outcome::Changed) {
-                    self.clients.last_change = self.clients.last_change.max(Some(*begun));
+                    self.last_change = self.last_change.max(Some(*begun));
                 }
             }
             Err(Failure::NoEffect(reason)) => {
-                self.trace.log(self.now, actor, format_args!("is refused: {reason}"));
+                cluster.trace.log(cluster.now, actor, format_args!("is refused: {reason}"));
                 if let Some(value) = operation.value() {
                     ledger.note_refused(value)?;
                 }
             }
             Err(Failure::Unknown(reason)) => {
-                self.trace.log(self.now, actor, format_args!("doesn't know the outcome: {reason}"));
+                cluster.trace.log(cluster.now, actor, format_args!("doesn't know the outcome: {reason}"));
             }
         }
         Ok(())
     }
 
     /// Ends a request that has no answer yet. It may take effect nevertheless.
-    pub fn give_up(&mut self, client: usize, number: u64) {
-        if self.clients.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
-            self.trace.log(self.now, Actor::Client(client), "stops waiting");
-            self.continue_soon(client);
+    pub fn give_up(&mut self, cluster: &mut Cluster, client: usize, number: u64) {
+        if self.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
+            cluster.trace.log(cluster.now, Actor::Client(client), "stops waiting");
+            self.continue_soon(cluster, client);
         }
     }
 
     /// Ends the requests to a member whose process has ended.
-    pub fn lose_requests(&mut self, member: Id) {
-        self.end_requests(|request| request.member == member);
+    pub fn lose_requests(&mut self, cluster: &mut Cluster, member: Id) {
+        self.end_requests(cluster, |request| request.member == member);
     }
 
     /// Ends all requests, so that each client makes a new one.
-    pub fn renew_requests(&mut self) {
-        self.end_requests(|_| true);
+    pub fn renew_requests(&mut self, cluster: &mut Cluster) {
+        self.end_requests(cluster, |_| true);
     }
 
-    fn end_requests(&mut self, is_ended: impl Fn(&Request) -> bool) {
-        for client in self.clients.numbers() {
-            if self.clients.clients[client].waiting.take_if(|waiting| is_ended(waiting)).is_some() {
-                self.continue_soon(client);
+    fn end_requests(&mut self, cluster: &mut Cluster, is_ended: impl Fn(&Request) -> bool) {
+        for client in self.numbers() {
+            if self.clients[client].waiting.take_if(|waiting| is_ended(waiting)).is_some() {
+                self.continue_soon(cluster, client);
             }
+        }
+    }
+
+    /// Checks that a write has succeeded that began after `begin`.
+    pub fn check_writes(&self, begin: Time) -> Result<(), String> {
+        match self.last_change >= Some(begin) {
+            true => Ok(()),
+            false => Err(format!(
+                "no write has succeeded since {begin:?}, although a quorum of the members was connected and had working disks"
+            )),
         }
     }
 }

@@ -12,12 +12,14 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::apply;
 
 use crate::agenda::Event;
+use crate::checks::elections::Elections;
+use crate::checks::ledger::Ledger;
+use crate::cluster::Cluster;
 use crate::environment::hardware;
 use crate::member::flags::ELECTION;
 use crate::member::process::Parts;
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::world::World;
 use crate::{Id, Time};
 
 /// Maximum number of leases that are renewed at the same time.
@@ -89,51 +91,51 @@ impl Leases {
     fn find(&mut self, id: i64) -> Option<&mut Lease> {
         self.leases.iter_mut().find(|lease| lease.id == id)
     }
-}
 
-impl World {
     /// Grants, renews, asks about, revokes or abandons a lease.
-    pub fn hold_leases(&mut self) {
-        if self.clients.is_silent {
-            return self.leases.leases.iter_mut().for_each(|lease| lease.is_kept = false);
+    pub fn hold_leases(&mut self, cluster: &mut Cluster, elections: &Elections) {
+        if cluster.phase.is_silent {
+            return self.leases.iter_mut().for_each(|lease| lease.is_kept = false);
         }
-        let pause = self.leases.random.time(Duration::from_millis(20), PAUSE);
-        self.agenda.add(self.now + pause, Event::Lease);
-        if self.clients.is_quiet {
+        let pause = self.random.time(Duration::from_millis(20), PAUSE);
+        cluster.agenda.add(cluster.now + pause, Event::Lease);
+        if cluster.phase.is_quiet {
             return;
         }
-        let running = self.running();
-        let Some(member) = self.leases.random.pick(&running) else { return };
-        let kept = self.leases.kept();
-        let action = self.leases.random.below(100);
-        match self.leases.random.pick(&kept) {
-            Some(id) if action < 5 => self.abandon_lease(id),
-            Some(id) if action < 10 => self.revoke_lease(member, id),
-            Some(id) if action < 20 => self.ask_about_lease(member, id, Question::Remaining),
-            Some(id) if action < 80 || kept.len() == MOST => self.ask_about_lease(member, id, Question::Renew),
-            _ => self.grant_lease(member),
+        let running = cluster.running();
+        let Some(member) = self.random.pick(&running) else { return };
+        let kept = self.kept();
+        let action = self.random.below(100);
+        match self.random.pick(&kept) {
+            Some(id) if action < 5 => self.abandon_lease(cluster, id),
+            Some(id) if action < 10 => self.revoke_lease(cluster, member, id),
+            Some(id) if action < 20 => self.ask_about_lease(cluster, elections, member, id, Question::Remaining),
+            Some(id) if action < 80 || kept.len() == MOST => {
+                self.ask_about_lease(cluster, elections, member, id, Question::Renew)
+            }
+            _ => self.grant_lease(cluster, member),
         }
     }
 
     /// Asks a member to renew all leases that have a holder.
-    pub fn renew_leases(&mut self, member: Id) {
-        for id in self.leases.kept() {
-            self.ask_about_lease(member, id, Question::Renew);
+    pub fn renew_leases(&mut self, cluster: &mut Cluster, elections: &Elections, member: Id) {
+        for id in self.kept() {
+            self.ask_about_lease(cluster, elections, member, id, Question::Renew);
         }
     }
 
-    fn abandon_lease(&mut self, id: i64) {
-        self.trace.log(self.now, Actor::Holder, format_args!("renews lease {id} no more"));
-        if let Some(lease) = self.leases.find(id) {
+    fn abandon_lease(&mut self, cluster: &mut Cluster, id: i64) {
+        cluster.trace.log(cluster.now, Actor::Holder, format_args!("renews lease {id} no more"));
+        if let Some(lease) = self.find(id) {
             lease.is_kept = false;
         }
     }
 
-    fn grant_lease(&mut self, member: Id) {
-        self.leases.last_id += 1;
-        let (id, ttl) = (self.leases.last_id, 2 + self.leases.random.below(2) as i64);
-        self.trace.log(self.now, Actor::Holder, format_args!("asks member {member} for lease {id} of {ttl} s"));
-        self.ask_for_lease(member, id, move |parts| async move {
+    fn grant_lease(&mut self, cluster: &mut Cluster, member: Id) {
+        self.last_id += 1;
+        let (id, ttl) = (self.last_id, 2 + self.random.below(2) as i64);
+        cluster.trace.log(cluster.now, Actor::Holder, format_args!("asks member {member} for lease {id} of {ttl} s"));
+        self.ask_for_lease(cluster, member, id, move |parts| async move {
             let lease = pb::LeaseGrantRequest { id, ttl };
             parts.raft.propose(pb::InternalRaftRequest { lease_grant: Some(lease), ..Default::default() }).await?;
             let (key, value) = (key(id), Bytes::from(format!("held-{id}")));
@@ -143,12 +145,12 @@ impl World {
         });
     }
 
-    fn revoke_lease(&mut self, member: Id, id: i64) {
-        self.trace.log(self.now, Actor::Holder, format_args!("asks member {member} to revoke lease {id}"));
-        if let Some(lease) = self.leases.find(id) {
+    fn revoke_lease(&mut self, cluster: &mut Cluster, member: Id, id: i64) {
+        cluster.trace.log(cluster.now, Actor::Holder, format_args!("asks member {member} to revoke lease {id}"));
+        if let Some(lease) = self.find(id) {
             (lease.is_kept, lease.is_revoked) = (false, true);
         }
-        self.ask_for_lease(member, id, move |parts| async move {
+        self.ask_for_lease(cluster, member, id, move |parts| async move {
             let lease_revoke = Some(pb::LeaseRevokeRequest { id });
             match parts.raft.propose(pb::InternalRaftRequest { lease_revoke, ..Default::default() }).await? {
                 apply::Response::LeaseRevoke(pb::LeaseRevokeResponse { header: Some(header) }) => {
@@ -159,9 +161,16 @@ impl World {
         });
     }
 
-    fn ask_about_lease(&mut self, member: Id, id: i64, question: Question) {
-        let newest_term = self.elections.term();
-        self.ask_for_lease(member, id, move |parts| async move {
+    fn ask_about_lease(
+        &mut self,
+        cluster: &mut Cluster,
+        elections: &Elections,
+        member: Id,
+        id: i64,
+        question: Question,
+    ) {
+        let newest_term = elections.term();
+        self.ask_for_lease(cluster, member, id, move |parts| async move {
             let asks_itself = parts.raft.leader_client().is_none();
             let answer = ask_leader(&parts, question, id).await?;
             let recorded = parts.store.lease(id).map_or(0, |lease| lease.remaining_ttl);
@@ -176,13 +185,13 @@ impl World {
         });
     }
 
-    fn ask_for_lease<F>(&mut self, member: Id, id: i64, ask: impl FnOnce(Parts) -> F)
+    fn ask_for_lease<F>(&mut self, cluster: &mut Cluster, member: Id, id: i64, ask: impl FnOnce(Parts) -> F)
     where
         F: Future<Output = Result<Answer, Error>> + Send + 'static,
     {
-        let Some(member) = self.members.get_mut(&member) else { return };
+        let Some(member) = cluster.members.get_mut(&member) else { return };
         let Some(parts) = member.parts() else { return };
-        let (asked, heard, answer) = (self.now, self.leases.heard.clone(), ask(parts));
+        let (asked, heard, answer) = (cluster.now, self.heard.clone(), ask(parts));
         member.spawn(async move {
             // After an error, the holder tries again, and knows only of earlier renewals.
             if let Ok(answer) = answer.await {
@@ -192,33 +201,38 @@ impl World {
     }
 
     /// Checks that no lease has ended too early.
-    pub fn check_leases(&mut self) -> Result<(), String> {
-        let (now, elected, newest) = (self.now, self.elections.last, self.checks.ledger.newest());
-        let heard = std::mem::take(&mut *self.leases.heard.lock());
+    pub fn check_leases(
+        &mut self,
+        cluster: &mut Cluster,
+        ledger: &Ledger,
+        elections: &Elections,
+    ) -> Result<(), String> {
+        let (now, elected, newest) = (cluster.now, elections.last, ledger.newest());
+        let heard = std::mem::take(&mut *self.heard.lock());
         for Heard { id, asked, answer } in heard {
             if let Answer::Granted(time) = answer {
-                self.trace.log(now, Actor::Holder, format_args!("has lease {id}"));
-                self.leases.leases.push(Lease { id, time, renewed: asked, is_kept: true, is_revoked: false });
+                cluster.trace.log(now, Actor::Holder, format_args!("has lease {id}"));
+                self.leases.push(Lease { id, time, renewed: asked, is_kept: true, is_revoked: false });
                 // Its key may have ended already.
-                self.leases.looked_at = 0;
+                self.looked_at = 0;
                 continue;
             }
             if let Answer::Revoked(revision) = answer
-                && self.checks.ledger.at(&key(id), revision).is_some()
+                && ledger.at(&key(id), revision).is_some()
             {
                 return Err(format!("lease {id} was revoked, but its key still exists at revision {revision}"));
             }
-            if let Some(lease) = self.leases.find(id) {
+            if let Some(lease) = self.find(id) {
                 lease.hear(answer, asked, now, elected)?;
             }
         }
-        if self.leases.looked_at == newest {
+        if self.looked_at == newest {
             return Ok(());
         }
-        self.leases.looked_at = newest;
-        let is_gone = |lease: &Lease| self.checks.ledger.at(&key(lease.id), newest).is_none();
-        for lease in self.leases.leases.extract_if(.., |lease| is_gone(lease)) {
-            self.trace.log(now, Actor::Holder, format_args!("has lost lease {}", lease.id));
+        self.looked_at = newest;
+        let is_gone = |lease: &Lease| ledger.at(&key(lease.id), newest).is_none();
+        for lease in self.leases.extract_if(.., |lease| is_gone(lease)) {
+            cluster.trace.log(now, Actor::Holder, format_args!("has lost lease {}", lease.id));
             lease.check_end(now, elected)?;
         }
         Ok(())
@@ -227,7 +241,7 @@ impl World {
     /// Checks that all leases have ended. No lease was renewed in the silence at the end, which lasts longer than any lease does, even if a new
     /// leader has extended it by an election timeout.
     pub fn check_ended_leases(&self) -> Result<(), String> {
-        match self.leases.leases.first() {
+        match self.leases.first() {
             Some(lease) => Err(format!("lease {} was last renewed at {:?} and has not ended", lease.id, lease.renewed)),
             None => Ok(()),
         }

@@ -14,11 +14,12 @@ use quorate_store::{self as store, Bucket, MemberRows, Store};
 
 use crate::Id;
 use crate::agenda::Event;
+use crate::checks::ledger::Ledger;
+use crate::cluster::Cluster;
 use crate::member::Member;
 use crate::member::process::Parts;
 use crate::random::Random;
 use crate::trace::Actor;
-use crate::world::World;
 
 pub struct Maintenance {
     random: Random,
@@ -42,46 +43,44 @@ impl Maintenance {
     pub fn new(random: Random) -> Self {
         Self { random, finished: Arc::default() }
     }
-}
 
-impl World {
     /// Begins some work on a member.
-    pub fn maintain(&mut self) {
-        if self.clients.is_silent {
+    pub fn maintain(&mut self, cluster: &mut Cluster) {
+        if cluster.phase.is_silent {
             return;
         }
-        let pause = self.maintenance.random.time(Duration::from_secs(1), Duration::from_secs(6));
-        self.agenda.add(self.now + pause, Event::Maintain);
-        let running = self.running();
-        let Some(id) = self.maintenance.random.pick(&running) else { return };
-        match self.maintenance.random.below(3) {
-            0 => self.work_on(id, "is defragmented", defragment),
-            1 => self.work_on(id, "is copied", copy),
-            _ => self.move_leader(id),
+        let pause = self.random.time(Duration::from_secs(1), Duration::from_secs(6));
+        cluster.agenda.add(cluster.now + pause, Event::Maintain);
+        let running = cluster.running();
+        let Some(id) = self.random.pick(&running) else { return };
+        match self.random.below(3) {
+            0 => self.work_on(cluster, id, "is defragmented", defragment),
+            1 => self.work_on(cluster, id, "is copied", copy),
+            _ => self.move_leader(cluster, id),
         }
     }
 
     /// Moves the leadership to the member on a machine. In a calm, clients would notice that.
-    pub fn move_leader(&mut self, to: Id) {
-        let Some(to) = self.members.get(&to).map(|member| member.id) else { return };
+    pub fn move_leader(&mut self, cluster: &mut Cluster, to: Id) {
+        let Some(to) = cluster.members.get(&to).map(|member| member.id) else { return };
         let leads = |member: &Member| member.parts().is_some_and(|parts| parts.raft.is_leader());
-        let leader = self.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id);
-        if let Some(leader) = leader.filter(|_| !self.fate.is_calm()) {
-            self.work_on(leader, "hands over", move |Parts { raft, .. }| async move {
+        let leader = cluster.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id);
+        if let Some(leader) = leader.filter(|_| !cluster.phase.is_calm) {
+            self.work_on(cluster, leader, "hands over", move |Parts { raft, .. }| async move {
                 let moved = raft.move_leader(to, raft.request_timeout()).await;
                 Finished::Work(format!("moving the leadership to member {to}: {moved:?}"))
             });
         }
     }
 
-    fn work_on<F>(&mut self, id: Id, what: &str, work: impl FnOnce(Parts) -> F)
+    fn work_on<F>(&mut self, cluster: &mut Cluster, id: Id, what: &str, work: impl FnOnce(Parts) -> F)
     where
         F: Future<Output = Finished> + Send + 'static,
     {
-        let Some(member) = self.members.get_mut(&id) else { return };
+        let Some(member) = cluster.members.get_mut(&id) else { return };
         let Some(parts) = member.parts() else { return };
-        self.trace.log(self.now, Actor::Administrator, format_args!("member {id} {what}"));
-        let (finished, work) = (self.maintenance.finished.clone(), work(parts));
+        cluster.trace.log(cluster.now, Actor::Administrator, format_args!("member {id} {what}"));
+        let (finished, work) = (self.finished.clone(), work(parts));
         member.spawn(async move {
             let result = work.await;
             finished.lock().push(result);
@@ -89,19 +88,19 @@ impl World {
     }
 
     /// Checks the backups that are finished.
-    pub fn take_backups(&mut self) -> Result<(), String> {
-        let finished = std::mem::take(&mut *self.maintenance.finished.lock());
+    pub fn take_backups(&mut self, cluster: &mut Cluster, ledger: &Ledger) -> Result<(), String> {
+        let finished = std::mem::take(&mut *self.finished.lock());
         for finished in finished {
             match finished {
-                Finished::Work(result) => self.trace.log(self.now, Actor::Administrator, result),
+                Finished::Work(result) => cluster.trace.log(cluster.now, Actor::Administrator, result),
                 Finished::Backup(Backup { revision, pairs }) => {
-                    self.trace.log(
-                        self.now,
+                    cluster.trace.log(
+                        cluster.now,
                         Actor::Administrator,
                         format_args!("gets revision {revision} as a backup"),
                     );
                     let pairs: Vec<KeyValue> = pairs.into_values().collect();
-                    let checked = self.checks.ledger.check_all(revision, &pairs);
+                    let checked = ledger.check_all(revision, &pairs);
                     checked.map_err(|reason| format!("a backup is wrong: {reason}"))?;
                 }
             }

@@ -8,3 +8,11 @@ pub(crate) mod operation;
 pub(crate) mod stream;
 pub(crate) mod voters;
 pub(crate) mod watchers;
+
+pub struct Workload {
+    pub clients: clients::Clients,
+    pub watchers: watchers::Watchers,
+    pub leases: leases::Leases,
+    pub administrator: administrator::Administrator,
+    pub maintenance: maintenance::Maintenance,
+}

@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use crate::Id;
 use crate::agenda::Event;
 use crate::checks::ledger::{Change, Ledger};
+use crate::cluster::Cluster;
 use crate::random::Random;
 use crate::trace::Actor;
 use crate::workload::operation::KEYS;
 use crate::workload::stream::{self, News, Request};
-use crate::world::World;
 
 /// Number of watchers. The first ones watch one key each, and the others everything.
 const WATCHERS: usize = 6;
@@ -65,28 +65,26 @@ impl Watchers {
     pub fn numbers(&self) -> Numbers<usize> {
         0..self.watchers.len()
     }
-}
 
-impl World {
     /// Lets a watcher choose a member, and continue there.
-    pub fn watch(&mut self, watcher: usize) {
-        self.agenda.cancel(|event| event == Event::Watch(watcher));
-        if !self.clients.is_silent {
-            let stay = self.watchers.random.time(Duration::from_secs(1), Duration::from_secs(10));
-            self.agenda.add(self.now + stay, Event::Watch(watcher));
-        } else if self.watchers.watchers[watcher].place.is_some() {
+    pub fn watch(&mut self, cluster: &mut Cluster, ledger: &Ledger, watcher: usize) {
+        cluster.agenda.cancel(|event| event == Event::Watch(watcher));
+        if !cluster.phase.is_silent {
+            let stay = self.random.time(Duration::from_secs(1), Duration::from_secs(10));
+            cluster.agenda.add(cluster.now + stay, Event::Watch(watcher));
+        } else if self.watchers[watcher].place.is_some() {
             return;
         }
-        if self.begin_watch(watcher).is_none() {
-            self.agenda.add(self.now + PAUSE, Event::Watch(watcher));
+        if self.begin_watch(cluster, ledger, watcher).is_none() {
+            cluster.agenda.add(cluster.now + PAUSE, Event::Watch(watcher));
         }
     }
 
     /// Returns `None` if no member runs, the chosen one doesn't serve yet, or its stream has ended.
-    fn begin_watch(&mut self, watcher: usize) -> Option<()> {
-        let (id, stream) = self.choose_stream()?;
-        let newest = self.checks.ledger.newest();
-        let Watchers { random, watchers, .. } = &mut self.watchers;
+    fn begin_watch(&mut self, cluster: &mut Cluster, ledger: &Ledger, watcher: usize) -> Option<()> {
+        let (id, stream) = self.choose_stream(cluster)?;
+        let newest = ledger.newest();
+        let Watchers { random, watchers, .. } = self;
         let own = &mut watchers[watcher];
         own.leave();
         let from =
@@ -95,17 +93,21 @@ impl World {
         let begin = Request::Begin { watch, range: own.range.clone(), start_revision: from };
         stream.try_send(begin).ok()?;
         own.place = Some(Place { member: id, watch, stream });
-        if let Some(member) = self.members.get_mut(&id) {
+        if let Some(member) = cluster.members.get_mut(&id) {
             member.stir();
         }
-        self.trace.log(self.now, Actor::Watcher(watcher), format_args!("watches member {id} from revision {from} on"));
+        cluster.trace.log(
+            cluster.now,
+            Actor::Watcher(watcher),
+            format_args!("watches member {id} from revision {from} on"),
+        );
         Some(())
     }
 
     /// Returns a stream of a running member. Opens one, or takes that of another watcher.
-    fn choose_stream(&mut self) -> Option<(Id, mpsc::Sender<Request>)> {
-        let running = self.running();
-        let Watchers { random, watchers, heard } = &mut self.watchers;
+    fn choose_stream(&mut self, cluster: &mut Cluster) -> Option<(Id, mpsc::Sender<Request>)> {
+        let running = cluster.running();
+        let Watchers { random, watchers, heard } = self;
         let places = watchers.iter().filter_map(|watcher| watcher.place.as_ref());
         let open: Vec<&Place> = places.filter(|place| running.contains(&place.member)).collect();
         if let Some(place) = random.pick(&open)
@@ -114,7 +116,7 @@ impl World {
             return Some((place.member, place.stream.clone()));
         }
         let id = random.pick(&running)?;
-        let member = self.members.get_mut(&id)?;
+        let member = cluster.members.get_mut(&id)?;
         let parts = member.parts()?;
         let (stream, requests) = mpsc::channel(REQUESTS);
         let (heard, pace) = (heard.clone(), random.time(Duration::ZERO, SLOWEST));
@@ -123,36 +125,35 @@ impl World {
     }
 
     /// Lets the watchers of a member whose process has ended look for another one.
-    pub fn lose_watchers(&mut self, member: Id) {
-        for (number, watcher) in self.watchers.watchers.iter_mut().enumerate() {
+    pub fn lose_watchers(&mut self, cluster: &mut Cluster, member: Id) {
+        for (number, watcher) in self.watchers.iter_mut().enumerate() {
             if watcher.place.take_if(|place| place.member == member).is_some() {
-                self.agenda.add(self.now + PAUSE, Event::Watch(number));
+                cluster.agenda.add(cluster.now + PAUSE, Event::Watch(number));
             }
         }
     }
 
     /// Checks everything that the watchers have heard.
-    pub fn take_events(&mut self) -> Result<(), String> {
-        let heard = std::mem::take(&mut *self.watchers.heard.lock());
+    pub fn take_events(&mut self, cluster: &mut Cluster, ledger: &Ledger) -> Result<(), String> {
+        let heard = std::mem::take(&mut *self.heard.lock());
         for (watch, news) in heard {
             let is_theirs = |watcher: &Watcher| watcher.place.as_ref().is_some_and(|place| place.watch == watch);
             // A watcher that has left ignores what still arrives.
-            let Some(number) = self.watchers.watchers.iter().position(is_theirs) else { continue };
-            let watcher = &mut self.watchers.watchers[number];
-            let restarts =
-                watcher.hear(news, &self.checks.ledger).map_err(|reason| format!("watcher {number}: {reason}"))?;
+            let Some(number) = self.watchers.iter().position(is_theirs) else { continue };
+            let watcher = &mut self.watchers[number];
+            let restarts = watcher.hear(news, ledger).map_err(|reason| format!("watcher {number}: {reason}"))?;
             if restarts {
                 watcher.leave();
-                self.agenda.add(self.now + PAUSE, Event::Watch(number));
+                cluster.agenda.add(cluster.now + PAUSE, Event::Watch(number));
             }
         }
         Ok(())
     }
 
     /// Checks that no watcher lacks a change.
-    pub fn check_watchers(&self) -> Result<(), String> {
-        for (number, watcher) in self.watchers.watchers.iter().enumerate() {
-            let missing = watcher.next.and_then(|next| self.checks.ledger.next_in(&watcher.range, next));
+    pub fn check_watchers(&self, ledger: &Ledger) -> Result<(), String> {
+        for (number, watcher) in self.watchers.iter().enumerate() {
+            let missing = watcher.next.and_then(|next| ledger.next_in(&watcher.range, next));
             if let Some((revision, changes)) = missing {
                 return Err(format!("watcher {number} has not heard of revision {revision}: {changes:?}"));
             }

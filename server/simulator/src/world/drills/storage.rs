@@ -13,12 +13,12 @@ const GRACE: Duration = Duration::from_secs(50);
 pub fn strike_one_member_for_good(world: &mut World) -> Result<(), String> {
     let (host, _) = world.cast()?;
     let outage = if world.fate.random.chance(50) { Outage::LogUnreadable } else { Outage::LogUnmounted };
-    world.log_fault(format_args!("member {host} restarts, and meets {outage:?} for good"));
-    world.end_process(host, Death::Killed);
+    world.cluster.log_fault(format_args!("member {host} restarts, and meets {outage:?} for good"));
+    world.cluster.end_process(host, Death::Killed);
     world.machine(host)?.disk.begin_outage(outage).map_err(|error| error.to_string())?;
-    world.restart(host)?;
+    world.cluster.restart(host)?;
     // Requests would only make the wait expensive.
-    world.silence();
+    world.workload.clients.silence(&mut world.cluster);
     world.run_for(GRACE)?;
     world.machine(host)?.note_damage();
     world.run_for(GRACE / 3)?;
@@ -28,7 +28,7 @@ pub fn strike_one_member_for_good(world: &mut World) -> Result<(), String> {
 
 /// One fault strikes all members at once, as on shared storage, and passes. Afterwards every byte is intact.
 pub fn strike_all_members(world: &mut World) -> Result<(), String> {
-    let (hosts, random) = (world.used_machines(), &mut world.fate.random);
+    let (hosts, random) = (world.cluster.used_machines(), &mut world.fate.random);
     let outage = random
         .pick(&[Outage::LogUnreadable, Outage::AllUnreadable, Outage::LogUnmounted])
         .unwrap_or(Outage::LogUnreadable);
@@ -36,25 +36,25 @@ pub fn strike_all_members(world: &mut World) -> Result<(), String> {
     let length = if is_long { random.time(GRACE, 2 * GRACE) } else { random.time(Duration::from_secs(1), GRACE / 2) };
     // After a short fault, the members that return first have time to replace the others.
     let pause = if is_long { Duration::ZERO } else { random.time(Duration::ZERO, GRACE / 2 / hosts.len() as u32) };
-    world.log_fault(format_args!("all members restart, and meet {outage:?} for {length:?}"));
+    world.cluster.log_fault(format_args!("all members restart, and meet {outage:?} for {length:?}"));
     for host in &hosts {
-        world.end_process(*host, Death::Killed);
+        world.cluster.end_process(*host, Death::Killed);
         let member = world.machine(*host)?;
         member.disk.begin_outage(outage).map_err(|error| error.to_string())?;
         if is_long {
             member.note_damage();
         }
     }
-    hosts.iter().try_for_each(|host| world.restart(*host))?;
+    hosts.iter().try_for_each(|host| world.cluster.restart(*host))?;
     world.run_for(length)?;
     for host in &hosts {
-        world.log_fault(format_args!("the storage of member {host} is back"));
+        world.cluster.log_fault(format_args!("the storage of member {host} is back"));
         // Supervisors and administrators restart some of the members.
         if world.fate.random.chance(50) {
-            world.end_process(*host, Death::Killed);
+            world.cluster.end_process(*host, Death::Killed);
         }
         world.machine(*host)?.disk.end_outage(outage).map_err(|error| error.to_string())?;
-        world.restart(*host)?;
+        world.cluster.restart(*host)?;
         world.run_for(pause)?;
     }
     hosts.iter().try_for_each(|host| world.demand_service_at(*host, "after its storage has returned"))?;

@@ -12,28 +12,28 @@ use crate::world::World;
 /// Each change may be refused. But when the new member has its data, the cluster must work without the members that are down.
 pub fn change_beside_waiting_voter(world: &mut World) -> Result<(), String> {
     let new = world.add_voter()?;
-    world.add_member(new, &[])?;
+    world.cluster.add_member(new, &[])?;
     // The member has opened its store by then, and has no snapshot yet.
     world.run_for(6 * MS)?;
     // The member answers heartbeats for long enough to count as healthy, but can't install its snapshot.
     let (steady, stalled) = (6 * SECOND + world.elections(2), 6 * SECOND + world.elections(8));
-    let installs = world.now + stalled;
+    let installs = world.cluster.now + stalled;
     world.machine(new)?.hardware.stalled_until = installs;
     world.run_for(steady)?;
     let (leader, mut followers) = world.cast()?;
-    let down: Vec<Id> = followers.drain(..world.voters().spare() as usize).collect();
+    let down: Vec<Id> = followers.drain(..world.cluster.voters().spare() as usize).collect();
     for host in &down {
-        world.log_fault(format_args!("member {host} is down"));
-        world.end_process(*host, Death::Killed);
+        world.cluster.log_fault(format_args!("member {host} is down"));
+        world.cluster.end_process(*host, Death::Killed);
     }
-    let pause = world.fate.random.time(Duration::ZERO, 2 * world.flags.election);
+    let pause = world.fate.random.time(Duration::ZERO, 2 * world.cluster.flags.election);
     world.run_for(pause)?;
     let unwanted = if world.fate.random.chance(70) { followers.first().copied().unwrap_or(leader) } else { leader };
     let id = world.machine(unwanted)?.id;
     world.change(leader, Change::Remove(id))?;
     world.run_until(installs)?;
     world.demand_service_at(new, "after a change beside a member that was catching up")?;
-    down.iter().try_for_each(|host| world.restart(*host))?;
+    down.iter().try_for_each(|host| world.cluster.restart(*host))?;
     world.run_for(world.elections(4))?;
     world.finish_drill()
 }

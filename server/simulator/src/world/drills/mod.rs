@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use quorate_consensus::Change;
 
 use crate::Id;
+use crate::environment::network::url;
 use crate::member::process::Parts;
 use crate::member::{Member, machine_of};
 use crate::workload::operation::{KEYS, Operation};
@@ -41,22 +42,22 @@ const SCRIPTS: [(&str, Script); 7] = [
 
 impl World {
     /// Starts a cluster, and takes it through one of the scripts.
-    pub fn drill(&mut self) -> Result<(), String> {
-        self.choose_distance();
-        self.found()?;
+    pub(super) fn drill(&mut self) -> Result<(), String> {
+        distance::choose_distance(&mut self.cluster, &mut self.fate.random);
+        self.cluster.found()?;
         self.begin_requests();
         self.demand_service("at the start")?;
         let Some((name, script)) = self.fate.random.pick(&SCRIPTS) else { return Ok(()) };
-        self.log_fault(format_args!("a drill begins: {name}"));
+        self.cluster.log_fault(format_args!("a drill begins: {name}"));
         script(self)?;
-        self.fate.count(name);
+        self.cluster.count_fault(name);
         Ok(())
     }
 
     /// Ends a script whose cluster has one history: all members must become equal.
     fn finish_drill(&mut self) -> Result<(), String> {
         self.demand_service("at the end")?;
-        self.silence();
+        self.workload.clients.silence(&mut self.cluster);
         // Requests that have no answer end after five seconds and two election timeouts.
         self.run_for(Duration::from_secs(5) + self.elections(4))?;
         self.check_end()
@@ -64,18 +65,18 @@ impl World {
 
     /// Returns the length of some election timeouts.
     fn elections(&self, count: u32) -> Duration {
-        self.flags.election * count
+        self.cluster.flags.election * count
     }
 
     fn run_for(&mut self, time: Duration) -> Result<(), String> {
-        self.run_until(self.now + time)
+        self.run_until(self.cluster.now + time)
     }
 
     /// Runs until a condition holds. Returns false if it doesn't within `limit`.
     fn run_while_not(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) -> Result<bool, String> {
-        let end = self.now + limit;
+        let end = self.cluster.now + limit;
         while !holds(self) {
-            if self.now >= end {
+            if self.cluster.now >= end {
                 return Ok(false);
             }
             self.run_for(LOOK)?;
@@ -95,7 +96,7 @@ impl World {
         limit: Duration,
         work: impl FnOnce(Parts) -> F,
     ) -> Result<Option<T>, String> {
-        let Some(member) = self.members.get_mut(&host) else { return Ok(None) };
+        let Some(member) = self.cluster.members.get_mut(&host) else { return Ok(None) };
         let Some(work) = member.own_parts().map(work) else { return Ok(None) };
         let result = Arc::new(Mutex::new(None));
         let filled = result.clone();
@@ -109,7 +110,7 @@ impl World {
 
     /// Returns whether a put and then a linearizable read succeed at a member, each at the first attempt.
     fn serves(&mut self, host: Id) -> Result<bool, String> {
-        let put = Operation::Put { key: KEYS[0].clone(), value: Bytes::from(format!("{host}-{:?}", self.now)) };
+        let put = Operation::Put { key: KEYS[0].clone(), value: Bytes::from(format!("{host}-{:?}", self.cluster.now)) };
         let get = Operation::Get { key: None, is_serializable: false };
         let both = async move |parts: Parts| put.perform(&parts).await.is_ok() && get.perform(&parts).await.is_ok();
         Ok(self.call(host, self.elections(3), both)? == Some(true))
@@ -117,28 +118,28 @@ impl World {
 
     /// Demands that a member serves within the time for a recovery. `when` is for the finding.
     fn demand_service_at(&mut self, host: Id, when: &str) -> Result<(), String> {
-        let end = self.now + self.elections(RECOVERY);
+        let end = self.cluster.now + self.elections(RECOVERY);
         while !self.serves(host)? {
-            if self.now >= end {
+            if self.cluster.now >= end {
                 return Err(format!("member {host} serves no write and read {when}"));
             }
-            self.run_for(self.flags.heartbeat)?;
+            self.run_for(self.cluster.flags.heartbeat)?;
         }
         Ok(())
     }
 
     /// Demands that each member serves whose process runs.
     fn demand_service(&mut self, when: &str) -> Result<(), String> {
-        let runs = |host: &Id| self.members.get(host).is_some_and(|member| member.runs() && !member.is_apart);
-        let hosts: Vec<Id> = self.used_machines().into_iter().filter(runs).collect();
+        let runs = |host: &Id| self.cluster.members.get(host).is_some_and(|member| member.runs() && !member.is_apart);
+        let hosts: Vec<Id> = self.cluster.used_machines().into_iter().filter(runs).collect();
         hosts.into_iter().try_for_each(|host| self.demand_service_at(host, when))
     }
 
     /// Returns the machine of the leader, and those of the other voters in a random order.
     fn cast(&mut self) -> Result<(Id, Vec<Id>), String> {
-        self.demand("the cluster has no leader", |world| world.known_leader().is_some())?;
-        let leader = self.known_leader().unwrap_or_default();
-        let mut followers: Vec<Id> = self.voters().machines().into_iter().filter(|id| *id != leader).collect();
+        self.demand("the cluster has no leader", |world| world.cluster.known_leader().is_some())?;
+        let leader = self.cluster.known_leader().unwrap_or_default();
+        let mut followers: Vec<Id> = self.cluster.voters().machines().into_iter().filter(|id| *id != leader).collect();
         let turn = self.fate.random.below(followers.len().max(1) as u64);
         followers.rotate_left(turn as usize);
         Ok((leader, followers))
@@ -146,22 +147,19 @@ impl World {
 
     /// Asks the member on a machine for a change of the members. Returns whether it was made in time.
     fn change(&mut self, host: Id, change: Change) -> Result<bool, String> {
-        self.log_fault(format_args!("member {host} is asked: {change:?}"));
+        self.cluster.log_fault(format_args!("member {host} is asked: {change:?}"));
         let work = async move |parts: Parts| parts.raft.change_members(change).await.is_ok();
         Ok(self.call(host, self.elections(RECOVERY), work)? == Some(true))
     }
 
     /// Adds a voter to the cluster, and returns the number of its machine, which has no member yet.
     fn add_voter(&mut self) -> Result<Id, String> {
-        let id = self.administrator.next_id();
+        let id = self.cluster.next_id();
         // The strict check wants the members to be connected for five seconds.
         for _ in 0..RECOVERY {
             let (leader, _) = self.cast()?;
-            self.change(
-                leader,
-                Change::Add { id, peer_urls: vec![crate::environment::network::url(id)], learner: false },
-            )?;
-            if self.known_members().iter().any(|member| machine_of(member.id) == id) {
+            self.change(leader, Change::Add { id, peer_urls: vec![url(id)], learner: false })?;
+            if self.cluster.known_members().iter().any(|member| machine_of(member.id) == id) {
                 return Ok(id);
             }
             self.run_for(self.elections(1))?;
@@ -170,6 +168,6 @@ impl World {
     }
 
     fn machine(&mut self, host: Id) -> Result<&mut Member, String> {
-        self.members.get_mut(&host).ok_or_else(|| format!("there is no machine {host}"))
+        self.cluster.members.get_mut(&host).ok_or_else(|| format!("there is no machine {host}"))
     }
 }

@@ -13,29 +13,30 @@ pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
     let (leader, mut others) = world.cast()?;
     others.push(leader);
     let forced = others.swap_remove(world.fate.random.below(others.len() as u64) as usize);
-    world.separate(&[forced], &others);
-    world.end_process(forced, Death::Killed);
+    world.cluster.separate(&[forced], &others);
+    world.cluster.end_process(forced, Death::Killed);
     // Each election gives the other side a term that the forced member doesn't know.
     for _ in 0..world.fate.random.below(4) {
         others.iter().try_for_each(|host| world.demand_service_at(*host, "beside a member that is cut off"))?;
-        let leader = world.known_leader().unwrap_or(leader);
-        world.end_process(leader, Death::Killed);
-        world.restart(leader)?;
+        let leader = world.cluster.known_leader().unwrap_or(leader);
+        world.cluster.end_process(leader, Death::Killed);
+        world.cluster.restart(leader)?;
     }
-    world.log_fault(format_args!("member {forced} starts with --force-new-cluster"));
+    world.cluster.log_fault(format_args!("member {forced} starts with --force-new-cluster"));
     let member = world.machine(forced)?;
     (member.flags.forces_new_cluster, member.is_apart) = (true, true);
-    world.restart(forced)?;
-    world.demand("the forced member doesn't start", |world| world.own_parts(forced).is_some())?;
+    world.cluster.restart(forced)?;
+    world.demand("the forced member doesn't start", |world| world.cluster.own_parts(forced).is_some())?;
     // The links may return before the member has elected itself.
     if world.fate.random.chance(50) {
         world.demand_service_at(forced, "after --force-new-cluster")?;
     }
     let before = values(world, forced)?;
-    world.log_fault(format_args!("the links return"));
-    world.network.heal();
-    let have_ended =
-        |world: &World| others.iter().all(|host| world.members.get(host).is_some_and(|member| member.is_removed));
+    world.cluster.log_fault(format_args!("the links return"));
+    world.cluster.network.heal();
+    let have_ended = |world: &World| {
+        others.iter().all(|host| world.cluster.members.get(host).is_some_and(|member| member.is_removed))
+    };
     world.demand("a removed member still runs", have_ended)?;
     if values(world, forced)? != before {
         return Err(format!("member {forced} has taken writes from the members that it has removed"));

@@ -10,7 +10,7 @@ use crate::world::World;
 pub fn start_copy(world: &mut World) -> Result<(), String> {
     let (_, followers) = world.cast()?;
     let Some(original) = followers.first().copied() else { return Ok(()) };
-    let (host, random) = (world.administrator.next_id(), world.fate.random.split());
+    let (host, random) = (world.cluster.next_id(), world.fate.random.split());
     let mut copy = world.machine(original)?.copy_to(host, random);
     // The copy may have the original's command line too.
     copy.flags.advertised = world.fate.random.chance(50).then_some(original);
@@ -18,23 +18,23 @@ pub fn start_copy(world: &mut World) -> Result<(), String> {
     let lost = if world.fate.random.chance(50) { Lost::Log } else { Lost::Segment };
     copy.disk.lose(lost).map_err(|error| error.to_string())?;
     let (id, flags) = (copy.id, copy.flags);
-    world.log_fault(format_args!(
+    world.cluster.log_fault(format_args!(
         "machine {host} starts a copy of member {original} that lacks its {lost:?}: {flags:?}"
     ));
-    world.members.insert(host, copy);
-    world.restart(host)?;
-    let pause = world.fate.random.time(Duration::ZERO, 2 * world.flags.election);
+    world.cluster.members.insert(host, copy);
+    world.cluster.restart(host)?;
+    let pause = world.fate.random.time(Duration::ZERO, 2 * world.cluster.flags.election);
     world.run_for(pause)?;
 
-    world.log_fault(format_args!("member {original} is down for maintenance"));
-    world.end_process(original, Death::Killed);
+    world.cluster.log_fault(format_args!("member {original} is down for maintenance"));
+    world.cluster.end_process(original, Death::Killed);
     world.run_for(world.elections(6))?;
-    if !world.known_members().iter().any(|member| member.id == id) {
+    if !world.cluster.known_members().iter().any(|member| member.id == id) {
         return Err(format!("a copy has had member {original} removed"));
     }
-    world.restart(original)?;
+    world.cluster.restart(original)?;
     world.demand_service("beside a copy")?;
-    world.end_process(host, Death::PowerLoss);
-    world.members.remove(&host);
+    world.cluster.end_process(host, Death::PowerLoss);
+    world.cluster.members.remove(&host);
     world.finish_drill()
 }
