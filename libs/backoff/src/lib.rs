@@ -27,6 +27,11 @@ impl Backoff {
         tokio::time::sleep(self.next_delay()).await;
     }
 
+    /// Returns the number of delays since the last reset.
+    pub fn retries(&self) -> u32 {
+        self.retries
+    }
+
     /// Begins again with the first delay. Call it after a success.
     pub fn reset(&mut self) {
         self.retries = 0;

@@ -1,14 +1,11 @@
-//! The HTTP server: listeners for clients, for other members and for metrics. gRPC runs over HTTP/2.
+//! The servers of the client, peer and metrics ports. This crate is internal to Quorate's binaries.
 //!
-//! - `listener` accepts connections on a `socket`. `secured` performs the TLS handshake, and `names` compares a member's
-//!   certificate with its address.
-//! - `client` serves the client port, `gateway` the same calls as JSON, and `peer` the calls of other members.
-//! - `admin` serves health, metrics and version. `kind` tells which requests are gRPC calls.
-//! - `opening` ends connections whose clients send no request.
-//! - `unread` (HTTP/2) and `linger` (HTTP/1.1) read the rest of a request that was answered early.
-//! - `waiting` answers for a member that can't start yet.
-//! - `timeout` parses the timeout that a client sets. `turns` lets other connections proceed while a large answer is sent.
-//! - `status` is the only table from our errors to gRPC codes and etcd's texts.
+//! - [`listener`] accepts connections, and [`kind`] tells which requests are gRPC calls.
+//! - [`client`] serves etcd's gRPC API, and [`gateway`] the same calls as JSON.
+//! - [`peer`] serves the other members.
+//! - [`admin`] serves health, metrics and version.
+//! - [`waiting`] answers for a member that can't start yet.
+//! - [`status`] is the only table from our errors to gRPC codes and etcd's messages.
 
 pub mod admin;
 pub mod client;

@@ -21,6 +21,7 @@ use tonic::transport::Channel;
 use super::election::other_logs::OtherLogs;
 use super::election::transfer::{Handover, Heir, choose_successor};
 use super::integrity::beats::Beats;
+use super::integrity::state::Integrity;
 use super::membership::reconfigure::{self, Members};
 use super::membership::{convert, promotion};
 use super::observer::Observer;
@@ -103,6 +104,7 @@ pub(crate) struct Core {
     pub raft: Raft<TypeConfig, StateMachine>,
     pub identity: Identity,
     pub transport: Transport,
+    pub integrity: Arc<Integrity>,
     pub status: watch::Receiver<Status>,
     /// Time of the last call from a leader.
     pub heard: Arc<parking_lot::Mutex<Instant>>,
@@ -337,14 +339,14 @@ impl Handle {
 
     /// Waits until the other members have removed this one.
     pub async fn removed(&self) {
-        let mut removed = self.0.core.transport.removed();
-        // Can't fail, because this handle keeps the transport, and the transport keeps the sender.
+        let mut removed = self.0.core.integrity.removed();
+        // Can't fail, because this handle keeps the sender.
         let _ = removed.wait_for(|removed| *removed).await;
     }
 
     /// Returns a counter that changes when another member couldn't read a snapshot from this one.
-    pub fn doubts(&self) -> watch::Receiver<u64> {
-        self.0.core.transport.doubts()
+    pub fn rejected_snapshots(&self) -> watch::Receiver<u64> {
+        self.0.core.integrity.rejected_snapshots()
     }
 
     /// Waits until this member must stop using its data.

@@ -1,29 +1,18 @@
-//! Agreement on the order of log entries, by openraft. This module doesn't interpret keys.
+//! Agreement on the order of log entries, by openraft. This crate is internal to Quorate's binaries.
 //!
-//! - Writes: `propose` passes a request to openraft if this member leads, or forwards it to the leader.
-//! - Reads: `read` finds out which entries must be applied first (ReadIndex), and `quorum` confirms that the leader still leads.
-//! - Storage: openraft writes entries to `wal` through `log_store`, and applies committed ones to `store` through
-//!   `state_machine`.
-//! - Messages: openraft calls the other members' `http/peer` through `network` and `transport`.
+//! [`start()`] returns the [`Handle`] that the rest of the server uses.
 //!
-//! Background loops gather what a member knows, ask a pure function what to do, and do it. The decisions use no clock and no messages:
+//! - [`request`]: proposals and linearizable reads.
+//! - [`election`]: campaigns, heartbeats and leadership transfers.
+//! - [`membership`]: adding, promoting, removing and replacing members.
+//! - [`snapshot`]: when snapshots are taken, and their transfer.
+//! - [`storage`]: openraft's log and state machine, on the WAL and the store.
+//! - [`transport`]: both sides of the peer protocol.
+//! - [`integrity`]: detection of lost logs, diverged logs and copies of a member.
 //!
-//! | decision | made in | carried out in |
-//! |---|---|---|
-//! | when to stand for election | `election` | `candidacy` |
-//! | which members get no vote yet from one that has just started | `other_logs` | `candidacy`, `peer` |
-//! | whether and how the members change | `membership::reconfigure::Facts` and `Change`, `strict` | `reconfigure` |
-//! | when a new member gets its vote | `membership::promotion::next_voter` | `promotion` |
-//! | when to ask whether this member was removed | `removal` | `promotion`, `inquiry` |
-//! | which member leads next, and when a transfer has failed | `election::transfer::Handover` | `transfer` |
-//! | when to take a snapshot, so that log entries can be deleted | `snapshot::cadence::Cadence` | `snapshot_cadence` |
-//! | whether a member has lost data | `acknowledged`, `integrity::beats::Reports` | `peer`, `beats` |
-//! | whether two members have different histories | `fork` | `network`, `peer` |
+//! Background tasks gather facts, ask a pure function what to do, and do it. The transcripts in `testdata/` show and test these decisions.
 //!
-//! The transcripts in `testdata/` show these decisions in plain words, and `transcript` checks them.
-//!
-//! Only this module uses openraft. openraft counts indexes and terms from 0. Other modules only see etcd's numbers,
-//! which begin at 1.
+//! Only this crate uses openraft, which counts indexes and terms from 0. Other crates see etcd's numbers, which begin at 1.
 
 mod election;
 mod handle;
@@ -60,5 +49,6 @@ pub use timing::Timing;
 pub use transport::peer::Refusal;
 pub use transport::wire::MAX_MESSAGE_BYTES;
 pub use transport::{
-    ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, PROCESS_HEADER, REMOVED_HEADER, TO_HEADER,
+    ACKNOWLEDGED_HEADER, CLUSTER_ID_HEADER, FROM_HEADER, NO_MEMBER, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER,
+    TO_HEADER,
 };

@@ -19,6 +19,7 @@ use super::election::other_logs::OtherLogs;
 use super::election::{candidacy, heartbeat};
 use super::handle::{Core, Handle, Health, Inner};
 use super::integrity::beats::Beats;
+use super::integrity::state::Integrity;
 use super::membership::promotion;
 use super::membership::reconfigure::{Members, Rules};
 use super::observer::Observer;
@@ -80,7 +81,10 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
 
     let last = wal.clone();
     let beats = Arc::new(Beats::new(identity.member_id, store.clone(), move || last.last().index));
-    let transport = open_transport(&options, &wal, beats.clone());
+    let integrity = Arc::new(Integrity::new(identity.member_id, wal.clone(), beats.clone()));
+    let timing = Timing::new(options.heartbeat, options.election);
+    let transport = Transport::new(identity, timing, options.dial.clone(), options.observer.clone())
+        .with_integrity(integrity.clone());
     let config = config(&options)?;
     let raft = Raft::new(identity.member_id, Arc::new(config), transport.clone(), log, machine)
         .await
@@ -95,6 +99,7 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
         raft,
         identity,
         transport,
+        integrity,
         status,
         heard,
         other_logs: watch::Sender::new(OtherLogs::new(Instant::now(), options.election, others.keys().copied())),
@@ -120,7 +125,7 @@ pub async fn start(options: Options, wal: Wal, store: Store, writer: Writer) -> 
     });
     read::serve(&inner.core, is_stuck.clone(), waiting_reads);
     promotion::start(&inner.members, is_stuck, options.first_urls);
-    handle_reminders(&inner);
+    check_reported_terms(&inner);
     let Options { election, pre_vote, .. } = options;
     let timing = candidacy::Timing { heartbeat: options.heartbeat, election, pre_vote };
     candidacy::start(Arc::downgrade(&inner.core), timing);
@@ -158,30 +163,13 @@ async fn replay(
     Ok(machine)
 }
 
-/// Returns the connections to the other members. Notes which member led last according to the log, so that it gets no vote if it
-/// has forgotten that.
-fn open_transport(options: &Options, wal: &Wal, beats: Arc<Beats>) -> Transport {
-    let transport = Transport::new(
-        options.identity,
-        Timing::new(options.heartbeat, options.election),
-        options.dial.clone(),
-        options.observer.clone(),
-    );
-    let transport = transport.with_beats(beats).with_log(wal.clone());
-    let member_id = options.identity.member_id;
-    if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != member_id) {
-        transport.led().note(state.vote, state.term);
-    }
-    transport
-}
-
 /// Checks this member's data when another member reports that this one has led a newer term than it knows.
-fn handle_reminders(inner: &Arc<Inner>) {
-    let (mut reminded, inner) = (inner.core.transport.reminded(), Arc::downgrade(inner));
+fn check_reported_terms(inner: &Arc<Inner>) {
+    let (mut reported, inner) = (inner.core.integrity.reported_term(), Arc::downgrade(inner));
     tokio::spawn(async move {
-        while reminded.changed().await.is_ok() {
+        while reported.changed().await.is_ok() {
             let Some(inner) = inner.upgrade() else { return };
-            let said = *reminded.borrow_and_update();
+            let said = *reported.borrow_and_update();
             if let Err(refusal) = Handle(inner).check_acknowledged(said) {
                 tracing::error!(%refusal, "another member has a newer record of this member than its own data folder");
             }
@@ -221,7 +209,7 @@ fn config(options: &Options) -> Result<Config, Error> {
         // leader together with the other members.
         quorum_loss_probe_interval: Some(2 * lease_ms),
         enable_pre_vote: Some(options.pre_vote),
-        // Limits a whole transfer. `snapshot_send` ends transfers that make no progress.
+        // Limits a whole transfer. `snapshot::send` ends transfers that make no progress.
         install_snapshot_timeout: 24 * 3600 * 1000,
         max_payload_entries: 4096,
         snapshot_policy: SnapshotPolicy::Never,

@@ -1,4 +1,6 @@
-//! Background tasks, many of which run only on the leader. They change the cluster's data only by proposing requests.
+//! Background tasks, such as [`lease`] expiry, [`compaction`] and [`corruption`] checks. This crate is internal to Quorate's binaries.
+//!
+//! Many run only on the leader. They change the cluster's data only by proposing requests.
 
 mod compaction;
 mod corruption;

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
 use quorate_consensus as consensus;
 use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
 
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
 /// Pause while the store is stuck, because its disk was full. This member restarts when there is space.
-const STUCK_AGAIN: Duration = Duration::from_secs(5);
+const STUCK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Proposes the attributes until they are committed, which requires a quorum. Proposes nothing if the cluster already
 /// has them.
 pub async fn publish_attributes(raft: &consensus::Handle, store: &Store, name: &str, client_urls: Vec<String>) {
     let member_id = raft.identity().member_id;
     let own = membershippb::Attributes { name: name.to_owned(), client_urls };
+    let mut backoff = RETRY;
     loop {
         if raft.read_barrier().await.is_ok()
             && store.member_attributes().iter().any(|(id, known)| *id == member_id && *known == own)
@@ -30,7 +32,7 @@ pub async fn publish_attributes(raft: &consensus::Handle, store: &Store, name: &
             Err(error) => {
                 tracing::warn!(%error, "failed to publish local member to cluster through raft");
                 let is_stuck = matches!(error, consensus::Error::DiskFull | consensus::Error::MostDisksFull);
-                tokio::time::sleep(if is_stuck { STUCK_AGAIN } else { AGAIN }).await;
+                tokio::time::sleep(if is_stuck { STUCK_PAUSE } else { backoff.next_delay() }).await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Proxies between clients and a cluster. `etcd gateway` forwards TCP connections, `etcd grpc-proxy` forwards gRPC calls.
+//! Services beside a cluster: the TCP [`gateway`], the [`grpc`] proxy and [`discovery`]. This crate is internal to Quorate's binaries.
 
 pub mod command;
 pub mod discovery;

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
 use quorate_config::{Config, Url};
 use quorate_format::bbolt;
 use quorate_member::data_folder;
@@ -18,7 +19,7 @@ use super::peers::{Answer, Listed, Peers, parse_urls};
 use super::{Error, static_list};
 use crate::own_address;
 
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
 /// Shortest time between two log lines about waiting.
 const TELL_AGAIN: Duration = Duration::from_secs(30);
 
@@ -64,6 +65,7 @@ impl EtcdCluster {
     /// answers as etcd.
     pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
         let (peers, mut told) = (Peers::new(config, dial), None::<Instant>);
+        let mut backoff = RETRY;
         loop {
             let running = peers.refuse_etcd(&self.ask(config, peers).await).await?;
             let asked = self.members.iter().map(async |member| {
@@ -83,7 +85,7 @@ impl EtcdCluster {
                      again. If the others are lost for good, start this member with --force-new-cluster"
                 );
             }
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
         }
     }
 

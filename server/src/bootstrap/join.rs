@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
 use quorate_config::url::texts;
 use quorate_config::{Config, Url};
 use quorate_tls::net::dial::Dial;
@@ -15,7 +16,7 @@ use super::{Error, Identified};
 /// Longest time to ask again. The other members may be electing a leader, restarting, or lagging. But a wrong list
 /// stays wrong.
 const PATIENCE: Duration = Duration::from_secs(5);
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
 /// Finds this member's id. The list on the command line must have the same members as the running cluster. Their names
 /// don't matter, except this member's own.
@@ -27,11 +28,13 @@ pub async fn join(config: &Config, list: &str, dial: &Dial) -> Result<Identified
     let others: Vec<Url> =
         named.iter().filter(|(name, _)| **name != config.name).flat_map(|(_, urls)| urls.clone()).collect();
     let deadline = Instant::now() + PATIENCE;
+    let mut backoff = RETRY;
     loop {
+        let pause = backoff.next_delay();
         match ask_once(list, Peers::new(config, dial), &named, &own_urls, &others).await {
-            Err(error @ (Error::NoPeerAnswers(_) | Error::ListDiffers { .. })) if Instant::now() + AGAIN < deadline => {
+            Err(error @ (Error::NoPeerAnswers(_) | Error::ListDiffers { .. })) if Instant::now() + pause < deadline => {
                 tracing::warn!(%error, "cannot join yet; asking again");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(pause).await;
             }
             decided => return decided,
         }

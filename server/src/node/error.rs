@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn the_list_of_errors_is_complete() {
         for (name, source) in ERRORS {
-            for inner in passed_on(source) {
+            for inner in passed_on(&product(source)) {
                 let is_listed = ERRORS.iter().any(|(listed, _)| *listed == inner);
                 assert!(is_listed, "{name} passes on the messages of {inner}: add that to the list");
             }

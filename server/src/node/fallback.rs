@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use futures::future::LocalBoxFuture;
 use quorate_api::listener;
+use quorate_backoff::Backoff;
 use quorate_config::{Config, Discovery, Url};
 use quorate_proxy::grpc;
 use quorate_telemetry as telemetry;
@@ -23,9 +24,9 @@ use super::security::{self, Security};
 use super::{Ended, Error};
 use crate::bootstrap::{self, Peers, discovery_url};
 
-/// Time between two updates of the members' client URLs, and pause between two attempts to get any.
+/// Time between two updates of the members' client URLs.
 const REFRESH: Duration = Duration::from_secs(30);
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 const CONNECT: Duration = Duration::from_secs(2);
 /// Time limit for a member to accept a stream.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -142,13 +143,14 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
 
 /// Returns the members' client URLs. Waits until at least one member answers, because they may be starting.
 async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
+    let mut backoff = RETRY;
     loop {
         let found = client.client_urls(peers).await;
         if !found.is_empty() {
             return found;
         }
         tracing::warn!(?peers, "no member has returned client URLs; asking again");
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }
 

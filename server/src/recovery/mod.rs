@@ -5,12 +5,12 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `start` | the loop at a start: inspect, decide, act |
-//! | `inspect`, `agreement` | open the log and the store, and name their fault |
-//! | `running`, `scrub` | the same loop for a running member, and the daily check that finds its faults |
-//! | `replace`, `former` | have the others replace this member, and keep its old data |
-//! | `force`, `salvage` | `--force-new-cluster`, also with a damaged log |
-//! | `peers` | record the others' addresses, for a start without data |
+//! | [`start`] | the loop at a start: inspect, decide, act |
+//! | [`inspect`], [`agreement`] | open the log and the store, and name their fault |
+//! | [`running`], [`scrub`] | the same loop for a running member, and the daily check that finds its faults |
+//! | [`replace`], [`former`] | have the others replace this member, and keep its old data |
+//! | [`force`], [`salvage`] | `--force-new-cluster`, also with a damaged log |
+//! | [`peers`] | record the others' addresses, for a start without data |
 //!
 //! A fault is found again at each look, so a fault that passes leaves no trace. Only what can't be found again is recorded in the data
 //! directory: that the others know more than this member, and that they have replaced it.

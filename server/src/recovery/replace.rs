@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
 use quorate_config::Url;
 use quorate_consensus::{Asking, CommittedLost, Refused, Replacement};
 use quorate_member::data_folder::Loss;
@@ -20,7 +21,7 @@ use super::{Error, Host, Recovery, former};
 use crate::bootstrap::{self, Peers, static_list};
 use crate::own_address;
 
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(200));
 /// Shortest time between two log lines about waiting.
 const TELL_AGAIN: Duration = Duration::from_secs(30);
 /// Addition to the advice for a member that waits although it was started with the flag.
@@ -135,9 +136,10 @@ impl<H: Host> Recovery<'_, H> {
     pub(super) async fn wait_for_leader(&self, remains: &Remains, shortest: Duration, longest: Duration) {
         let (peers, urls) = (Peers::new(self.config, self.dial), self.other_urls(&remains.peer_urls));
         let elected = async {
-            tokio::time::sleep(shortest.max(AGAIN)).await;
+            let mut backoff = RETRY;
+            tokio::time::sleep(shortest.max(backoff.next_delay())).await;
             while !peers.can_read(&urls).await {
-                tokio::time::sleep(AGAIN).await;
+                backoff.wait().await;
             }
         };
         // The caller looks at the data and asks again in either case.

@@ -156,7 +156,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
     async fn watch_data(&self) -> Ended {
         let copy = self.recovery.folder.copy_of_store().with_extension("scrub");
         let check = || scrub(&self.store, &copy, &self.read_log);
-        let (mut doubts, mut log_damage) = (self.raft.doubts(), std::pin::pin!(check()));
+        let (mut rejected, mut log_damage) = (self.raft.rejected_snapshots(), std::pin::pin!(check()));
         let (mut is_log_damaged, mut serves_damaged_store) = (false, false);
         loop {
             let source = tokio::select! {
@@ -165,7 +165,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                     log_damage.set(check());
                     Source::Log(damage)
                 }
-                Ok(()) = doubts.changed() => {
+                Ok(()) = rejected.changed() => {
                     self.verify_store().await;
                     continue;
                 }

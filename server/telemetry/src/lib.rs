@@ -1,6 +1,6 @@
-//! Log in etcd's format, so that log collectors for etcd can read it.
+//! The server's log, [`metrics`], [`traces`] and [profiles](profile). This crate is internal to Quorate's binaries.
 //!
-//! Write lines with `tracing`'s macros. The fields are formatted as follows:
+//! The log has etcd's format, so that collectors for etcd can read it. Write lines with `tracing`'s macros, whose fields appear as follows:
 //! - `message` becomes `msg`. Underscores in field names become dashes. Quoted names may contain dashes: `"member-id" = id`.
 //! - Numbers and booleans keep their type, and a `&str` is always text.
 //! - `%value` and `?value` are text, unless the text is a JSON array or object. For example, `?urls` prints a list of
@@ -245,7 +245,7 @@ mod tests {
             tracing::info!(target: "quorate_server::x", "ready");
         });
         let columns: Vec<Vec<&str>> = lines.iter().map(|line| line.split('\t').collect()).collect();
-        assert!(columns[0][0].ends_with('Z') && columns[0][2].starts_with("telemetry/mod.rs:"));
+        assert!(columns[0][0].ends_with('Z') && columns[0][2].starts_with("telemetry/lib.rs:"));
         assert_eq!(
             (columns[0][1], &columns[0][3..]),
             ("info", ["Running: ", r#"{"args": ["a", "b"], "n": 1}"#].as_slice())

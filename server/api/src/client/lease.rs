@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use quorate_backoff::Backoff;
 use quorate_consensus as consensus;
 use quorate_jobs::Lessor;
 use quorate_proto::peer::peer_client::PeerClient;
@@ -22,8 +23,8 @@ use super::member::Member;
 use super::unreadable;
 use crate::status;
 
-/// Pause before the next attempt, if the leader is unknown or doesn't answer.
-const AGAIN: Duration = Duration::from_millis(50);
+/// Pauses before the next attempt, if the leader is unknown or doesn't answer.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 pub struct Service {
     member: Member,
@@ -62,6 +63,7 @@ impl Question {
 /// Asks the current leader until one has answered, or until the request times out. A repeated question does no harm.
 async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64, Status> {
     let asked = async {
+        let mut backoff = RETRY;
         loop {
             if lessor.leads() {
                 match question.answer(lessor).await {
@@ -81,7 +83,7 @@ async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64
                     Ok(_) = changes.wait_for(|status| status.leader != leader) => continue,
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
         }
     };
     let answer = tokio::time::timeout(member.raft().request_timeout(), asked).await;

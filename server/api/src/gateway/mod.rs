@@ -1,12 +1,12 @@
 //! The JSON gateway: calls of the client port as `POST /v3/…`, for clients that support only HTTP and JSON.
 //!
-//! - `service` receives a request, and finds its method in `route`, a table built from the protocol's descriptors.
-//! - `objects` splits the body into JSON objects. `form` checks them, and `json` converts them to messages.
-//! - `call` passes the messages to the gRPC services in this process, so that limits, checks and metrics are the same. `codec`
+//! - [`service`] receives a request, and finds its method in [`route`], a table built from the protocol's descriptors.
+//! - [`objects`] splits the body into JSON objects. [`form`] checks them, and [`json`] converts them to messages.
+//! - [`call`] passes the messages to the gRPC services in this process, so that limits, checks and metrics are the same. [`codec`]
 //!   encodes them.
-//! - `text`, `reply` and `headers` build the response.
-//! - `web_socket` serves the same calls over a WebSocket, which can stream in both directions.
-//! - `openapi` and `schema` describe the gateway as OpenAPI.
+//! - [`text`], [`reply`] and [`headers`] build the response.
+//! - [`web_socket`] serves the same calls over a WebSocket, which can stream in both directions.
+//! - [`openapi`] and [`schema`] describe the gateway as OpenAPI.
 //!
 //! Paths, bodies and status codes are those of etcd, whose gateway is grpc-gateway 2.
 

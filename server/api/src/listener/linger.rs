@@ -105,9 +105,11 @@ mod tests {
         assert_eq!(answer, "enough");
     }
 
-    #[tokio::test]
-    async fn a_client_that_never_closes_is_left() {
+    #[tokio::test(start_paused = true)]
+    async fn shutdown_waits_for_a_silent_client_until_the_time_limit() {
         let (_client, server) = tokio::io::duplex(1 << 10);
-        Lingering::new(server).shutdown().await.unwrap();
+        let begun = tokio::time::Instant::now();
+        tokio::time::timeout(2 * MOST_TIME, Lingering::new(server).shutdown()).await.unwrap().unwrap();
+        assert_eq!(begun.elapsed(), MOST_TIME);
     }
 }

@@ -1,4 +1,7 @@
 //! Listeners and their connections. HTTP/1.1 and HTTP/2 share a port and are distinguished by the first bytes.
+//!
+//! [`secured`] performs the TLS handshake, and [`names`] compares a member's certificate with its address. [`opening`] closes connections
+//! without a request. [`unread`] (HTTP/2) and [`linger`] (HTTP/1.1) read the rest of a request that was answered early.
 
 pub(crate) mod linger;
 pub(crate) mod names;
@@ -325,8 +328,9 @@ mod tests {
 
     /// Without the right order, the first address would take the port of the second one.
     #[tokio::test]
+    #[ignore = "needs ipv6"]
     async fn all_addresses_of_ipv4_can_be_listed_beside_one_of_ipv6() {
-        let Ok(free) = TcpListener::bind("[::1]:0").await else { return };
+        let free = TcpListener::bind("[::1]:0").await.unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
         let urls = [format!("http://0.0.0.0:{port}"), format!("http://[::1]:{port}")];

@@ -1,9 +1,11 @@
 //! Requests that other members forward to the leader for their clients: proposals, read indexes and membership changes.
 
 use quorate_consensus::{
-    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, REMOVED_HEADER, Refusal, SnapshotError,
+    self as consensus, ACKNOWLEDGED_HEADER, Handle, PROCESS_HEADER, REASON_HEADER, REMOVED_HEADER, Refusal,
+    SnapshotError,
 };
 use quorate_proto::peer;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 pub async fn propose(raft: &Handle, request: peer::ProposeRequest) -> Result<peer::ProposeResponse, Status> {
@@ -20,7 +22,13 @@ pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) 
     let nonce = request.metadata().get(PROCESS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
     match raft.change_member_for_peer(request.into_inner(), nonce).await {
         Ok(()) => Ok(peer::MemberChanged {}),
-        Err(Refusal::Raft(error)) => Err(crate::status::raft(error)),
+        Err(Refusal::Raft(error)) => {
+            let (reason, mut status) = (error.reason(), crate::status::raft(error));
+            if let Some(reason) = reason {
+                status.metadata_mut().insert(REASON_HEADER, MetadataValue::from_static(reason.as_str_name()));
+            }
+            Err(status)
+        }
         Err(refusal) => Err(status(refusal)),
     }
 }
@@ -40,7 +48,7 @@ pub fn status(refusal: Refusal) -> Status {
     };
     let mut status = Status::new(code, quorate_member::last_words::chain(&refusal));
     if let Refusal::Removed = refusal {
-        status.metadata_mut().insert(REMOVED_HEADER, tonic::metadata::MetadataValue::from_static("true"));
+        status.metadata_mut().insert(REMOVED_HEADER, MetadataValue::from_static("true"));
     }
     if let Refusal::TermForgotten(forgotten) = refusal
         && let Ok(value) = forgotten.to_header().parse()

@@ -9,6 +9,7 @@ use quorate_jobs::Lessor;
 use quorate_proto::peer;
 use quorate_proto::peer::member_change::Change;
 use quorate_proto::peer::peer_server::Peer;
+use quorate_proto::peer::presence_server::Presence;
 use quorate_store::Store;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -19,7 +20,7 @@ pub struct Service {
     pub raft: Handle,
     pub store: Store,
     pub lessor: Lessor,
-    /// Folder for received snapshots. It must be on the same file system as the store.
+    /// Directory for received snapshots. It must be on the same file system as the store.
     pub snapshot_dir: PathBuf,
 }
 
@@ -31,6 +32,13 @@ impl Service {
             self.raft.check_member(from).map_err(forward::status)?;
         }
         identity::check(headers, self.raft.identity())
+    }
+}
+
+#[tonic::async_trait]
+impl Presence for Service {
+    async fn probe(&self, request: Request<peer::ProbeRequest>) -> Result<Response<peer::ProbeResponse>, Status> {
+        self.admit(request.metadata()).map(|_| Response::new(peer::ProbeResponse {}))
     }
 }
 

@@ -2,6 +2,7 @@
 //! router.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::routing::get;
 use axum::{Json, Router};
@@ -11,6 +12,7 @@ use hyper::body::Incoming;
 use quorate_consensus::{Handle, MAX_MESSAGE_BYTES};
 use quorate_member::process_id::{self, ProcessId};
 use quorate_proto::peer::peer_server::PeerServer;
+use quorate_proto::peer::presence_server::PresenceServer;
 use tonic::body::Body;
 use tower::Service as _;
 
@@ -23,18 +25,21 @@ use crate::client::Member;
 pub struct Services {
     raft: Handle,
     peer: PeerServer<Service>,
+    presence: PresenceServer<Service>,
     http: Router,
 }
 
 /// Creates the services. `version` contains the routes that the client port has, too.
 pub fn services(service: Service, member: Member, version: Router) -> Services {
     let raft = service.raft.clone();
-    let peer = PeerServer::new(service)
+    let service = Arc::new(service);
+    let presence = PresenceServer::from_arc(service.clone());
+    let peer = PeerServer::from_arc(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let http = members::routes(member.clone()).merge(hash::routes(member.clone()));
     let http = http.merge(downgrade::routes(member)).merge(version).merge(process_route(raft.process_id()));
-    Services { raft, peer, http: http.fallback(admin::not_found) }
+    Services { raft, peer, presence, http: http.fallback(admin::not_found) }
 }
 
 /// Returns the route by which the other members recognise this process.
@@ -51,8 +56,44 @@ impl Services {
         if request.uri().path().starts_with("/quorate.peer.Peer/") {
             connection.look_at(request.headers(), &self.raft);
             self.peer.clone().call(request)
+        } else if request.uri().path().starts_with("/quorate.peer.Presence/") {
+            connection.look_at(request.headers(), &self.raft);
+            self.presence.clone().call(request)
         } else {
             admin::serve(self.http.clone(), request)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use axum::routing::post;
+    use quorate_consensus::{Identity, Timing, runs_already};
+    use tonic::{Code, Status};
+
+    use super::*;
+
+    /// 90d04af5 has no `Probe`, and answers it with the page for unknown paths.
+    #[tokio::test]
+    async fn a_probe_falls_back_to_an_empty_pre_vote_only_if_the_member_lacks_the_call() {
+        let refuse = |code| post(move || async move { Status::new(code, "").into_http::<Body>() });
+        for (probe, pre_vote, runs) in [
+            (None, Code::InvalidArgument, true),
+            (None, Code::FailedPrecondition, false),
+            (Some(Code::Unimplemented), Code::InvalidArgument, true),
+            (Some(Code::FailedPrecondition), Code::InvalidArgument, false),
+        ] {
+            let member = Router::new()
+                .route("/quorate.peer.Presence/Probe", probe.map_or(post(admin::not_found), refuse))
+                .route("/quorate.peer.Peer/PreVote", refuse(pre_vote));
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let urls = [format!("http://{}", listener.local_addr().unwrap())];
+            tokio::spawn(axum::serve(listener, member).into_future());
+            let timing = Timing::new(Duration::from_secs(1), Duration::from_secs(30));
+            let found = runs_already(Identity { cluster_id: 1, member_id: 2 }, &urls, timing, Default::default()).await;
+            assert_eq!(found, runs, "{probe:?} {pre_vote:?}");
         }
     }
 }

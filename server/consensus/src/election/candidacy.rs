@@ -17,6 +17,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use quorate_backoff::Backoff;
 use quorate_format::position::Position;
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dial;
@@ -26,8 +27,8 @@ use crate::handle::{Core, Error};
 use crate::transport::{DEFAULT_PEER_PORT, NO_MEMBER};
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
-/// Pause before a voter is asked again that hasn't said where its log ends.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// Pauses before a voter is asked again that hasn't said where its log ends.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
@@ -129,10 +130,11 @@ impl Core {
         let next = types::vote(types::term(vote.leader_id.term) + 1, self.identity.member_id, false).unwrap_or(vote);
         let request = VoteRequest::<TypeConfig>::new(next, types::log_id(self.wal.last()));
         let mut network = self.transport.clone().new_heartbeat_client(id, &peer).await;
+        let mut backoff = RETRY;
         while self.lacks_log(id) {
             match network.pre_vote(request.clone(), RPCOption::new(self.transport.timing().call)).await.ok() {
                 Some(answer) => self.hear_log(id, answer.last_log_id.as_ref()),
-                None => tokio::time::sleep(ASK_AGAIN).await,
+                None => backoff.wait().await,
             }
         }
     }

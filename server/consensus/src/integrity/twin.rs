@@ -1,10 +1,9 @@
-//! Detects whether another process already runs as this member. Then one of them has a copy of the other's data folder.
+//! Detects whether another process already runs as this member. Then one of them has a copy of the other's data directory.
 
 use std::sync::Arc;
 
 use quorate_member::identity::Identity;
 use quorate_tls::net::dial::Dial;
-use tonic::Code;
 
 use crate::observer::Unobserved;
 use crate::timing::Timing;
@@ -15,9 +14,6 @@ use crate::transport::{Traffic, Transport, inquiry};
 pub async fn runs_already(identity: Identity, peer_urls: &[String], timing: Timing, dial: Dial) -> bool {
     let member_id = identity.member_id;
     let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
-    let Ok(client) = transport.client_at(member_id, peer_urls, Traffic::Forward) else { return false };
-    // Only a process with this member's id reads the request. It then refuses it because it is empty.
-    inquiry::ask_nothing(&transport, member_id, client)
-        .await
-        .is_some_and(|status| status.code() == Code::InvalidArgument)
+    let Ok(channel) = transport.channel(member_id, peer_urls, Traffic::Forward) else { return false };
+    matches!(inquiry::probe(&transport, member_id, channel).await, Some(Ok(())))
 }

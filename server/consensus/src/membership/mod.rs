@@ -3,6 +3,7 @@
 pub(crate) mod announce;
 pub(crate) mod convert;
 pub(crate) mod promotion;
+mod reason;
 pub(crate) mod reconfigure;
 pub(crate) mod rejoin;
 pub(crate) mod removal;

@@ -24,7 +24,7 @@ const LOG_AGAIN: Duration = Duration::from_secs(30);
 
 /// Runs until Raft ends. `first_urls` are addresses of other members, for the time until a membership contains this one.
 pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls: Vec<String>) {
-    let mut removed = members.core.transport.removed();
+    let mut removed = members.core.integrity.removed();
     let mut removal = Removal::new(members.core.transport.timing().call, Instant::now());
     let members = Arc::downgrade(members);
     tokio::spawn(async move {
@@ -139,7 +139,7 @@ impl Core {
     /// Finds out whether the other members have removed this one. Returns the members that were asked and don't answer.
     async fn notice_own_removal(&self, removal: &mut Removal, first_urls: &[String]) -> Vec<u64> {
         match removal.decide(self.removal_view(), Instant::now()) {
-            removal::Action::Leave => self.transport.note_removal(),
+            removal::Action::Leave => self.integrity.note_removal(),
             removal::Action::Ask => {
                 let (own, mut status) = (self.identity.member_id, self.status.clone());
                 let is_known = status.borrow().members.iter().any(|member| member.id == own);

@@ -13,6 +13,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
+use quorate_backoff::Backoff;
 use quorate_config::Url;
 use quorate_format::position::Position;
 use quorate_member::process_id::ProcessId;
@@ -24,8 +25,8 @@ use crate::handle::{Core, Error, Handle, Inner};
 use crate::transport::inquiry;
 use crate::types::{self, Peer, StoredMembership, TypeConfig};
 
-/// Pause before looking for the leader again.
-const AGAIN: Duration = Duration::from_millis(20);
+/// Pauses before retries that no notification announces: a leader may become ready, or a quorum confirm it, without a change of status.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(160));
 /// Percentage of the leader's log that a learner must have before it may vote, as in etcd.
 const READY_PERCENT: u64 = 90;
 
@@ -145,8 +146,9 @@ impl Handle {
 
     async fn change_until_decided(&self, change: Change) -> Result<(), Error> {
         let before = self.0.core.membership();
-        let mut is_repeated = false;
+        let (mut status, mut backoff, mut is_repeated) = (self.changes(), RETRY, false);
         loop {
+            status.mark_unchanged();
             let decided = match self.leader_client() {
                 None if self.is_leader() => self.change_members_here(change.clone()).await,
                 None => Err(Error::NotLeader),
@@ -159,13 +161,15 @@ impl Handle {
             };
             match decided {
                 Err(Error::NotLeader) => {}
-                Err(Error::Leader(status)) if is_not_leader(&status) => {}
-                Err(refusal) if is_repeated && change.is_refused_as_made(&refusal, &before) => return Ok(()),
+                Err(refusal) if is_repeated && change.is_already_applied(&refusal, &before) => return Ok(()),
                 decided => return decided,
             }
             // A leader that was replaced may have written the first of two entries. Then the next leader writes the second one by itself.
             is_repeated = true;
-            tokio::time::sleep(AGAIN).await;
+            tokio::select! {
+                Ok(()) = status.changed() => backoff.reset(),
+                () = backoff.wait() => {}
+            }
         }
     }
 
@@ -206,7 +210,7 @@ impl Handle {
 
 /// Returns the leader's refusal, or an error if the leader couldn't be reached.
 fn leaders_error(status: GrpcStatus) -> Error {
-    let Some(mut cause) = std::error::Error::source(&status) else { return Error::Leader(Box::new(status)) };
+    let Some(mut cause) = std::error::Error::source(&status) else { return Error::from_refusal(status) };
     loop {
         let io = cause.downcast_ref::<std::io::Error>();
         if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
@@ -218,10 +222,6 @@ fn leaders_error(status: GrpcStatus) -> Error {
             None => return Error::LeaderFailed,
         }
     }
-}
-
-fn is_not_leader(status: &GrpcStatus) -> bool {
-    status.code() == tonic::Code::FailedPrecondition && status.message() == "etcdserver: not leader"
 }
 
 impl Change {
@@ -243,19 +243,15 @@ impl Change {
     }
 
     /// Returns whether a refusal says that the change was made, because it wasn't made yet in the membership `before`.
-    fn is_refused_as_made(&self, refusal: &Error, before: &StoredMembership) -> bool {
-        let says = |reason: Refusal, text: &str| match refusal {
-            Error::Change(refusal) => *refusal == reason,
-            Error::Leader(status) => status.message() == text,
-            _ => false,
-        };
+    fn is_already_applied(&self, refusal: &Error, before: &StoredMembership) -> bool {
+        let says = |reason: Refusal| matches!(refusal, Error::Change(refusal) if *refusal == reason);
         let node = |id: &u64| before.membership().get_node(id);
         match self {
-            Change::Remove(id) => node(id).is_some() && says(Refusal::NotFound, "etcdserver: member not found"),
+            Change::Remove(id) => node(id).is_some() && says(Refusal::NotFound),
             Change::Promote(id) => {
                 let was_learner =
                     node(id).is_some_and(|node| !node.wants_vote) && before.voter_ids().all(|voter| voter != *id);
-                was_learner && says(Refusal::NotLearner, "etcdserver: can only promote a learner member")
+                was_learner && says(Refusal::NotLearner)
             }
             Change::Add { .. } | Change::Update { .. } | Change::Replace(_) => false,
         }
@@ -349,11 +345,13 @@ impl Members {
 
     /// Checks a change. If a new leader hasn't heard from enough members yet, waits for them.
     async fn check_patiently(&self, change: &Change, membership: &StoredMembership) -> Result<(), Refusal> {
+        let mut backoff = RETRY;
         loop {
+            let activity_changed = self.core.transport.activity_changed();
             let checked = self.facts(change, membership).await.check(change);
             match checked {
                 Err(Refusal::Strict(strict::Refusal::Unhealthy)) if self.leads_newly() => {
-                    tokio::time::sleep(AGAIN).await;
+                    let _ = tokio::time::timeout(backoff.next_delay(), activity_changed).await;
                 }
                 checked => {
                     return checked.inspect_err(|refusal| announce::refused(self.core.identity, change, *refusal));
@@ -579,7 +577,7 @@ mod tests {
         let nodes = [1, 2, 3, 4].map(|id| (id, Peer { peer_urls: Vec::new(), wants_vote: id < 4 }));
         let members = Membership::new(vec![BTreeSet::from([1, 2, 3])], BTreeMap::from(nodes)).unwrap();
         let before = StoredMembership::new(None, members);
-        let leaders = |text: &str| Error::Leader(Box::new(GrpcStatus::unknown(text)));
+        let leaders = |text: &str| leaders_error(GrpcStatus::unknown(text));
         for (change, refusal, is_made) in [
             (Change::Remove(3), Error::Change(Refusal::NotFound), true),
             (Change::Remove(4), leaders("etcdserver: member not found"), true),
@@ -589,7 +587,7 @@ mod tests {
             (Change::Promote(4), leaders("etcdserver: can only promote a learner member"), true),
             (Change::Promote(3), Error::Change(Refusal::NotLearner), false),
         ] {
-            assert_eq!(change.is_refused_as_made(&refusal, &before), is_made, "{change:?} {refusal}");
+            assert_eq!(change.is_already_applied(&refusal, &before), is_made, "{change:?} {refusal}");
         }
     }
 }

@@ -42,7 +42,7 @@ impl Cadence {
         Self { snapshot_count, looked_at: None }
     }
 
-    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`].
+    /// Returns whether to take a snapshot now. Expects one call in each [`CHECK_INTERVAL`] in which entries were applied.
     pub fn is_due(&mut self, progress: Progress) -> bool {
         let Progress { applied, snapshot, is_log_needed } = progress;
         let is_busy = applied - self.looked_at.unwrap_or(applied) >= BUSY_ENTRIES;
@@ -56,12 +56,19 @@ impl Cadence {
 
 /// Starts a task that takes snapshots until Raft ends.
 pub fn start(core: &Arc<Core>, snapshot_count: u64) {
-    let (core, mut cadence) = (Arc::downgrade(core), Cadence::new(snapshot_count));
+    let (mut applied, core, mut cadence) = (core.applied.clone(), Arc::downgrade(core), Cadence::new(snapshot_count));
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(core) = core.upgrade() else { return };
-            if cadence.is_due(progress(&core)) && core.raft.trigger().snapshot().await.is_err() {
+            let progress = progress(&core);
+            if cadence.is_due(progress) && core.raft.trigger().snapshot().await.is_err() {
+                return;
+            }
+            drop(core);
+            // An idle member sleeps until its next entry. A busy one needs the interval to measure its load.
+            let is_pending = progress.applied.saturating_sub(progress.snapshot) >= snapshot_count;
+            if !is_pending && applied.wait_for(|at| at.index > progress.applied).await.is_err() {
                 return;
             }
         }

@@ -81,7 +81,7 @@ pub async fn send(
     let reader = threads::feed(reading, pieces);
     let refused = |status: Status| {
         if status.code() == Code::DataLoss {
-            transport.note_doubt(target, &status);
+            transport.integrity().note_rejected_snapshot(target, &status);
         }
         failed(status)
     };

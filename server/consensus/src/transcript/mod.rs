@@ -3,10 +3,10 @@
 //! A line at the margin is a command, and the indented lines after it are the decisions that follow. `#` begins a comment. `make fix`
 //! writes the decisions again. Each module here understands the commands of some transcripts, and passes them to the code that decides:
 //!
-//! - [`elections`] plays `election`
+//! - [`elections`] plays `election::rules`
 //! - [`changes`] plays `reconfigure`, `strict`, `promotion` and `removal`
 //! - [`handovers`] plays `transfer`
-//! - [`snapshots`] plays `snapshot_cadence`
+//! - [`snapshots`] plays `snapshot::cadence`
 //! - [`losses`] plays `acknowledged` and `beats`
 //! - [`restarts`] plays `other_logs`
 

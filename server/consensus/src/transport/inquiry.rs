@@ -1,9 +1,11 @@
-//! Questions to other processes that change nothing. Each one is an empty request, and the answer is whether and how it is refused.
+//! Questions to other processes that change nothing.
 
 use quorate_proto::peer::peer_client::PeerClient;
-use quorate_proto::peer::{self};
-use tonic::Status;
+use quorate_proto::peer::presence_client::PresenceClient;
+use quorate_proto::peer::{ProbeRequest, VoteRequest};
+use tokio::time::timeout;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use super::{NO_MEMBER, REMOVED_HEADER, Traffic, Transport};
 
@@ -11,10 +13,13 @@ use super::{NO_MEMBER, REMOVED_HEADER, Traffic, Transport};
 pub async fn ask_members(transport: &Transport) -> Vec<u64> {
     let mut silent = Vec::new();
     for target in transport.others() {
-        let Ok(client) = transport.client(target, Traffic::Heartbeat) else { continue };
-        match ask_nothing(transport, target, client).await {
+        let Ok(channel) = transport.channel(target, &[], Traffic::Heartbeat) else { continue };
+        match probe(transport, target, channel).await {
+            Some(Ok(())) => {}
             // A member's answer has no source, but a failure of the connection has one.
-            Some(status) if std::error::Error::source(&status).is_none() => transport.handle_refusal(target, &status),
+            Some(Err(status)) if std::error::Error::source(&status).is_none() => {
+                transport.handle_refusal(target, &status)
+            }
             _ => silent.push(target),
         }
     }
@@ -23,10 +28,14 @@ pub async fn ask_members(transport: &Transport) -> Vec<u64> {
 
 /// Asks at these addresses whether this member was removed. A member without entries knows no ids of other members.
 pub async fn ask_at(transport: &Transport, peer_urls: &[String]) {
-    let clients = peer_urls.iter().filter_map(|url| transport.client_of_any(url).ok());
-    let refusals = futures::future::join_all(clients.map(|client| ask_nothing(transport, NO_MEMBER, client))).await;
-    if refusals.iter().flatten().any(|status| status.metadata().contains_key(REMOVED_HEADER)) {
-        transport.note_removal();
+    let channels = peer_urls.iter().filter_map(|url| transport.channel_to_any(url).ok());
+    let answers = futures::future::join_all(channels.map(|channel| probe(transport, NO_MEMBER, channel))).await;
+    if answers
+        .into_iter()
+        .filter_map(|answer| answer?.err())
+        .any(|status| status.metadata().contains_key(REMOVED_HEADER))
+    {
+        transport.integrity().note_removal();
     }
 }
 
@@ -35,12 +44,23 @@ pub async fn ask_at(transport: &Transport, peer_urls: &[String]) {
 pub async fn has_kept_entries(transport: &Transport, target: u64) -> bool {
     let Ok(mut client) = transport.client(target, Traffic::Heartbeat) else { return false };
     let call = client.append(transport.appends_request(target, futures::stream::empty()));
-    matches!(tokio::time::timeout(transport.timing().call, call).await, Ok(Ok(_)))
+    matches!(timeout(transport.timing().call, call).await, Ok(Ok(_)))
 }
 
-/// Sends an empty request for a pre-vote, and returns the error with which the other process refuses it. If that process is another
-/// member, or doesn't know this member, it refuses the request before reading it.
-pub async fn ask_nothing(transport: &Transport, target: u64, mut client: PeerClient<Channel>) -> Option<Status> {
-    let call = client.pre_vote(transport.request(target, peer::VoteRequest::default()));
-    tokio::time::timeout(transport.timing().call, call).await.ok()?.err()
+/// Asks a process whether it is the member `target` and accepts calls from this one. Returns `None` if it doesn't answer in time.
+pub async fn probe(transport: &Transport, target: u64, channel: Channel) -> Option<Result<(), Status>> {
+    let (mut client, limit) = (PresenceClient::new(channel.clone()), transport.timing().call);
+    match timeout(limit, client.probe(transport.request(target, ProbeRequest {}))).await.ok()? {
+        // 90d04af5 answers an unknown service with a 404 page. tonic fails to decode that, and reports `Internal`.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::Internal) => {}
+        answer => return Some(answer.map(drop)),
+    }
+    // That release checks the headers of a pre-vote first, and only then finds that it is empty.
+    match timeout(limit, PeerClient::new(channel).pre_vote(transport.request(target, VoteRequest::default())))
+        .await
+        .ok()?
+    {
+        Err(status) if status.code() == Code::InvalidArgument => Some(Ok(())),
+        answer => Some(answer.map(drop)),
+    }
 }

@@ -1,5 +1,5 @@
-//! Connections to the other members, and what is known about them: their addresses, whether they answer, and what they say about this
-//! member.
+//! Connections to the other members, their addresses, and whether they answer. [`network`] sends openraft's messages, [`peer`] answers
+//! them, and [`wire`] converts them.
 
 pub(crate) mod addresses;
 pub(crate) mod hash;
@@ -26,13 +26,12 @@ use quorate_telemetry::traffic::{Meter, Metered};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::{self, Dial};
 use quorate_tls::net::grpc;
-use quorate_wal::Wal;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Uri};
 use tower::Service;
 
-use super::integrity::acknowledged::{Acknowledged, Acknowledgements, Led};
-use super::integrity::beats::Beats;
+use super::integrity::acknowledged::Acknowledged;
+use super::integrity::state::Integrity;
 use super::membership::reconfigure::Change;
 use super::observer::{Direction, Observer, Transfer, Unobserved};
 use super::status::Status;
@@ -57,6 +56,8 @@ pub const TO_HEADER: &str = "x-raft-to";
 pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
 /// Header of refusals: the caller was removed from the cluster.
 pub const REMOVED_HEADER: &str = "x-quorate-removed";
+/// Header of refused membership changes: the name of a [`RefusalReason`](quorate_proto::peer::RefusalReason).
+pub const REASON_HEADER: &str = "x-quorate-reason";
 /// Header of membership changes: the nonce of the caller's [`ProcessId`].
 pub const PROCESS_HEADER: &str = "x-quorate-process";
 
@@ -68,23 +69,12 @@ pub struct Transport {
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
     /// Members that answer heartbeats. The others are offline or were never called.
-    active: Arc<Mutex<HashMap<u64, Active>>>,
+    active: watch::Sender<HashMap<u64, Active>>,
     addresses: Addresses,
     /// Members at whose address another cluster's member has answered, with the id of that cluster.
-    strangers: Arc<Mutex<HashMap<u64, u64>>>,
+    cluster_id_mismatches: Arc<Mutex<HashMap<u64, u64>>>,
     sending: Arc<Mutex<Sending>>,
-    /// Whether the other members have removed this one.
-    removed: Arc<watch::Sender<bool>>,
-    led: Arc<Led>,
-    acknowledged: Arc<Acknowledgements>,
-    /// Counts snapshots from this member that others couldn't read.
-    doubts: Arc<watch::Sender<u64>>,
-    /// The newest term that this member has led according to the others. It may have forgotten that term.
-    reminded: Arc<watch::Sender<Acknowledged>>,
-    /// `None` if this process doesn't exchange heartbeats, because it isn't running as a member yet.
-    beats: Option<Arc<Beats>>,
-    /// This member's log. `None` in the same case.
-    log: Option<Wal>,
+    integrity: Arc<Integrity>,
     dial: Dial,
     observer: Arc<dyn Observer>,
 }
@@ -143,36 +133,26 @@ impl Transport {
             process_id: ProcessId::new(identity),
             timing,
             channels: Arc::default(),
-            active: Arc::default(),
+            active: watch::Sender::default(),
             addresses: Addresses::default(),
-            strangers: Arc::default(),
+            cluster_id_mismatches: Arc::default(),
             sending: Arc::default(),
-            removed: Arc::new(watch::Sender::new(false)),
-            led: Arc::default(),
-            acknowledged: Arc::default(),
-            doubts: Arc::default(),
-            reminded: Arc::default(),
-            beats: None,
-            log: None,
+            integrity: Arc::default(),
             dial,
             observer,
         }
     }
 
-    pub fn with_beats(self, beats: Arc<Beats>) -> Self {
-        Self { beats: Some(beats), ..self }
+    pub fn with_integrity(self, integrity: Arc<Integrity>) -> Self {
+        Self { integrity, ..self }
     }
 
     pub fn with_process_id(self, process_id: ProcessId) -> Self {
         Self { process_id, ..self }
     }
 
-    pub fn with_log(self, log: Wal) -> Self {
-        Self { log: Some(log), ..self }
-    }
-
-    pub fn log(&self) -> Option<&Wal> {
-        self.log.as_ref()
+    pub fn integrity(&self) -> &Integrity {
+        &self.integrity
     }
 
     /// Returns the id of this member.
@@ -186,15 +166,6 @@ impl Transport {
 
     pub fn dial(&self) -> &Dial {
         &self.dial
-    }
-
-    pub fn beats(&self) -> Option<&Beats> {
-        self.beats.as_deref()
-    }
-
-    /// Returns whether this member's own disk is full.
-    pub fn has_full_disk(&self) -> bool {
-        self.beats().is_some_and(|beats| beats.is_full(self.identity.member_id))
     }
 
     /// Begins to measure the transfer of a snapshot.
@@ -214,21 +185,22 @@ impl Transport {
         peer_urls: &[String],
         traffic: Traffic,
     ) -> Result<PeerClient<Channel>, Unreachable<C>> {
-        let mut channels = self.channels.lock();
-        let channel = match channels.get(&(target, traffic)) {
-            Some(channel) => channel.clone(),
-            None => {
-                let channel = self.open_channel(target, peer_urls, self.observer.meter(target))?;
-                channels.insert((target, traffic), channel.clone());
-                channel
-            }
-        };
-        Ok(PeerClient::new(channel).max_decoding_message_size(wire::MAX_MESSAGE_BYTES))
+        Ok(PeerClient::new(self.channel(target, peer_urls, traffic)?)
+            .max_decoding_message_size(wire::MAX_MESSAGE_BYTES))
     }
 
-    /// Returns a client for any member that listens at `url`. Its connection isn't kept.
-    pub fn client_of_any(&self, url: &str) -> Result<PeerClient<Channel>, Unreachable<C>> {
-        self.open_channel(NO_MEMBER, &[url.to_owned()], Unobserved.meter(NO_MEMBER)).map(PeerClient::new)
+    pub fn channel(&self, target: u64, peer_urls: &[String], traffic: Traffic) -> Result<Channel, Unreachable<C>> {
+        Ok(match self.channels.lock().entry((target, traffic)) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(entry) => {
+                entry.insert(self.open_channel(target, peer_urls, self.observer.meter(target))?).clone()
+            }
+        })
+    }
+
+    /// Returns a channel to any member that listens at `url`. It isn't kept.
+    pub fn channel_to_any(&self, url: &str) -> Result<Channel, Unreachable<C>> {
+        self.open_channel(NO_MEMBER, &[url.to_owned()], Unobserved.meter(NO_MEMBER))
     }
 
     fn open_channel(
@@ -276,7 +248,7 @@ impl Transport {
         let peer_id = || format!("{target:x}");
         match reason {
             None => {
-                self.strangers.lock().remove(&target);
+                self.cluster_id_mismatches.lock().remove(&target);
                 if self.note_answer(target) {
                     tracing::info!(peer_id = peer_id(), "peer became active");
                 }
@@ -297,31 +269,42 @@ impl Transport {
     /// Records an answer. Returns true if the member was away before.
     fn note_answer(&self, target: u64) -> bool {
         let now = Instant::now();
-        match self.active.lock().entry(target) {
+        let mut was_away = false;
+        // Wakes waiting tasks only if `answers` changes, not at each heartbeat.
+        self.active.send_if_modified(|active| match active.entry(target) {
             Entry::Occupied(mut entry) => {
-                entry.get_mut().last_answer = now;
-                false
+                now - std::mem::replace(&mut entry.get_mut().last_answer, now) >= self.timing.call
             }
             Entry::Vacant(entry) => {
                 entry.insert(Active { since: now, last_answer: now, round_trips: [Duration::ZERO; 2] });
                 self.observer.active(target, true);
+                was_away = true;
                 true
             }
-        }
+        });
+        was_away
     }
 
     /// Records a failed call. Returns true if the member counts as away since this call.
     fn note_failure(&self, target: u64, error: &RPCError<C>) -> bool {
-        let mut active = self.active.lock();
         let is_away = |member: &Active| {
             matches!(error, RPCError::Unreachable(_)) || member.last_answer.elapsed() >= self.timing.silence
         };
-        let ends = active.get(&target).is_some_and(is_away);
-        if ends {
-            active.remove(&target);
-            self.observer.active(target, false);
-        }
-        ends
+        self.active.send_if_modified(|active| {
+            let ends = active.get(&target).is_some_and(is_away);
+            if ends {
+                active.remove(&target);
+                self.observer.active(target, false);
+            }
+            ends
+        })
+    }
+
+    /// Completes when the active members change, or one [answers](Self::answers) again. Counts from this call, not from the first poll.
+    pub fn activity_changed(&self) -> impl Future<Output = ()> {
+        let mut active = self.active.subscribe();
+        // Can't fail, because the future borrows the sender.
+        async move { active.changed().await.unwrap_or_default() }
     }
 
     pub fn sending_snapshot(&self) -> SendingSnapshot {
@@ -336,12 +319,12 @@ impl Transport {
 
     /// Returns the active members, and since when they have been active.
     pub fn active_since(&self) -> Vec<(u64, Instant)> {
-        self.active.lock().iter().map(|(id, member)| (*id, member.since)).collect()
+        self.active.borrow().iter().map(|(id, member)| (*id, member.since)).collect()
     }
 
     /// Returns whether the member answered a heartbeat within the last election timeout.
     pub fn answers(&self, id: u64) -> bool {
-        self.active.lock().get(&id).is_some_and(|member| member.last_answer.elapsed() < self.timing.call)
+        self.active.borrow().get(&id).is_some_and(|member| member.last_answer.elapsed() < self.timing.call)
     }
 
     /// Keeps the addresses of the members up to date.
@@ -353,10 +336,10 @@ impl Transport {
                     let status = status.borrow_and_update();
                     let peer_urls: HashMap<u64, &[String]> =
                         status.members.iter().map(|member| (member.id, &*member.peer_urls)).collect();
-                    transport.active.lock().retain(|id, _| peer_urls.contains_key(id));
+                    transport.active.send_modify(|active| active.retain(|id, _| peer_urls.contains_key(id)));
                     transport.channels.lock().retain(|(id, _), _| peer_urls.contains_key(id));
                     transport.addresses.renew(&peer_urls);
-                    if let Some(beats) = transport.beats() {
+                    if let Some(beats) = transport.integrity.beats() {
                         beats.follow(&status);
                     }
                 }
@@ -367,21 +350,11 @@ impl Transport {
         });
     }
 
-    /// Returns a receiver that becomes true when this member was removed.
-    pub fn removed(&self) -> watch::Receiver<bool> {
-        self.removed.subscribe()
-    }
-
-    pub fn note_removal(&self) {
-        self.removed.send_replace(true);
-    }
-
-    /// Processes the headers of a refusal. They may say that the other member belongs to another cluster, that this member was removed, or
-    /// that this member has forgotten a term that it led. Removed ids are never used again, so the word of one member is enough.
+    /// Processes the headers of a refusal. They may say that the other member belongs to another cluster.
     pub fn handle_refusal(&self, from: u64, status: &tonic::Status) {
         let cluster_id = status.metadata().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
         if let Some(cluster_id) = cluster_id.and_then(|value| u64::from_str_radix(value, 16).ok()) {
-            let before = self.strangers.lock().insert(from, cluster_id);
+            let before = self.cluster_id_mismatches.lock().insert(from, cluster_id);
             if before != Some(cluster_id) {
                 tracing::warn!(
                     remote_peer_id = format!("{from:x}"),
@@ -391,53 +364,19 @@ impl Transport {
                 );
             }
         }
-        if status.metadata().contains_key(REMOVED_HEADER) {
-            self.note_removal();
-        }
-        let said = status.metadata().get(ACKNOWLEDGED_HEADER).and_then(|value| value.to_str().ok());
-        if let Some(said) = said.and_then(Acknowledged::from_header) {
-            self.reminded.send_replace(said);
-        }
-    }
-
-    /// Returns the terms that the other members have led.
-    pub fn led(&self) -> &Led {
-        &self.led
-    }
-
-    /// Returns what the other members have acknowledged. openraft has several clients for one member, and they share this.
-    pub fn acknowledged(&self) -> &Acknowledgements {
-        &self.acknowledged
-    }
-
-    pub fn doubts(&self) -> watch::Receiver<u64> {
-        self.doubts.subscribe()
-    }
-
-    /// Records that another member couldn't read a snapshot from this one.
-    pub fn note_doubt(&self, target: u64, status: &tonic::Status) {
-        tracing::error!(
-            remote_peer_id = format!("{target:x}"),
-            reason = status.message(),
-            "a member could not read the snapshot that it got"
-        );
-        self.doubts.send_modify(|doubts| *doubts += 1);
-    }
-
-    pub fn reminded(&self) -> watch::Receiver<Acknowledged> {
-        self.reminded.subscribe()
+        self.integrity.note_refusal(status);
     }
 
     /// Creates a candidate's request. It includes the newest term that the receiver has led, so that the receiver can detect if it has
     /// forgotten that.
     pub fn candidates_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
-        self.reminding_request(target, message, self.led.newest(target))
+        self.reminding_request(target, message, self.integrity.led.newest(target))
     }
 
     /// Creates the request that opens a stream of appends. It includes the last entry that the receiver has acknowledged, so that the
     /// receiver can detect if it has lost that.
     pub fn appends_request<T>(&self, target: u64, appends: T) -> tonic::Request<T> {
-        self.reminding_request(target, appends, Some(self.acknowledged.of(target)))
+        self.reminding_request(target, appends, Some(self.integrity.acknowledged.of(target)))
     }
 
     /// Creates the request for a membership change. It names this process, so that the leader can check that a replacement is the member's
@@ -458,8 +397,9 @@ impl Transport {
 
     /// Returns another cluster's id, if members of other clusters answer at the addresses of more than half of `members`.
     pub fn cluster_of_most(&self, members: &[u64]) -> Option<u64> {
-        let strangers = self.strangers.lock();
-        let foreign: Vec<u64> = members.iter().filter_map(|member| strangers.get(member).copied()).collect();
+        let cluster_id_mismatches = self.cluster_id_mismatches.lock();
+        let foreign: Vec<u64> =
+            members.iter().filter_map(|member| cluster_id_mismatches.get(member).copied()).collect();
         foreign.first().copied().filter(|_| foreign.len() * 2 > members.len())
     }
 
@@ -469,15 +409,18 @@ impl Transport {
             Some(took) => self.observer.round_trip(target, took),
             None => self.observer.heartbeat_failed(),
         }
-        if let Some((member, took)) = self.active.lock().get_mut(&target).zip(took) {
-            member.round_trips = [member.round_trips[1], took];
-        }
+        self.active.send_if_modified(|active| {
+            if let Some((member, took)) = active.get_mut(&target).zip(took) {
+                member.round_trips = [member.round_trips[1], took];
+            }
+            false
+        });
     }
 
     /// Returns the round trip time of the network to a member. Zero if the member doesn't answer.
     pub fn round_trip(&self, target: u64) -> Duration {
         // The shorter one, because a busy CPU delays single answers.
-        self.active.lock().get(&target).and_then(|member| member.round_trips.into_iter().min()).unwrap_or_default()
+        self.active.borrow().get(&target).and_then(|member| member.round_trips.into_iter().min()).unwrap_or_default()
     }
 
     /// Returns the ids of the other members.

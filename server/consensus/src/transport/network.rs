@@ -12,6 +12,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use quorate_backoff::Backoff;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{AppendRequest, AppendResponse};
 use tokio::sync::mpsc;
@@ -27,8 +28,8 @@ use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
-/// Pause before another attempt to open an append stream.
-const AGAIN: Duration = Duration::from_millis(100);
+/// Pauses between attempts to open an append stream. They stay short, because the quorum may need the member.
+const REOPEN: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
 /// Longest pause after a failed snapshot transfer.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
 /// Pause after the store couldn't be copied for a snapshot. Short, because the quorum may need the member that waits for it.
@@ -65,13 +66,13 @@ pub struct Network {
     traffic: Traffic,
     /// Time from which the next heartbeat is expected after one interval.
     last_heartbeat: Option<Instant>,
-    /// Whether the last attempt to open an append stream failed.
-    failed: bool,
+    /// Exists while attempts to open an append stream fail.
+    reopen: Option<Backoff>,
 }
 
 impl Network {
     fn new(transport: Transport, target: u64, node: &Peer, traffic: Traffic) -> Self {
-        Self { transport, target, peer_urls: node.peer_urls.clone(), traffic, last_heartbeat: None, failed: false }
+        Self { transport, target, peer_urls: node.peer_urls.clone(), traffic, last_heartbeat: None, reopen: None }
     }
 
     fn client(&self) -> Result<PeerClient<Channel>, Unreachable<C>> {
@@ -91,8 +92,8 @@ impl Network {
     /// this leader applies nothing while it makes one.
     async fn pause_snapshots(&self) {
         let answers = async {
-            while !self.transport.answers(self.target) {
-                tokio::time::sleep(AGAIN).await;
+            while let (changed, false) = (self.transport.activity_changed(), self.transport.answers(self.target)) {
+                changed.await;
             }
         };
         // The limit is for members that can't answer heartbeats, although they could take a snapshot.
@@ -171,7 +172,7 @@ where
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         place.send((request.vote.leader_id.term, prev, last));
         // If the request continues the one before it, the member has that entry from this stream.
-        let sum = match (transport.log(), prev.filter(|_| prev != last_sent)) {
+        let sum = match (transport.integrity().wal(), prev.filter(|_| prev != last_sent)) {
             (Some(log), Some(prev)) => fork::sum_at(log, types::position(&prev)).await,
             _ => None,
         };
@@ -207,7 +208,8 @@ pub(crate) fn read_results(
         let (mut responses, mut in_flight, transport) = state?;
         // openraft purges no entries that are on their way. So a member that acknowledges nothing, because its disk is full or hangs, could
         // fill the disk of this one.
-        let needs_space = || !in_flight.is_empty() && transport.has_full_disk();
+        let is_full = || transport.integrity().beats().is_some_and(|beats| beats.is_full(transport.own_id()));
+        let needs_space = || !in_flight.is_empty() && is_full();
         let patience = 10 * transport.timing().call;
         let Some(response) = answer_unless(responses.message(), patience, needs_space).await else {
             let reason = "the member acknowledges nothing, and this one needs the space of its log";
@@ -221,7 +223,11 @@ pub(crate) fn read_results(
         let (term, prev, last) = in_flight.recv().await?;
         match wire::append_response(response) {
             Ok(AppendEntriesResponse::Success) => {
-                transport.acknowledged().note(target, types::term(term), types::position_or_start(last.as_ref()).index);
+                transport.integrity().acknowledged.note(
+                    target,
+                    types::term(term),
+                    types::position_or_start(last.as_ref()).index,
+                );
                 Some((Ok(Ok(last)), Some((responses, in_flight, transport))))
             }
             Ok(AppendEntriesResponse::PartialSuccess(matched)) => Some((Ok(Ok(matched)), None)),
@@ -249,10 +255,10 @@ impl RaftNetworkV2<C> for Network {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
         let mut message = wire::append_request(rpc);
-        let beats = self.transport.beats().filter(|_| self.traffic == Traffic::Heartbeat);
+        let beats = self.transport.integrity().beats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = beats.map(|beats| beats.call(self.target));
         // A member that returns with another history must notice that before its answer can depose this leader.
-        if let Some(log) = self.transport.log().filter(|_| !self.transport.answers(self.target)) {
+        if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.answers(self.target)) {
             message.sum = fork::last_sum(log).await;
         }
         let request = self.transport.request(self.target, message);
@@ -291,17 +297,17 @@ impl RaftNetworkV2<C> for Network {
         async move {
             // openraft backs off between requests, but the stream opens before the first one. So the pause has to be
             // here.
-            if self.failed {
-                tokio::time::sleep(AGAIN).await;
+            match &mut self.reopen {
+                Some(backoff) => backoff.wait().await,
+                None => self.reopen = Some(REOPEN),
             }
-            self.failed = true;
             let (sent, in_flight) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
             let requests = send_requests(input, sent, self.target, self.transport.clone());
             let request = self.transport.appends_request(self.target, requests);
             let mut client = self.client()?;
             // The member sends the response's headers at once. If it hangs, the connection's keep-alive ends the call.
             let responses = self.known(client.append(request)).await.map_err(rpc_error)?.into_inner();
-            self.failed = false;
+            self.reopen = None;
             Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
         }
         .boxed()
@@ -340,7 +346,7 @@ impl RaftNetworkV2<C> for Network {
             let sent = send::send(&self.transport, client, self.target, vote, snapshot).await;
             // openraft never sends these entries again, so the member must notice if it loses them.
             if sent.as_ref().is_ok_and(|response| response.vote == vote) {
-                self.transport.acknowledged().note(self.target, types::term(vote.leader_id.term), last.index);
+                self.transport.integrity().acknowledged.note(self.target, types::term(vote.leader_id.term), last.index);
             }
             if sent.is_ok() {
                 transfer.succeeded();

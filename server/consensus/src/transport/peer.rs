@@ -51,7 +51,7 @@ impl Core {
     fn note_call(&self, request: &peer::AppendRequest) {
         *self.heard.lock() = Instant::now();
         if let Some(peer::Vote { term, node_id: Some(leader), .. }) = request.vote {
-            self.transport.led().note(leader, term);
+            self.integrity.led.note(leader, term);
         }
     }
 
@@ -178,7 +178,7 @@ impl Handle {
 
     /// Refuses a vote to a member that has forgotten a term that it led. `term` is the one for which it requests votes.
     pub fn check_term(&self, id: u64, term: u64) -> Result<(), Refusal> {
-        let forgotten = self.0.core.transport.led().forgotten_by(id, term);
+        let forgotten = self.0.core.integrity.led.forgotten_by(id, term);
         forgotten.map_or(Ok(()), |forgotten| Err(Refusal::TermForgotten(forgotten)))
     }
 
@@ -298,6 +298,7 @@ mod tests {
 
     use super::Refusal;
     use crate::integrity::beats::Beats;
+    use crate::integrity::state::Integrity;
     use crate::membership::reconfigure::{Change, Rules};
     use crate::observer::Unobserved;
     use crate::request::forward::Forwarder;
@@ -642,7 +643,9 @@ mod tests {
     async fn a_leader_without_space_gives_up_a_member_that_acknowledges_nothing() {
         let (store, _writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
         let beats = Arc::new(Beats::new(OWN, store, || 1));
-        let transport = transport(Duration::from_millis(1)).with_beats(beats.clone());
+        let place = Place::new();
+        let integrity = Integrity::new(OWN, place.create_log(&[OWN]), beats.clone());
+        let transport = transport(Duration::from_millis(1)).with_integrity(Arc::new(integrity));
         let silence = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
         let answers = Streaming::new_response(ProstDecoder::default(), silence, StatusCode::OK, None, None);
         let (sent, in_flight) = mpsc::channel(1);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
 use quorate_consensus::{FatalReason, Remedy};
 
 use super::comparison::Verdict;
 use super::members::{Comparison, Error, Members};
 
-/// Pause before asking again members that couldn't be compared yet.
-const AGAIN: Duration = Duration::from_secs(5);
+/// Pauses before asking again members that couldn't be compared yet.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(5));
 
 /// Waits until this member may serve clients. Never returns if its data differs, because the member then ends.
 ///
@@ -43,8 +44,9 @@ async fn compare(members: &Members) -> Result<Vec<u64>, Error> {
 
 /// Compares the remaining members, until all are compared or the process ends.
 async fn compare_rest(members: Members, mut rest: Vec<u64>) {
+    let mut backoff = RETRY;
     while !rest.is_empty() {
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
         let others = members.others();
         rest.retain(|member| others.contains(member));
         // A comparison reads the whole history, so it needs at least one remaining member that answers.

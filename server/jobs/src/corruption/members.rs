@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use quorate_backoff::Backoff;
 use quorate_consensus as consensus;
 use quorate_machine::background;
 use quorate_proto::peer::{HashKvRequest, HashKvResponse};
@@ -16,8 +17,8 @@ use super::comparison::{self, Agreed, NotCompared, Said, Verdict};
 
 /// Most attempts of a comparison. It starts again if a compaction interferes.
 const ATTEMPTS: usize = 3;
-/// Pause before asking again a member whose answer would give a majority.
-const DECIDE_AGAIN: Duration = Duration::from_millis(500);
+/// Pauses before asking again a member whose answer would give a majority.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 /// Member id in an alarm if it isn't known which member has damaged data, as in etcd.
 const ANY_MEMBER: u64 = 0;
 
@@ -110,13 +111,14 @@ impl Members {
     /// the same time may be a little late.
     pub async fn decide(&self) -> Result<Comparison, Error> {
         let late = Instant::now() + self.raft.request_timeout();
+        let mut backoff = RETRY;
         loop {
             let comparison = self.compare_now().await?;
             let is_decided = comparison.verdict() != Verdict::NoMajority || comparison.not_compared.is_empty();
             if is_decided || Instant::now() > late {
                 return Ok(comparison);
             }
-            tokio::time::sleep(DECIDE_AGAIN).await;
+            backoff.wait().await;
         }
     }
 

@@ -2,12 +2,12 @@
 //! different hash, its data is damaged.
 //!
 //! Comparisons begin in four places:
-//! - `initial`: a restarted member, before it serves clients.
-//! - `periodic`: the leader, every `--corrupt-check-time`.
-//! - `sums`: every member that learns of different checksums.
-//! - `compactions`: the leader, every `--compact-hash-check-time`.
+//! - [`initial`]: a restarted member, before it serves clients.
+//! - [`periodic`]: the leader, every `--corrupt-check-time`.
+//! - [`sums`]: every member that learns of different checksums.
+//! - [`compactions`]: the leader, every `--compact-hash-check-time`.
 //!
-//! `members` asks all members, and `comparison` decides which ones differ. This leads to an alarm, or ends the member that
+//! [`members`] asks all members, and [`comparison`] decides which ones differ. This leads to an alarm, or ends the member that
 //! differs.
 
 mod compactions;

@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
+
 use super::comparison::Verdict;
 use super::initial::act_on;
 use super::members::Members;
 
-/// Pause before repeating a comparison that failed.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Pauses before repeating a comparison that failed.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 
 /// Runs as long as the member. If this member's history differs from that of more than half of the members, it ends and is replaced.
 pub async fn compare_where_sums_differ(members: Members) {
@@ -18,6 +20,7 @@ pub async fn compare_where_sums_differ(members: Members) {
             local_member_id = format!("{:x}", members.own_id()),
             "members have written different data for the same log entries: comparing their data"
         );
+        let mut backoff = RETRY;
         let comparison = loop {
             match members.decide().await {
                 Ok(comparison) => break comparison,
@@ -25,7 +28,7 @@ pub async fn compare_where_sums_differ(members: Members) {
                     tracing::warn!(error = &error as &dyn std::error::Error, "failed to compare the members' data")
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
         };
         match comparison.verdict() {
             Verdict::Differ(_) => act_on(&members, &comparison).await,

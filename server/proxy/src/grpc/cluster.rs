@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_backoff::Backoff;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::cluster_server::Cluster;
 use serde::{Deserialize, Serialize};
@@ -12,8 +13,8 @@ use tonic::{Request, Response, Status};
 use super::upstream::Upstream;
 
 const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
-/// Pause between two attempts to register.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Pauses between two attempts to register.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 
 /// Address of this proxy, and the key prefix under which all proxies of the cluster register.
 #[derive(Debug, Clone)]
@@ -118,11 +119,12 @@ impl Cluster for Service {
 
 /// Keeps this proxy registered. Never returns.
 pub async fn register(upstream: Upstream, own: Advertised) {
+    let mut backoff = RETRY;
     loop {
         if let Err(status) = register_once(&upstream, &own).await {
             tracing::warn!(prefix = own.prefix, %status, "failed to register this proxy; trying again");
         }
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }
 

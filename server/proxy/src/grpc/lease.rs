@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
+use quorate_backoff::Backoff;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::lease_server::Lease;
 use tokio::sync::{mpsc, oneshot};
@@ -27,8 +28,8 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// Time after which a silent member counts as hanging, and another one gets its keep-alives. It is half of the shortest lease. It grows
 /// while all members are slower.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Pause before another member gets the keep-alives.
-const AGAIN: Duration = Duration::from_millis(200);
+/// Pauses before another member gets the keep-alives.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
 /// Maximum number of keep-alives in the queue of a stream to a member. `QUEUED_OF_A_CLIENT` is the limit for each client.
 const QUEUED: usize = 1024;
 const QUEUED_OF_A_CLIENT: usize = 256;
@@ -95,6 +96,7 @@ async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::R
     loop {
         let Ok(Some(first)) = tokio::time::timeout(IDLE, questions.recv()).await else { break };
         let mut waiting = Waiting::from([(first.lease, vec![first.answer])]);
+        let mut backoff = RETRY;
         while let Err(failed) = exchange(&upstream, token.as_deref(), &mut questions, &mut waiting, &mut patience).await
         {
             if failed.code() != Code::Unavailable {
@@ -110,7 +112,7 @@ async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::R
             if waiting.is_empty() {
                 break;
             }
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `etcd grpc-proxy start`: forwards clients' gRPC calls to the members in turn. Equal watches and keep-alives of
 //! several clients are sent to a member only once.
 //!
-//! `front` receives the calls, and `upstream` sends them to a member. `watch` and `lease` share streams between
-//! clients, `kv` adds the namespace to keys, and `cluster` lists the proxies instead of the members. The proxy has no
+//! [`front`] receives the calls, and [`upstream`] sends them to a member. [`watch`] and [`lease`] share streams between
+//! clients, [`kv`] adds the namespace to keys, and [`cluster`] lists the proxies instead of the members. The proxy has no
 //! cache: a read through it is as fresh as a direct one.
 
 mod admin;

@@ -222,12 +222,13 @@ mod tests {
 
     #[inline(never)]
     fn keeps_what_it_allocates() -> Vec<Vec<u8>> {
-        (0..BYTES >> 10).map(|_| kilobyte()).collect()
+        // A tail call would take this function off the stack.
+        black_box((0..BYTES >> 10).map(|_| kilobyte()).collect())
     }
 
     #[inline(never)]
     fn frees_what_it_allocates() -> usize {
-        (0..BYTES >> 10).map(|_| kilobyte().len()).sum()
+        black_box((0..BYTES >> 10).map(|_| kilobyte().len()).sum())
     }
 
     #[tokio::test]

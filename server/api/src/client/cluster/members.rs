@@ -4,13 +4,30 @@ use std::time::SystemTime;
 
 use quorate_config::Url;
 use quorate_config::url::texts;
-use quorate_consensus::Change;
+use quorate_consensus::{self as consensus, Change};
 use quorate_member::identity;
 use quorate_proto::served::etcdserverpb as pb;
 use tonic::Status;
 
 use crate::client::member::Member;
 use crate::status;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the peer URLs are invalid")]
+    BadUrls,
+    #[error(transparent)]
+    Raft(#[from] consensus::Error),
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::BadUrls => status::bad_member_urls(),
+            Error::Raft(error) => status::raft(error),
+        }
+    }
+}
 
 /// Returns all members, sorted by id. Their names and client URLs are those that they have published after their start.
 pub fn list(member: &Member) -> Vec<pb::Member> {
@@ -40,7 +57,7 @@ pub async fn add(
     member: &Member,
     peer_urls: &[String],
     is_learner: bool,
-) -> Result<(pb::Member, Vec<pb::Member>), Status> {
+) -> Result<(pb::Member, Vec<pb::Member>), Error> {
     let urls = parse(peer_urls)?;
     let id = new_id(member, &urls).await?;
     let peer_urls = texts(&urls);
@@ -50,8 +67,8 @@ pub async fn add(
 
 /// Returns an id for a new member. As in etcd, it depends on the current second. Ids of removed members must not be reused, so
 /// if the id is taken, the next second is tried.
-async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Status> {
-    member.raft().read_barrier().await.map_err(status::raft)?;
+async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Error> {
+    member.raft().read_barrier().await?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let is_used =
         |id| member.store().is_removed_member(id) || member.raft().status().members.iter().any(|known| known.id == id);
@@ -66,23 +83,23 @@ async fn new_id(member: &Member, urls: &[Url]) -> Result<u64, Status> {
 }
 
 /// Changes the peer URLs of a member. Returns all members after the change.
-pub async fn update(member: &Member, id: u64, peer_urls: &[String]) -> Result<Vec<pb::Member>, Status> {
+pub async fn update(member: &Member, id: u64, peer_urls: &[String]) -> Result<Vec<pb::Member>, Error> {
     let peer_urls = texts(&parse(peer_urls)?);
     change(member, Change::Update { id, peer_urls }).await
 }
 
 /// Changes the membership. Returns all members after the change.
-pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, Status> {
+pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, Error> {
     tracing::info!(?change, "changing the members");
     let removed = match change {
         Change::Remove(id) => Some(id),
         _ => None,
     };
     let raft = member.raft();
-    raft.change_members(change).await.map_err(status::raft)?;
+    raft.change_members(change).await?;
     // A member that has removed itself doesn't receive the change, so it can't wait for it.
     if removed != Some(raft.identity().member_id) {
-        raft.read_barrier().await.map_err(status::raft)?;
+        raft.read_barrier().await?;
     }
     let mut members = list(member);
     members.retain(|member| Some(member.id) != removed);
@@ -90,10 +107,10 @@ pub async fn change(member: &Member, change: Change) -> Result<Vec<pb::Member>, 
 }
 
 /// Parses the URLs and sorts them, as etcd does.
-fn parse(texts: &[String]) -> Result<Vec<Url>, Status> {
+fn parse(texts: &[String]) -> Result<Vec<Url>, Error> {
     let mut urls = texts.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
     if let Ok(urls) = &mut urls {
         urls.sort();
     }
-    urls.ok().filter(|urls| !urls.is_empty()).ok_or_else(status::bad_member_urls)
+    urls.ok().filter(|urls| !urls.is_empty()).ok_or(Error::BadUrls)
 }

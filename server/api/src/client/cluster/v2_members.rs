@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
 use quorate_consensus::{CLUSTER_ID_HEADER, Change};
+use quorate_proto::peer::RefusalReason;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::auth::Caller;
 use serde::{Deserialize, Serialize};
@@ -103,7 +104,7 @@ async fn add(State(member): State<Member>, headers: HeaderMap, body: Bytes) -> R
     };
     match members::add(&member, &wanted.peer_urls, false).await {
         Ok((added, _)) => answer(&member, StatusCode::CREATED, Json(Shown::from(added))),
-        Err(status) => failed(&member, "", &status),
+        Err(error) => failed(&member, "", error),
     }
 }
 
@@ -115,7 +116,7 @@ async fn update(State(member): State<Member>, Path(id): Path<String>, headers: H
     };
     match members::update(&member, number, &wanted.peer_urls).await {
         Ok(_) => answer(&member, StatusCode::NO_CONTENT, ()),
-        Err(status) => failed(&member, &id, &status),
+        Err(error) => failed(&member, &id, error),
     }
 }
 
@@ -123,7 +124,7 @@ async fn remove(State(member): State<Member>, Path(id): Path<String>) -> Respons
     let Ok(number) = u64::from_str_radix(&id, 16) else { return no_such(&member, &id) };
     match members::change(&member, Change::Remove(number)).await {
         Ok(_) => answer(&member, StatusCode::NO_CONTENT, ()),
-        Err(status) => failed(&member, &id, &status),
+        Err(error) => failed(&member, &id, error),
     }
 }
 
@@ -143,12 +144,14 @@ fn wanted(headers: &HeaderMap, body: &[u8]) -> Result<NewMember, (StatusCode, St
     serde_json::from_slice(body).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))
 }
 
-fn failed(member: &Member, id: &str, status: &Status) -> Response {
-    let (code, message) = match (status.code(), status.message()) {
-        (_, "etcdserver: member ID already exist") => (StatusCode::CONFLICT, "membership: ID exists"),
-        (_, "etcdserver: Peer URLs already exists") => (StatusCode::CONFLICT, "membership: peerURL exists"),
-        (Code::InvalidArgument, message) => (StatusCode::BAD_REQUEST, message),
-        (Code::NotFound, _) => return no_such(member, id),
+fn failed(member: &Member, id: &str, error: members::Error) -> Response {
+    let reason = if let members::Error::Raft(error) = &error { error.reason() } else { None };
+    let status = Status::from(error);
+    let (code, message) = match (reason, status.code()) {
+        (Some(RefusalReason::IdExists), _) => (StatusCode::CONFLICT, "membership: ID exists"),
+        (Some(RefusalReason::PeerUrlExists), _) => (StatusCode::CONFLICT, "membership: peerURL exists"),
+        (_, Code::InvalidArgument) => (StatusCode::BAD_REQUEST, status.message()),
+        (_, Code::NotFound) => return no_such(member, id),
         _ => {
             tracing::warn!(%status, "a change of the members over /v2 failed");
             (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_backoff::Backoff;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::response_op::Response;
@@ -16,8 +17,8 @@ use super::request;
 const LEASE_TTL_S: i64 = 60;
 /// Largest number of attempts to put the key, in case other calls with the same lease put and delete it at the same time.
 const ATTEMPTS: usize = 3;
-/// Pause before a failed deletion of the key is tried again.
-const DELETE_AGAIN: Duration = Duration::from_secs(1);
+/// Pauses before a failed deletion of the key is tried again.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 /// Largest number of attempts to delete the key. Without a leader, each lasts until the request times out, so this is enough for two
 /// hours.
 const DELETIONS: usize = 1000;
@@ -202,8 +203,9 @@ impl Contender {
             "failed to delete the key of a lock or election call that has ended"
         );
         tokio::spawn(async move {
+            let mut backoff = RETRY;
             for _ in 1..DELETIONS {
-                tokio::time::sleep(DELETE_AGAIN).await;
+                backoff.wait().await;
                 if self.delete_key().await.is_ok() {
                     return;
                 }

@@ -1,12 +1,12 @@
 //! The Watch service.
 //!
-//! - `service` opens a stream, and `session` serves it: it reads the client's requests, and returns the events for its
+//! - [`service`] opens a stream, and [`session`] serves it: it reads the client's requests, and returns the events for its
 //!   watchers.
-//! - `reply` creates the messages.
-//! - `ending` ends the stream when the member stops or has no leader.
-//! - `pace` measures how long the client needs to take the messages.
+//! - [`reply`] creates the messages.
+//! - [`ending`] ends the stream when the member stops or has no leader.
+//! - [`pace`] measures how long the client needs to take the messages.
 //!
-//! `store/watch` decides which events a watcher receives.
+//! [`quorate_store::watch`] decides which events a watcher receives.
 
 mod ending;
 mod pace;

@@ -385,7 +385,7 @@ mod tests {
         assert_eq!((reply.watch_id, revision(&reply)), (-1, 3));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn quiet_watchers_that_asked_for_it_get_progress_at_every_interval() {
         let options = Options { progress_interval: Duration::from_millis(100), ..Options::default() };
         let member = Member::start(store::Options::default(), options).await;
@@ -393,12 +393,10 @@ mod tests {
         watching.create(one("a")).await;
         watching.create(client::WatchCreateRequest { progress_notify: true, ..one("a") }).await;
         member.put("b", "1");
-        let mut reply = watching.next().await;
-        // An interval may have ended before the put.
-        if revision(&reply) == 1 {
-            reply = watching.next().await;
-        }
-        for reply in [reply, watching.next().await] {
+        let begun = tokio::time::Instant::now();
+        for intervals in 1..=2 {
+            let reply = watching.next().await;
+            assert_eq!(begun.elapsed().as_millis() / 100, intervals);
             assert_eq!((reply.watch_id, revision(&reply), reply.events.len()), (1, 2, 0));
         }
     }

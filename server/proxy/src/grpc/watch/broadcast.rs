@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_backoff::Backoff;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::mpsc::error::TrySendError;
@@ -90,7 +91,7 @@ impl Broadcast {
 
     /// Runs the watch until it has no subscribers. If a member fails, resumes it on another one.
     pub async fn run(self: Arc<Self>, hub: Hub) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             let began = Instant::now();
             let status = match self.watch(&hub).await {
@@ -104,16 +105,15 @@ impl Broadcast {
             }
             tracing::debug!(%status, "a watch on a member ended; resuming it");
             if began.elapsed() > LONGEST_PAUSE {
-                pause = FIRST_PAUSE;
+                backoff.reset();
             }
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = backoff.wait() => {}
                 () = self.changed.notified() => {}
             }
             if self.close_if_empty() {
                 break;
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
         }
         self.state().is_over = true;
         hub.forget(&self);

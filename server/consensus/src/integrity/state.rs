@@ -1,0 +1,82 @@
+//! What members remember about each other's data, and what the others have reported about this one's.
+
+use std::sync::Arc;
+
+use quorate_wal::Wal;
+use tokio::sync::watch;
+
+use super::acknowledged::{Acknowledged, Acknowledgements, Led};
+use super::beats::Beats;
+use crate::transport::{ACKNOWLEDGED_HEADER, REMOVED_HEADER};
+
+/// The safety state that both directions of the peer protocol share. The default is for a process that doesn't run as a member yet.
+#[derive(Default)]
+pub struct Integrity {
+    pub led: Led,
+    /// Shared, because openraft has several clients for one member.
+    pub acknowledged: Acknowledgements,
+    removed: watch::Sender<bool>,
+    rejected_snapshots: watch::Sender<u64>,
+    reported_term: watch::Sender<Acknowledged>,
+    beats: Option<Arc<Beats>>,
+    wal: Option<Wal>,
+}
+
+impl Integrity {
+    /// Notes which member led last according to the WAL, so that it gets no vote if it has forgotten that.
+    pub fn new(own_id: u64, wal: Wal, beats: Arc<Beats>) -> Self {
+        let led = Led::default();
+        if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != own_id) {
+            led.note(state.vote, state.term);
+        }
+        Self { led, beats: Some(beats), wal: Some(wal), ..Self::default() }
+    }
+
+    pub fn beats(&self) -> Option<&Beats> {
+        self.beats.as_deref()
+    }
+
+    pub fn wal(&self) -> Option<&Wal> {
+        self.wal.as_ref()
+    }
+
+    /// Reads from a refusal that this member was removed, or has forgotten a term that it led. Removed ids are never used again, so the
+    /// word of one member is enough.
+    pub fn note_refusal(&self, status: &tonic::Status) {
+        if status.metadata().contains_key(REMOVED_HEADER) {
+            self.note_removal();
+        }
+        let reported = status.metadata().get(ACKNOWLEDGED_HEADER).and_then(|value| value.to_str().ok());
+        if let Some(reported) = reported.and_then(Acknowledged::from_header) {
+            self.reported_term.send_replace(reported);
+        }
+    }
+
+    pub fn note_removal(&self) {
+        self.removed.send_replace(true);
+    }
+
+    pub fn note_rejected_snapshot(&self, target: u64, status: &tonic::Status) {
+        tracing::error!(
+            remote_peer_id = format!("{target:x}"),
+            reason = status.message(),
+            "a member could not read the snapshot that it got"
+        );
+        self.rejected_snapshots.send_modify(|count| *count += 1);
+    }
+
+    /// Becomes true when the other members have removed this one.
+    pub fn removed(&self) -> watch::Receiver<bool> {
+        self.removed.subscribe()
+    }
+
+    /// Counts snapshots from this member that others couldn't read.
+    pub fn rejected_snapshots(&self) -> watch::Receiver<u64> {
+        self.rejected_snapshots.subscribe()
+    }
+
+    /// The newest term that this member has led according to the others. It may have forgotten that term.
+    pub fn reported_term(&self) -> watch::Receiver<Acknowledged> {
+        self.reported_term.subscribe()
+    }
+}
