@@ -1,15 +1,15 @@
 //! The operator. It changes etcd clusters on Kubernetes until they match their `EtcdCluster` resources.
 //!
 //! - [`run`]: the process. It [serves](serve) health checks and [`metrics`], waits until it is the [leader](lead), and then
-//!   [watches](watch) resources.
+//!   [watches](watch) resources. [`log`]: the form of its log.
 //! - [`mod@reconcile`]: one reconcile. It uses [`observe`] to read the current state, [`plan`] to decide what to do next, [`act`] to do it,
-//!   and [`status`] and [`events`] to report it.
-//! - [`backoff`]: the delay after a failed reconcile. [`unwatched`]: objects that can't be watched. [`digest`]: detects changes.
+//!   and [`status`] and [`events`] to report it. [`backoff`] delays the next one after a failure.
 //! - [`crd`]: the custom resources. [`desired`]: the Kubernetes objects that the operator creates. [`certificates`]: their certificates.
-//! - [`api_client`]: connections to the API server. [`etcd_client`], [`client_tls`]: connections to the members. [`log`]: the form of the
-//!   log. [`quorum_size`], [`api_error`], [`apply`]: shared by all modules.
+//! - [`kubernetes`], [`etcd_client`]: access to the API server and to the members.
 //!
 //! Modules only use those before them: `crd`, `desired`, `certificates`, `observe`, `plan`, `act`, `reconcile`.
+//!
+//! This crate is internal to Quorate's binaries, except [`crd`].
 
 pub mod act;
 pub mod backoff;

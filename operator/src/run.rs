@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use kube::Client;
+use quorate_backoff::Backoff;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -15,8 +16,8 @@ use crate::metrics::Metrics;
 use crate::serve::{self, Health, State};
 use crate::{lead, watch};
 
-/// Time between two attempts to reach the API server.
-const PAUSE: Duration = Duration::from_secs(2);
+/// Delays between attempts to reach the API server.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 
 /// Settings of the process.
 pub struct Settings {
@@ -128,6 +129,7 @@ async fn act(
 
 /// Returns whether the operator runs on OpenShift. Waits until the API server can be reached.
 async fn is_openshift(client: &Client) -> bool {
+    let mut backoff = BACKOFF;
     loop {
         match client.list_api_groups().await {
             Ok(found) => return found.groups.iter().any(|group| group.name == "security.openshift.io"),
@@ -135,7 +137,7 @@ async fn is_openshift(client: &Client) -> bool {
             Err(kube::Error::Api(status)) if status.code == 403 => return false,
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "the API server can't be reached yet");
-                tokio::time::sleep(PAUSE).await;
+                backoff.wait().await;
             }
         }
     }

@@ -14,7 +14,7 @@ use kube::{Client, Resource, ResourceExt};
 use tokio::sync::{OnceCell, SetOnce};
 
 use crate::act;
-use crate::backoff::Backoff;
+use crate::backoff::Backoffs;
 use crate::certificates::rotation;
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::defaults;
@@ -25,7 +25,6 @@ use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::{self, Caches, Watches};
 use crate::observe::secrets::Secrets;
-use crate::plan::rollout::turn;
 use crate::reconcile::{self, Context, Error, Looks, TROUBLED, Turns};
 use crate::serve::{Health, State};
 
@@ -133,7 +132,9 @@ pub async fn run(
 fn next_in_turn(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdCluster>> {
     stream::repeat(()).then(|()| tokio::time::sleep(TURNS)).flat_map(move |()| {
         let fleet = context.fleet();
-        stream::iter(turn::to_wake(&fleet, Timestamp::now()).into_iter().map(ObjectRef::from_obj).collect::<Vec<_>>())
+        stream::iter(
+            context.turns.to_wake(&fleet, Timestamp::now()).into_iter().map(ObjectRef::from_obj).collect::<Vec<_>>(),
+        )
     })
 }
 
@@ -178,7 +179,7 @@ fn make_context(
         is_complete: SetOnce::new(),
         site: OnceCell::new(),
         secrets: Secrets::default(),
-        backoff: Backoff::default(),
+        backoff: Backoffs::default(),
         metrics,
         unwatched: Unwatched::default(),
         auth: Looks::default(),

@@ -150,7 +150,7 @@ fn check_names(page: &str) {
     let (_, table) = page.split_once("<!-- behaviour -->\n").unwrap();
     let (table, _) = table.split_once("<!-- end -->").unwrap();
     let tests: Vec<String> =
-        ["ctl", "e2e/tests", "server"].iter().flat_map(|at| texts(&repository().join(at))).collect();
+        ["tools", "e2e/tests", "server"].iter().flat_map(|at| texts(&repository().join(at))).collect();
     let mut names = 0;
     for row in table.lines().filter(|line| line.starts_with('|')) {
         let [_, _, _, shown, _] = row.split('|').collect::<Vec<_>>()[..] else { panic!("{row}") };

@@ -1,4 +1,6 @@
 //! DNS lookups that the standard library doesn't offer: services of a domain, and names of an address.
+//!
+//! This crate is internal to Quorate's binaries.
 
 use std::net::IpAddr;
 

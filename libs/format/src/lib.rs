@@ -1,28 +1,14 @@
 //! File formats shared with etcd's own tools: each side can read the files of the other.
 //!
-//! - [`wal`]: the write-ahead log's frames, records and file names.
-//! - [`bbolt`]: the database file.
-//! - [`snapshot_file`]: a database file followed by its checksum.
-//! - [`revision`]: the keys of etcd's `key` bucket.
-//! - [`go_quote`]: Go's quoted strings, in which etcd's tools print and read bytes.
-//! - [`go_size`]: sizes in bytes as etcd prints them.
-//! - [`go_value`]: Go's booleans, numbers and durations, as flags, variables and files have them.
-//! - [`host`]: hosts in URLs, which are the same in upper and lower case.
-//! - [`id`]: the ids of members and clusters.
-//! - [`initial_cluster`]: the members of a new cluster, as flags have them.
-//! - [`contents`]: the newest and the compacted revision of a database.
-//! - [`data_folder`]: names in data folders.
-//! - [`position`]: the position of an entry in the replicated log.
-//! - [`protobuf`]: the numbers in protobuf messages, for the log and the store.
-//! - [`text_file`]: text files in the encodings that editors and shells write.
-//! - [`private_file`]: files that only their owner may read.
-//! - [`secret`]: what is secret in flags, variables and URLs.
-//! - [`exit`]: the reason in a server's termination log.
-//! - [`hash_kv`]: the hash over the history of keys, by which members are compared.
+//! - The data directory ([`data_folder`]): [`wal`], [`bbolt`], and in these [`position`], [`revision`], [`contents`] and [`protobuf`].
+//! - Other files ([`mod@file`]): snapshots, text files and private files. [`exit`]: the reason in a server's termination log.
+//! - Text: [`go`] has the formats of Go's libraries, [`etcd_error`] the errors of etcd's API. [`secret`] redacts flags and URLs.
+//! - Clusters: [`id`], [`host`] and [`initial_cluster`]. [`hash_kv`]: the hash by which members are compared.
 
 pub mod bbolt;
 pub mod contents;
 pub mod data_folder;
+pub mod etcd_error;
 pub mod exit;
 pub mod file;
 pub mod go;

@@ -9,6 +9,8 @@
 //! - [`Folders`]: locks the folders against other restores, and removes what a killed one has left.
 //! - [`Staging`]: the folder while it is being written. It gets its final name only when it is complete.
 //! - [`repair`]: copies an existing member to a new data directory, for `etcdutl repair`.
+//!
+//! This crate is internal to Quorate's binaries.
 
 mod cluster;
 pub mod database;

@@ -1,16 +1,12 @@
-//! Connections to members, and TLS for clients and servers with the options of etcd's flags. Certificates, authorities and
-//! revocation lists come from files that may change at any time. Further features are checks of the names in certificates, and
-//! generated certificates.
+//! Connections to members, and TLS with the options of etcd's flags. Certificates, CAs and revocation lists come from files that may
+//! change at any time: changes apply from the next handshake on, and existing connections continue.
 //!
-//! - [`address`], [`dial`]: parse the address of a server, and connect to it.
-//! - [`grpc`]: settings of gRPC connections.
-//! - [`listen`]: listens for connections. [`keepalive`]: ends connections whose other side has vanished.
-//! - [`server`], [`client`]: the two sides of a TLS connection. Changed files are used from the next handshake on, and existing
-//!   connections continue.
-//! - [`peer`]: names in the certificate of the other side, for checks and logs after the handshake.
-//! - [`protocol`]: TLS versions and cipher suites, with the names that etcd's flags use.
-//! - [`self_signed`]: generated certificates for members without their own.
+//! - [`net`]: addresses, sockets and gRPC connections.
+//! - [`server`], [`client`]: the two sides of a TLS connection. [`protocol`]: their TLS versions and cipher suites.
+//! - [`certificate`]: verification. [`peer`]: the names in the other side's certificate. [`self_signed`]: generated certificates.
 //! - [`Authorities`], [`Pem`]: verification and parsing of certificates that aren't in files.
+//!
+//! This crate is internal to Quorate's binaries.
 
 mod allowed;
 mod authorities;

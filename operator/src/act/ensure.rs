@@ -14,6 +14,7 @@ use crate::crd::label::{self, FIELD_MANAGER};
 use crate::crd::services::Budget;
 use crate::desired;
 use crate::desired::volume::RELEASE;
+use crate::kubernetes::is_owned_by;
 use crate::observe::cache::{self, Caches};
 use crate::observe::{Etcd, Member, World};
 use crate::plan::membership::presence;
@@ -121,9 +122,7 @@ pub async fn keep_pod_monitor(client: &Client, namespace: &str, world: &World) -
             api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&monitor)).await.map(drop)
         }
         None => match api.get_opt(&name).await {
-            Ok(Some(found))
-                if found.owner_references().iter().any(|owner| Some(&owner.uid) == world.cluster.uid().as_ref()) =>
-            {
+            Ok(Some(found)) if is_owned_by(&found, world.cluster.metadata.uid.as_deref()) => {
                 api.delete(&name, &DeleteParams::default()).await.map(drop)
             }
             found => found.map(drop),

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use quorate_format::etcd_error::EtcdError;
 use serde_json::{Value, json};
 
 use super::objects::{delete, gone, larger};
@@ -28,10 +29,8 @@ pub enum Error {
 
 impl From<etcd_client::Error> for Error {
     fn from(error: etcd_client::Error) -> Self {
-        match &error {
-            etcd_client::Error::Refused { status, .. } if status.message().contains("unhealthy cluster") => {
-                Self::Unhealthy(error)
-            }
+        match error.etcd_error() {
+            Some(EtcdError::Unhealthy) => Self::Unhealthy(error),
             _ => Self::Etcd(error),
         }
     }

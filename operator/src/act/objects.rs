@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::refusal::{Refusals, is_refusal};
 use crate::crd::label::{self, FIELD_MANAGER};
 use crate::digest;
+use crate::kubernetes::api_error;
 pub use crate::kubernetes::apply::{Objects, apply};
 
 #[derive(Debug, thiserror::Error)]
@@ -27,11 +28,7 @@ pub async fn would_take<K: Objects>(client: &Client, namespace: &str, object: &K
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let field_manager = Some(FIELD_MANAGER.to_owned());
     match api.create(&PostParams { dry_run: true, field_manager }, object).await {
-        Err(kube::Error::Api(status))
-            if status.message.contains("exceeded quota") || status.message.contains("does not support dry run") =>
-        {
-            Ok(())
-        }
+        Err(error) if api_error::is_inconclusive(&error) => Ok(()),
         tried => refusal_of(tried),
     }
 }

@@ -10,6 +10,7 @@ use crate::crd::label::FIELD_MANAGER;
 use crate::crd::tls::{IssuerRef, Mode};
 use crate::crd::{EtcdCluster, label};
 use crate::desired::member::{cluster_labels, owner};
+use crate::kubernetes::is_owned_by;
 
 fn kind() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
@@ -80,8 +81,7 @@ pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool>
     for object in &wanted {
         api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await?;
     }
-    let uid = cluster.metadata.uid.as_ref();
-    let is_ours = |found: &DynamicObject| found.owner_references().iter().any(|owner| Some(&owner.uid) == uid);
+    let is_ours = |found: &DynamicObject| is_owned_by(found, cluster.metadata.uid.as_deref());
     let is_wanted = |found: &DynamicObject| wanted.iter().any(|object| object.name_any() == found.name_any());
     for left in there.iter().filter(|found| is_ours(found) && !is_wanted(found)) {
         match api.delete(&left.name_any(), &DeleteParams::default()).await {

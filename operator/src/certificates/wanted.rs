@@ -9,6 +9,7 @@ use super::material::{Material, Pair, Trust, end, key_id};
 use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;
 use crate::desired::name;
+use crate::kubernetes::is_owned_by;
 
 /// Time before the expiry of a certificate at which it is renewed: a third of its lifetime. An outage of the operator for a week does no
 /// harm then.
@@ -80,7 +81,7 @@ pub fn foreign(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
     let kinds = kinds(cluster).into_iter().map(|(kind, _)| secret(cluster, kind));
     let names: Vec<String> = kinds.chain([name::authority_secret(&cluster.name_any())]).collect();
     let uid = cluster.uid();
-    let is_ours = |found: &Secret| found.owner_references().iter().any(|owner| Some(&owner.uid) == uid.as_ref());
+    let is_ours = |found: &Secret| is_owned_by(found, uid.as_deref());
     secrets.iter().find(|found| names.contains(&found.name_any()) && !is_ours(found)).map(ResourceExt::name_any)
 }
 

@@ -1,14 +1,9 @@
 //! The custom resources of `quorate.io/v1alpha1`.
 //!
-//! - [`cluster`]: `EtcdCluster`, the resource that describes a cluster. Its parts are [`storage`], [`settings`], [`tls`], [`mod@auth`],
-//!   [`bootstrap`], [`pod`], [`services`], [`repair`] and [`maintenance`].
-//! - [`status`]: the status of an `EtcdCluster`. [`condition`]: the names of its conditions and their reasons.
-//! - [`mod@backup`], [`schedule`], [`restore`]: `EtcdBackup`, `EtcdBackupSchedule` and `EtcdRestore`. [`store`]: the place where backups
-//!   are stored. [`rehearsal`]: test restores of backups.
-//! - [`member`]: `EtcdMember`, the operator's own record of one member.
-//! - [`label`]: labels and annotations of the objects that belong to a cluster.
-//! - [`mod@reference`]: the reference page of all fields. [`named`] adds details that the definitions lack. [`values`]: the schema of a chart.
-//! - `bounds`: limits for fields whose types belong to Kubernetes.
+//! - [`EtcdCluster`], with the sections of its [`spec`], its [`status`], and the names of each [`condition`] and [`label`].
+//! - [`EtcdBackup`], [`EtcdBackupSchedule`] and [`EtcdRestore`], with their [`store`] and [`rehearsal`].
+//! - [`EtcdMember`]: the operator's own record of one member.
+//! - [`schema`]: completes the CRDs' schemas, and generates documents from them.
 
 #![allow(clippy::duplicated_attributes, reason = "columns of a kind may have one type")]
 

@@ -11,6 +11,7 @@ use crate::crd::bootstrap::Spanning;
 use crate::crd::label;
 use crate::crd::member::{Begins, EtcdMember, EtcdMemberSpec};
 use crate::crd::tls::Mode;
+use crate::kubernetes::is_owned_by;
 
 /// Returns the record of the member that forms a cluster. Its initial cluster contains only itself.
 pub fn first(cluster: &EtcdCluster, name: &str) -> EtcdMember {
@@ -84,7 +85,7 @@ pub fn owner(cluster: &EtcdCluster) -> Option<OwnerReference> {
 
 /// Returns whether the record belongs to this cluster, and not to an earlier one of the same name.
 pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
-    record.owner_references().iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref())
+    is_owned_by(record, cluster.metadata.uid.as_deref())
 }
 
 /// Returns the labels of all objects that belong to a member.

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -46,8 +47,12 @@ pub enum Error {
 impl Error {
     /// Returns whether the member serves, but doesn't accept the operator as a user.
     pub fn is_denied(&self) -> bool {
-        let denials = ["user name is empty", "permission denied", "authentication failed", "user name not found"];
-        matches!(self, Self::Refused { status, .. } if denials.iter().any(|denial| status.message().contains(denial)))
+        self.etcd_error().is_some_and(|error| error.is_denial() || error == EtcdError::UserNotFound)
+    }
+
+    pub fn etcd_error(&self) -> Option<EtcdError> {
+        let Self::Refused { status, .. } = self else { return None };
+        EtcdError::of(status.message())
     }
 
     /// Returns whether the member may serve others: no connection was possible, but nothing refused it. The network may be the cause.

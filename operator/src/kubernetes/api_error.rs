@@ -19,6 +19,12 @@ pub fn is_invalid(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if matches!(status.code, 400 | 422) && !is_policy(status))
 }
 
+/// Returns whether a dry run has failed for a reason that says nothing about the object: a quota, or a webhook without dry runs.
+pub fn is_inconclusive(error: &kube::Error) -> bool {
+    let texts = ["exceeded quota", "does not support dry run"];
+    matches!(error, kube::Error::Api(status) if texts.iter().any(|text| status.message.contains(text)))
+}
+
 /// Returns an error and its causes in one line, without the passwords of URLs. If Kubernetes answered, its message comes last, because it
 /// names the object and the field.
 pub fn sentence(error: &(dyn std::error::Error + 'static)) -> String {

@@ -11,6 +11,7 @@ use super::world::Member;
 use crate::crd::{EtcdCluster, EtcdMember, label};
 use crate::desired::name;
 use crate::etcd_client::Target;
+use crate::kubernetes::is_owned_by;
 
 /// All objects that have a cluster's name in their labels.
 pub struct Objects {
@@ -59,13 +60,12 @@ pub fn gather(
             && !records.iter().any(is_of)
     };
     let kept = volumes.iter().filter(|_| cluster.formed_id().is_none()).filter(is_kept).cloned().collect();
-    let is_ours = |record: &EtcdMember| record.owner_references().iter().any(|owner| owner.uid == uid);
+    let is_ours = |record: &EtcdMember| is_owned_by(record, Some(&uid));
     let (records, left): (Vec<EtcdMember>, Vec<EtcdMember>) = records.into_iter().partition(is_ours);
     let members = records.into_iter().map(|object| {
         let member = object.name_any();
         let record = object.uid().unwrap_or_default();
-        let owned =
-            |pod: &&Pod| pod.name_any() == member && pod.owner_references().iter().any(|owner| owner.uid == record);
+        let owned = |pod: &&Pod| pod.name_any() == member && is_owned_by(*pod, Some(&record));
         let volume = name::volume(&member);
         Member {
             pod: pods.iter().find(owned).cloned(),

@@ -1,11 +1,9 @@
-//! Observes the state of a cluster. The cluster's resources come from a [`cache`] or from the API server ([`kubernetes`]), its certificates
-//! from [`secrets`], and the rest from its members ([`ask`]).
+//! Observes the state of a cluster. The result is a [`World`], the input of a plan.
 //!
-//! - [`world`]: all of this together, as the input of a plan. [`etcd`]: the answers of the members.
-//! - [`decode`]: decodes each object alone. [`faults`]: what the watches can't deliver. [`saved`]: the state that survives a
-//!   backup of Kubernetes. [`named`]: objects that users name.
-//! - [`pod`]: the state of a pod. [`job`]: the result of a Job that works on a backup. [`follower`]: the status of recorders and mirrors.
-//! - [`source`]: the data that a restored cluster starts from. [`auth`]: users, roles and passwords. [`fleet`]: the other clusters.
+//! - [`kubernetes`]: its objects, from a [`cache`] or the API server. [`decode`] and [`faults`] report what can't be read.
+//! - [`members`]: what the members answer. [`secrets`]: certificates. [`named`]: objects that users name. [`fleet`]: the other clusters.
+//! - [`pod`], [`job`], [`follower`]: the state of pods, of backup Jobs, and of recorders and mirrors.
+//! - [`source`]: the data that a restored cluster starts from. [`saved`]: the state that survives a backup of Kubernetes.
 
 pub mod cache;
 pub mod decode;

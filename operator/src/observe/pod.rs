@@ -22,8 +22,6 @@ const EARLY: SignedDuration = SignedDuration::from_secs(60);
 /// Limit on the length of a server's quoted message, in characters.
 const LINE: usize = 300;
 
-const LAST_MESSAGE: &str = "; its last message before it ended: ";
-
 pub fn is_leaving(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
@@ -137,14 +135,14 @@ pub fn names_full_disk(said: &str) -> bool {
 /// is starting normally.
 pub fn obstacle(pod: &Pod) -> Option<String> {
     let why = unstarted(pod)?;
-    let fetched = fetched(pod).and_then(|said| job::failure(&said)).map(|failure| failure.message);
-    let said = fetched.or_else(|| last_words(pod).map(|said| last_line(&said))).filter(|said| !said.is_empty());
-    Some(said.map_or_else(|| why.clone(), |said| format!("{why}{LAST_MESSAGE}{said}")))
+    Some(cause(pod).map_or_else(|| why.clone(), |said| format!("{why}; its last message before it ended: {said}")))
 }
 
-/// Returns the part of an [`obstacle`] that is the same for pods with the same problem.
-pub fn cause(obstacle: &str) -> &str {
-    obstacle.split_once(LAST_MESSAGE).map_or(obstacle, |(_, said)| said)
+/// Returns the last message in the pod's [`obstacle`]. It is the same for pods with the same problem.
+pub fn cause(pod: &Pod) -> Option<String> {
+    unstarted(pod)?;
+    let fetched = fetched(pod).and_then(|said| job::failure(&said)).map(|failure| failure.message);
+    fetched.or_else(|| last_words(pod).map(|said| last_line(&said))).filter(|said| !said.is_empty())
 }
 
 /// Returns the last line of a log, shortened. It contains the reason if the server wrote no termination message.

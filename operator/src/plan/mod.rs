@@ -1,22 +1,9 @@
-//! Decides what to do next. The functions are pure: from the observed state they compute a plan, which holds everything that is needed to
-//! act and at most one step that changes the members.
+//! Decides what to do next. The functions are pure: from the observed state they compute a [`Decision`], with at most one [`Step`] that
+//! changes the members. [`next`] has the order of precedence.
 //!
-//! - [`membership`]: the order of precedence of all steps, and the one that comes next.
-//! - [`grow`], [`shrink`], [`replace`]: the steps of each kind of change. Each can continue a change that was interrupted.
-//! - [`recover`]: a new cluster after a permanent loss of the quorum, if the user consents. [`advice`]: what users are told until then.
-//! - [`revive`]: a new cluster from the volumes of a deleted one. [`adopt`]: a cluster that was restored from a backup of Kubernetes.
-//! - [`restore`]: replacement of a running cluster's data by a backup. [`restore_request`]: the `EtcdRestore` that asks for it.
-//! - [`migrate`]: migration from another etcd. [`backup`], [`schedule`]: the resources of these names. [`rehearsal`]: test restores of
-//!   backups.
-//! - [`roll`]: restarts after a change of the resource. [`readdress`]: switching TLS among the members on or off. [`version`]: the image
-//!   that members may run.
-//! - [`update`]: changes of the operator itself that restart members. [`turn`]: how many clusters get one at a time. [`window`]: times for
-//!   maintenance.
-//! - [`volume`]: larger volumes. [`detach`]: volumes that grow only while their members are stopped. [`quota`]: a larger quota of the database. [`space`]: databases that are full, or have much free space.
-//! - [`claim`]: claims that were deleted while their pods run. [`disk`]: disks that are retained without their claims.
-//! - [`auth`]: users, roles and permissions. [`mistake`]: what is valid, but probably not wanted.
-//! - [`presence`]: which members need a pod and a volume. [`quorum_rules`]: which steps are safe for the quorum.
-//! - [`readiness`]: the conditions that all kinds have. [`step`]: the types of a plan. [`cron`]: cron lines and time zones.
+//! - [`membership`]: adds, removes and replaces members. [`rollout`]: restarts them. [`storage`]: their PVCs and databases.
+//! - [`recovery`]: gives a cluster data from elsewhere. [`backup`]: backups and their schedules ([`cron`]).
+//! - [`auth`]: users and roles. [`mistake`]: what is valid, but probably not wanted. [`readiness`]: the conditions that all kinds have.
 
 pub mod auth;
 pub mod backup;

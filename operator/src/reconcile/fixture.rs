@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::SetOnce;
 
 use super::{Context, Looks, Turns};
-use crate::backoff::Backoff;
+use crate::backoff::Backoffs;
 use crate::crd::EtcdCluster;
 use crate::desired::platform::Platform;
 use crate::events::Events;
@@ -92,7 +92,7 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
         is_complete: SetOnce::new(),
         site: Some("here".to_owned()).into(),
         secrets: Secrets::default(),
-        backoff: Backoff::default(),
+        backoff: Backoffs::default(),
         metrics: Arc::default(),
         unwatched: Unwatched::default(),
         auth: Looks::default(),

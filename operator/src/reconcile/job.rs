@@ -8,6 +8,7 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use crate::act;
+use crate::kubernetes::is_owned_by;
 use crate::observe::job::{self, Outcome};
 
 pub(super) struct Followed {
@@ -20,7 +21,7 @@ pub(super) struct Followed {
 /// outlived a failure, so that the Job tries again.
 pub(super) async fn follow(client: &Client, namespace: &str, name: &str, owner: &str) -> kube::Result<Followed> {
     let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
-    let is_ours = |job: &Job| job.owner_references().iter().any(|found| found.uid == owner);
+    let is_ours = |job: &Job| is_owned_by(job, Some(owner));
     let Some(job) = jobs.get_opt(name).await?.filter(is_ours) else { return Ok(Followed::absent()) };
     let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let pods = api.list(&ListParams::default().labels(&format!("{}={name}", job::LABEL))).await?.items;

@@ -34,11 +34,12 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, SetOnce};
 pub use turns::Turns;
 
-use crate::backoff::Backoff;
+use crate::backoff::Backoffs;
 use crate::certificates::rotation;
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::platform::Platform;
 use crate::events::Events;
+use crate::kubernetes::is_owned_by;
 use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
@@ -88,7 +89,7 @@ pub struct Context {
     /// Id of this Kubernetes cluster, once it has been read.
     pub site: OnceCell<Option<String>>,
     pub secrets: Secrets,
-    pub backoff: Backoff,
+    pub backoff: Backoffs,
     pub events: Events,
     pub metrics: Arc<Metrics>,
     pub unwatched: Unwatched,
@@ -102,6 +103,7 @@ impl Context {
         self.secrets.retain(&clusters);
         self.metrics.retain(&clusters);
         self.auth.retain(&clusters);
+        self.turns.retain(&clusters);
         let schedules: HashSet<String> = uids(&self.schedules);
         self.metrics.retain_schedules(&schedules);
         let all: HashSet<String> = [clusters, schedules, uids(&self.caches.backups), uids(&self.caches.restores)]
@@ -236,7 +238,7 @@ async fn keep_deployment(
             // A backup of Kubernetes restores the Deployment without its owner.
             let is_ours = |found: Deployment| match found.owner_references() {
                 [] => found.labels().get(label::MANAGED_BY.0).is_some_and(|by| by == label::MANAGED_BY.1),
-                owners => owners.iter().any(|owner| owner.uid == uid),
+                _ => is_owned_by(&found, Some(uid)),
             };
             if api.get_opt(name).await?.is_some_and(is_ours) {
                 api.delete(name, &DeleteParams::default()).await?;

@@ -13,6 +13,7 @@ use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::EtcdBackupSchedule;
 use crate::crd::{EtcdCluster, condition};
 use crate::etcd_client::Client;
+use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes;
 use crate::plan::backup::rehearsal::{self, Decision, Seen};
 use crate::plan::backup::schedule;
@@ -34,7 +35,7 @@ pub async fn rehearse(
     let name = desired::backup::rehearsal::name(schedule);
     let found = clusters.get_opt(&name).await?;
     let uid = schedule.uid();
-    let is_ours = |found: &EtcdCluster| found.owner_references().iter().any(|owner| Some(&owner.uid) == uid.as_ref());
+    let is_ours = |found: &EtcdCluster| is_owned_by(found, uid.as_deref());
     if found.as_ref().is_some_and(|found| !is_ours(found)) {
         tracing::warn!(
             cluster = name,

@@ -3,25 +3,47 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use kube::ResourceExt;
 use parking_lot::Mutex;
 
+use crate::crd::EtcdCluster;
 use crate::observe::World;
+use crate::observe::fleet::Fleet;
+use crate::plan::rollout::{turn, update};
 use crate::plan::{self, Decision, Step};
 
 /// Time after which the cached status of a cluster says that its update has begun. The API server may need all of it for the status.
 const NOTED: Duration = Duration::from_secs(40);
 
-/// Uids of the clusters whose updates have just begun.
 #[derive(Default)]
 pub struct Turns {
+    /// Uids of the clusters whose updates have just begun.
     begun: Mutex<HashMap<String, Instant>>,
+    /// Clusters that wait for others, by uid. A new operator learns them again, because it reconciles every cluster.
+    blocked: Mutex<HashMap<String, turn::Obstacle>>,
 }
 
 impl Turns {
     /// Makes a plan for a cluster. It knows of all updates that earlier plans have begun. `is_final` is true if the plan is carried out.
     pub fn plan(&self, world: &mut World, is_final: bool) -> Decision {
-        self.plan_by(plan::next, world, is_final)
+        let decision = self.plan_by(plan::next, world, is_final);
+        let uid = world.cluster.uid().unwrap_or_default();
+        match update::awaited_turn(world) {
+            Some(obstacle) => self.blocked.lock().insert(uid, obstacle),
+            None => self.blocked.lock().remove(&uid),
+        };
+        decision
+    }
+
+    /// Returns the waiting clusters whose obstacle has changed.
+    pub fn to_wake<'a>(&self, fleet: &'a Fleet, now: Timestamp) -> Vec<&'a EtcdCluster> {
+        turn::to_wake(fleet, &self.blocked.lock(), now)
+    }
+
+    /// Forgets all clusters except these.
+    pub fn retain(&self, uids: &HashSet<String>) {
+        self.blocked.lock().retain(|uid, _| uids.contains(uid));
     }
 
     /// Does the same with another function in place of [`plan::next`]. Other clusters can be planned at the same time.
@@ -83,6 +105,7 @@ mod tests {
         assert_eq!(turns.plan(&mut first, false).step, Some(Step::AdoptDefaults), "it is only a look");
         assert_eq!(turns.plan(&mut second, true).step, Some(Step::AdoptDefaults));
         assert_eq!(turns.plan(&mut first, true).step, None);
+        assert_eq!(*turns.blocked.lock(), [("first".to_owned(), turn::Obstacle::Busy)].into());
         assert_eq!(turns.plan(&mut second, true).step, Some(Step::AdoptDefaults), "its status wasn't written");
     }
 

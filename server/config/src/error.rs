@@ -111,8 +111,8 @@ pub enum Error {
     SamplingRate(i64),
     #[error("--distributed-tracing-address must be HOST:PORT, without a scheme (set to {0:?})")]
     TracingAddress(String),
-    #[error("--{flag} is not supported by this server yet ({what}); please unset it")]
-    Unbuilt { flag: String, what: &'static str },
+    #[error("--proxy is not supported by this server yet (the v2 proxy); please unset it")]
+    V2Proxy,
     #[error("flag --{0} is read but not defined")]
     Undefined(&'static str),
 }

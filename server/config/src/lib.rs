@@ -1,9 +1,10 @@
-//! Configuration of the server. Merges flags, environment variables and the configuration file into a [`Config`], which
-//! the rest of the server uses.
+//! Configuration of the server. Merges flags, environment variables and the configuration file into a [`Config`].
 //!
-//! One table ([`table`]) defines every flag. The command line ([`args`]), the environment ([`env`]), the file
-//! ([`file`], parsed by [`yaml`]) and the help text ([`help`]) all use it. Then `legacy` maps the flags of older releases,
-//! `resolve` checks the values and fills in defaults, and `unbuilt` refuses features that this server doesn't support yet.
+//! - [`flag`]: the table that defines every flag, the flags of older releases, and the help text.
+//! - [`source`]: reads the command line, the environment and the file.
+//! - [`resolve`]: checks the values and fills in defaults. [`Command`] is the result, with a [`Notice`] for each warning.
+//!
+//! This crate is internal to Quorate's binaries.
 
 mod command;
 mod error;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_format::etcd_error::EtcdError;
 use quorate_format::secret;
 use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
@@ -48,16 +49,15 @@ impl Error {
 
 /// Returns the reason to report for a member's error.
 pub fn reason(status: &Status) -> Reason {
-    // etcd sends these with the codes InvalidArgument and Unknown.
-    let denials = ["user name is empty", "authentication failed", "permission denied"];
+    // etcd sends some denials with the codes InvalidArgument and Unknown.
     let is_denied = matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
-        || denials.iter().any(|words| status.message().contains(words));
+        || EtcdError::of(status.message()).is_some_and(EtcdError::is_denial);
     if is_denied { Reason::ClusterDenied } else { Reason::ClusterUnavailable }
 }
 
 /// Returns whether a token has expired, or is older than a change of users or roles.
 pub fn is_token_stale(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated || status.message().contains("revision of auth store is old")
+    status.code() == Code::Unauthenticated || EtcdError::of(status.message()) == Some(EtcdError::AuthOldRevision)
 }
 
 /// Returns the text of a member's error, with advice if it has refused the call.
@@ -166,7 +166,7 @@ impl Session {
         self.token = match answer.unwrap_or_else(|_| Err(silent())) {
             Ok(answer) => Token(answer.into_inner().token.parse().ok()),
             // The same command works before and after `etcdctl auth enable`.
-            Err(status) if status.message().contains("authentication is not enabled") => Token(None),
+            Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => Token(None),
             Err(status) => return Err(Error::Login { user: name.clone(), status: Box::new(status) }),
         };
         Ok(())

@@ -11,6 +11,8 @@
 //! - [`changes`]: what was written to a cluster after a backup. [`record`]: the recorder, which stores it.
 //! - [`restore`]: makes data folders. [`mirror`]: writes the changes of a running cluster to a copy of it.
 //! - [`etcd`]: connects to the members of a cluster.
+//!
+//! This crate is internal to Quorate's binaries.
 
 pub mod carry;
 pub mod catalogue;

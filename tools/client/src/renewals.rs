@@ -12,7 +12,7 @@ use tonic::{Status, Streaming};
 
 use super::{Client, Error};
 
-/// Pause before reconnecting.
+/// Pause before reconnecting, as in etcd's client.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Shortest time for an endpoint to accept a connection and to answer, unless the lease ends before.
 const LEAST_PATIENCE: Duration = Duration::from_secs(1);

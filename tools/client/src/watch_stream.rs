@@ -17,7 +17,7 @@ use crate::{Client, Error};
 
 /// Maximum number of requests that wait for the connection.
 const REQUESTS: usize = 64;
-/// Pause before reconnecting.
+/// Pause before reconnecting, as in etcd's client.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Time limit for connecting. It is a year, because a watch waits until its cluster is available.
 const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -9,6 +9,8 @@
 //! - [`command`]: commands of etcdctl that do the same as a page.
 //! - [`mod@write`]: changes of the cluster, and what they will do.
 //! - [`browser`]: opens the first page.
+//!
+//! This crate is internal to Quorate's binaries.
 
 mod browser;
 mod command;

@@ -1,8 +1,10 @@
 //! The command-line tools `etcdctl` and `etcdutl`.
 //!
-//! Each command of etcdctl has a file in `command/`, which parses the flags, makes the calls through `client/` and
-//! prints the replies through `output/`. The flags that all of them take are in `globals`. The pages of `etcdctl console`
-//! are in `console/`, and the commands of etcdutl, which work on files, in `utl/`.
+//! - [`command`]: the commands of etcdctl. They call the cluster and print its replies through [`quorate_client`].
+//! - [`utl`]: the commands of etcdutl, which work on files.
+//! - [`command_line`], [`environment`], [`completion`]: arguments, variables and shell completion.
+//!
+//! This crate is internal to Quorate's binaries.
 
 pub mod command;
 pub mod command_line;

@@ -6,6 +6,8 @@
 //! - [`exec`]: runs commands in a member's pod. [`member_url`]: the address and the certificates for that. [`merge`]: sorts the lines of
 //!   several logs by time. [`redact`]: removes secrets from what users publish. [`tunnel`]: connects this machine with members.
 //!   [`as_root`]: uses such tunnels with the certificate of the user `root`.
+//!
+//! This crate is internal to Quorate's binaries.
 
 pub mod access;
 pub mod arguments;

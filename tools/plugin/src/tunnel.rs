@@ -10,14 +10,14 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::Api;
+use quorate_backoff::Backoff;
 use tokio::io::copy_bidirectional;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::time::sleep;
 
 use crate::{Error, member_url};
 
-/// Pause after a client couldn't be accepted, for example because there are too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delays after a client couldn't be accepted, for example because there are too many open files.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// A socket for one member.
 pub struct Tunnel {
@@ -56,10 +56,11 @@ impl Tunnel {
 
     /// Connects clients until the future is dropped.
     pub async fn serve(&self, pods: &Api<Pod>) {
+        let mut backoff = BACKOFF;
         loop {
             match self.listener.accept().await {
                 Ok((client, _)) => drop(tokio::spawn(connect(client, pods.clone(), self.pod.clone(), self.port))),
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => backoff.wait().await,
             }
         }
     }

@@ -77,7 +77,7 @@ impl Group {
         if self == Group::Emulated { "test(transcripts::)" } else { "all()" }
     }
 
-    /// Returns whether the group runs the tests with `#[ignore]` in this source file.
+    /// Returns whether the group runs the ignored tests of this source file.
     pub fn has_ignored_tests_of(self, file: &Path) -> bool {
         match self {
             Group::InProcess => !file.starts_with("e2e/tests"),

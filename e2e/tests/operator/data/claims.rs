@@ -163,10 +163,10 @@ async fn claims_deleted_during_a_restore_cost_neither_the_old_data_nor_the_new()
     put(&site, "written later").await;
 
     restore(&site, "second").await;
-    // The first of these states may pass between two looks.
-    let states = ["makes room", "old members stop", "old members to stop"];
-    let takes_over = |status: &Value| states.iter().any(|words| status["message"].to_string().contains(words));
-    site.until_within("sample", "the second restoration", 2 * LIMIT, takes_over).await.unwrap();
+    let is_retired = |member: &Value| member["spec"]["leaves"] == "Restored";
+    let takes_over = |members: &Value| members["items"].as_array().is_some_and(|all| all.iter().any(is_retired));
+    let members = format!("{API}/etcdmembers");
+    site.kubernetes.api().until("the second restoration", 2 * LIMIT, &members, takes_over).await.unwrap();
     delete_claims(&site).await;
     let done = until(&site, "etcdrestores/second", &["Completed", "Failed"]).await;
     site.running("sample", 3).await.unwrap();

@@ -23,7 +23,6 @@ use quorate_e2e::wait::{self, Look};
 use serde_json::Value;
 
 use crate::recovery::damage::{comes_back_as_new, copy, copy_between_runs, count, ids, put_back, put_many};
-use crate::recovery::full_disk;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const KEYS: i64 = 200;

@@ -64,19 +64,25 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_what_a_start_needs_with_the_same_owner() {
+    fn a_copy_has_what_a_start_needs() {
         let (_root, data, new) = member();
         write(&data, &["member/reserve", "member/outgoing-1/1.sst", "member/wal/0.tmp", "member/wal/synced.tmp"]);
         fs::set_permissions(data.join(TABLE), fs::Permissions::from_mode(0o440)).unwrap();
-        for path in [data.clone(), data.join(TABLE)] {
-            // Only root can do this.
-            let _ = chown(path, Some(1234), Some(1234));
-        }
         copy(&data, None, &new).unwrap();
         assert_eq!(names(&new), ["member"]);
         assert_eq!(names(&new.join("member")), ["begun", "store", "wal"]);
         assert_eq!(names(&new.join("member/wal")), [SEGMENT, "synced.tmp"]);
         assert_eq!(new.join(TABLE).metadata().unwrap().mode() & 0o777, 0o640);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_copy_has_the_owner_of_the_original() {
+        let (_root, data, new) = member();
+        for path in [data.clone(), data.join(TABLE)] {
+            chown(path, Some(1234), Some(1234)).unwrap();
+        }
+        copy(&data, None, &new).unwrap();
         for name in ["", TABLE] {
             assert_eq!(new.join(name).metadata().unwrap().uid(), data.join(name).metadata().unwrap().uid());
         }

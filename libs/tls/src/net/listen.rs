@@ -52,22 +52,29 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn all_addresses_are_those_of_both_versions() {
+    async fn assert_unspecified_address_accepts(ip: IpAddr) {
         let listener = bind("0.0.0.0:0".parse().unwrap(), false).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let has_ipv6 = TcpListener::bind("[::1]:0").await.is_ok();
-        for ip in ["127.0.0.1", "::1"].into_iter().take(1 + usize::from(has_ipv6)) {
-            let ip: IpAddr = ip.parse().unwrap();
-            let (opened, accepted) = tokio::join!(TcpStream::connect((ip, port)), accept(&listener));
-            assert_eq!((opened.is_ok(), accepted.unwrap().1.ip()), (true, ip));
-        }
+        let (opened, accepted) = tokio::join!(TcpStream::connect((ip, port)), accept(&listener));
+        assert_eq!((opened.is_ok(), accepted.unwrap().1.ip()), (true, ip));
+    }
+
+    #[tokio::test]
+    async fn the_unspecified_address_accepts_ipv4() {
+        assert_unspecified_address_accepts(Ipv4Addr::LOCALHOST.into()).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs ipv6"]
+    async fn the_unspecified_address_accepts_ipv6() {
+        assert_unspecified_address_accepts(Ipv6Addr::LOCALHOST.into()).await;
     }
 
     /// A program may listen on `[::1]:2379` and on `0.0.0.0:2379`, each with its own settings.
     #[tokio::test]
+    #[ignore = "needs ipv6"]
     async fn an_address_of_ipv6_that_is_in_use_leaves_those_of_ipv4() {
-        let Ok(first) = TcpListener::bind("[::1]:0").await else { return };
+        let first = TcpListener::bind("[::1]:0").await.unwrap();
         let port = first.local_addr().unwrap().port();
         let listener = bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port), false).unwrap();
         assert!(listener.local_addr().unwrap().is_ipv4());

@@ -1,4 +1,7 @@
-//! Objects that take, test and restore backups, or mirror another etcd.
+//! Objects that run `quorate-backup` ([`worker`]).
+//!
+//! - [`job`]: Jobs that take, delete or fetch a backup. [`follower`]: Deployments that record changes or mirror another etcd.
+//! - [`fetch`]: the container that gets a first member's data from its [`origin`]. [`rehearsal`]: the cluster that tests a backup.
 
 pub mod fetch;
 pub mod follower;

@@ -1,4 +1,4 @@
-//! Decides the next action for an `EtcdBackup`. The functions are pure.
+//! Decides the next action for an `EtcdBackup`. [`schedule`] does so for an `EtcdBackupSchedule`, and [`rehearsal`] for its test restores.
 
 pub mod rehearsal;
 pub mod schedule;

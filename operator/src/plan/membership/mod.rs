@@ -1,4 +1,7 @@
 //! The order of precedence: first interrupted changes, then repairs, then new changes.
+//!
+//! - [`grow`], [`shrink`], [`replace`], [`readdress`] (peer TLS on or off): the steps of each change, which can continue after an interruption.
+//! - [`presence`]: which members need a pod and a PVC. [`quorum_rules`]: which steps are safe for the quorum.
 
 pub mod grow;
 pub mod presence;
@@ -205,7 +208,7 @@ fn with_view(world: &World, view: &View) -> Decision {
 
 /// Lists what prevents members from running, so that the user can fix it. Members with the same problem share one entry.
 fn obstacles(world: &World) -> String {
-    let mut shared: Vec<(Vec<String>, String)> = Vec::new();
+    let mut shared: Vec<(Vec<String>, String, String)> = Vec::new();
     let mut deleted = String::new();
     for member in &world.members {
         let Some(why) = member.obstacle(world.now) else {
@@ -214,12 +217,13 @@ fn obstacles(world: &World) -> String {
             }
             continue;
         };
-        match shared.iter_mut().find(|(_, known)| pod::cause(known) == pod::cause(&why)) {
-            Some((names, _)) => names.push(member.name()),
-            None => shared.push((vec![member.name()], why)),
+        let cause = member.pod.as_ref().and_then(pod::cause).unwrap_or_else(|| why.clone());
+        match shared.iter_mut().find(|(.., known)| *known == cause) {
+            Some((names, ..)) => names.push(member.name()),
+            None => shared.push((vec![member.name()], why, cause)),
         }
     }
-    shared.iter().map(|(names, why)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
+    shared.iter().map(|(names, why, _)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
 }
 
 /// Returns the voters because of which the operator doesn't see a quorum, although one has just confirmed the member list: the operator can't

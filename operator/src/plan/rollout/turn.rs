@@ -3,6 +3,7 @@
 //!
 //! The statuses of the clusters hold everything that this depends on, so that another operator can continue at any moment.
 
+use std::collections::HashMap;
 use std::ops::Deref;
 
 use jiff::{SignedDuration, Timestamp};
@@ -14,14 +15,24 @@ use crate::observe::fleet::Fleet;
 
 /// Time after which an update counts as failed.
 const PATIENCE: SignedDuration = SignedDuration::from_hours(1);
-/// Beginnings of the messages of clusters that wait for other clusters.
-const BUSY: &str = "other clusters are first";
-const FAILED: &str = "it has failed for";
+
+/// Why a cluster's update waits, although the cluster itself is ready for it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error("the operator begins no update while updates.atOnce of its chart is 0")]
+    Disabled,
+    #[error(
+        "it has failed for {namespace}/{name}. Repair that cluster or set its spec.paused, and the others continue"
+    )]
+    Failed { namespace: String, name: String },
+    #[error("other clusters are first")]
+    Busy,
+}
 
 /// Returns why the cluster has to wait, or `None` if its update may begin.
-pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<String> {
+pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<Obstacle> {
     if fleet.at_once == 0 {
-        return Some("the operator begins no update while updates.atOnce of its chart is 0".to_owned());
+        return Some(Obstacle::Disabled);
     }
     // A paused cluster is in the hands of its user.
     let counts = |other: &&EtcdCluster| {
@@ -29,24 +40,20 @@ pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<
     };
     let others = || fleet.clusters.iter().map(Deref::deref).filter(counts);
     if let Some(failed) = others().find(|other| has_failed(fleet, other, now)) {
-        return Some(format!(
-            "{FAILED} {}/{}. Repair that cluster or set its spec.paused, and the others continue",
-            failed.namespace().unwrap_or_default(),
-            failed.name_any()
-        ));
+        return Some(Obstacle::Failed { namespace: failed.namespace().unwrap_or_default(), name: failed.name_any() });
     }
     let is_proven = others().any(|other| is_done(fleet, other));
     let limit = if is_proven { fleet.at_once } else { 1 };
     let busy = others().filter(|other| is_busy(fleet, other)).count();
-    (busy >= limit).then(|| BUSY.to_owned())
+    (busy >= limit).then_some(Obstacle::Busy)
 }
 
 /// Returns clusters that have waited for other clusters, and now may begin or wait for another reason. No event tells them of that.
-pub fn to_wake(fleet: &Fleet, now: Timestamp) -> Vec<&EtcdCluster> {
+/// `blocked` has the obstacle that each cluster met in its last reconcile, by uid.
+pub fn to_wake<'a>(fleet: &'a Fleet, blocked: &HashMap<String, Obstacle>, now: Timestamp) -> Vec<&'a EtcdCluster> {
     let waiting = fleet.clusters.iter().filter(|cluster| !cluster.spec.paused).filter_map(|cluster| {
-        let update = update(cluster).filter(|update| update.phase == Some(UpdatePhase::Waiting))?;
-        let why = update.message.as_ref().filter(|why| why.starts_with(BUSY) || why.starts_with(FAILED))?;
-        Some((cluster.deref(), why))
+        update(cluster).filter(|update| update.phase == Some(UpdatePhase::Waiting))?;
+        Some((cluster.deref(), blocked.get(cluster.metadata.uid.as_ref()?)?))
     });
     // A waiting cluster is in the way of no other, so all of them have the same obstacle.
     let Some((first, _)) = waiting.clone().next() else { return Vec::new() };
@@ -121,7 +128,7 @@ mod tests {
     }
 
     fn may_begin(fleet: &Fleet, number: usize) -> Result<(), String> {
-        obstacle(fleet, &fleet.clusters[number], noon()).map_or(Ok(()), Err)
+        obstacle(fleet, &fleet.clusters[number], noon()).map_or(Ok(()), |why| Err(why.to_string()))
     }
 
     #[test]
@@ -167,12 +174,11 @@ mod tests {
     fn waiting_clusters_are_woken_when_the_others_let_them_begin_or_fail() {
         let mut fleet = fleet(5, 2);
         set(&mut fleet, 0, UpdatePhase::Running);
-        for (number, why) in [(1, "it needs your approval"), (2, BUSY), (3, BUSY), (4, BUSY)] {
-            set(&mut fleet, number, UpdatePhase::Waiting);
-            let status = Arc::make_mut(&mut fleet.clusters[number]).status.as_mut().unwrap();
-            status.update.as_mut().unwrap().message = Some(why.to_owned());
-        }
-        let woken = |fleet: &Fleet| to_wake(fleet, noon()).iter().filter_map(|one| one.uid()).collect::<Vec<_>>();
+        (1..5).for_each(|number| set(&mut fleet, number, UpdatePhase::Waiting));
+        // Cluster 1 waits for a reason of its own, such as an approval.
+        let blocked = (2..5).map(|number| (number.to_string(), Obstacle::Busy)).collect();
+        let woken =
+            |fleet: &Fleet| to_wake(fleet, &blocked, noon()).iter().filter_map(|one| one.uid()).collect::<Vec<_>>();
         assert_eq!(woken(&fleet), [""; 0]);
         set(&mut fleet, 0, UpdatePhase::Done);
         assert_eq!(woken(&fleet), ["2", "3"]);

@@ -100,8 +100,20 @@ fn adopt() -> Decision {
     Situation::new(Phase::Changing, Reason::RollingOut, message).with(Step::AdoptDefaults)
 }
 
-/// Returns why the update can't begin. An urgent one waits neither for a window nor for the cluster's own members.
+/// Returns why the update can't begin.
 fn obstacle(world: &World, is_urgent: bool) -> Option<String> {
+    own_obstacle(world, is_urgent)
+        .or_else(|| Some(turn::obstacle(&world.fleet, &world.cluster, world.now)?.to_string()))
+}
+
+/// Returns the obstacle of an update that waits for nothing but its turn.
+pub fn awaited_turn(world: &World) -> Option<turn::Obstacle> {
+    let is_ready = is_due(world) && own_obstacle(world, false).is_none();
+    is_ready.then(|| turn::obstacle(&world.fleet, &world.cluster, world.now))?
+}
+
+/// Returns what the cluster itself lacks for the update. An urgent one waits neither for a window nor for the cluster's own members.
+fn own_obstacle(world: &World, is_urgent: bool) -> Option<String> {
     let (maintenance, id) = (&world.cluster.spec.maintenance, &world.fleet.defaults);
     if maintenance.updates == Updates::Approved && maintenance.approved_update.as_ref() != Some(id) {
         return Some(format!("it needs your approval: set spec.maintenance.approvedUpdate to {id:?}"));
@@ -123,7 +135,7 @@ fn obstacle(world: &World, is_urgent: bool) -> Option<String> {
             return Some("all pods must be ready first".to_owned());
         }
     }
-    turn::obstacle(&world.fleet, &world.cluster, world.now)
+    None
 }
 
 fn is_ready(member: &Member) -> bool {

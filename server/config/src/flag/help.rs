@@ -96,7 +96,7 @@ pub fn version() -> String {
          Go OS/Arch: {}\n\
          Quorate Version: {}\n",
         git_sha(),
-        option_env!("QUORATE_RUSTC_VERSION").unwrap_or(env!("CARGO_PKG_RUST_VERSION")),
+        env!("CARGO_PKG_RUST_VERSION"),
         platform(),
         env!("CARGO_PKG_VERSION"),
     )

@@ -20,8 +20,8 @@ pub enum Became {
     DebugLevel,
     /// Ignored. The log gives this reason.
     Nothing(&'static str),
-    /// Refused unless it has this value, which turned the feature off.
-    OnlyOff(&'static str),
+    /// `--proxy`, which is refused unless it is `off`.
+    ProxyOff,
 }
 
 pub fn find(name: &str) -> Option<&'static Removed> {
@@ -32,7 +32,7 @@ const fn removed(name: &'static str, kind: Kind, became: Became) -> Removed {
     Removed { name, kind, became }
 }
 
-use Became::{DebugLevel, Flag, Nothing, OnlyOff};
+use Became::{DebugLevel, Flag, Nothing, ProxyOff};
 use Kind::{Bool, Duration, Int, List, Text, Uint};
 
 const NO_V2: &str = "the v2 store was removed in 3.6";
@@ -71,7 +71,7 @@ pub static REMOVED: &[Removed] = &[
     removed("debug", Bool, DebugLevel),
     removed("log-output", List, Flag("log-outputs")),
     removed("log-package-levels", Text, Nothing("levels by package were removed in 3.5; use --log-level")),
-    removed("proxy", Text, OnlyOff("off")),
+    removed("proxy", Text, ProxyOff),
     removed("proxy-failure-wait", Uint, Nothing("the v2 proxy was removed in 3.6")),
     removed("proxy-refresh-interval", Uint, Nothing("the v2 proxy was removed in 3.6")),
     removed("proxy-dial-timeout", Uint, Nothing("the v2 proxy was removed in 3.6")),

@@ -3,5 +3,4 @@
 pub(crate) mod help;
 pub(crate) mod legacy;
 pub(crate) mod table;
-pub(crate) mod unbuilt;
 pub mod value;

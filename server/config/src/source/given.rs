@@ -6,7 +6,6 @@ use crate::Error;
 use crate::feature_gate::Gate;
 use crate::flag::legacy::{self, Became};
 use crate::flag::table::{self, Effect, Group, Kind};
-use crate::flag::unbuilt;
 use crate::flag::value::Value;
 use crate::notice::Notice;
 
@@ -72,7 +71,6 @@ impl Given {
             if let Effect::None(reason) | Effect::Deprecated { reason, .. } = flag.effect {
                 notices.push(Notice::NoEffect { flag: flag.name.to_owned(), reason });
             }
-            unbuilt::check_flag(flag.name)?;
         }
         Ok(())
     }
@@ -108,9 +106,9 @@ impl Given {
                 notices.push(Notice::Renamed { flag, successor: "log-level=debug".to_owned() });
             }
             Became::Nothing(reason) => notices.push(Notice::NoEffect { flag, reason }),
-            Became::OnlyOff(off) => {
-                if value != Value::Text(off.to_owned()) {
-                    unbuilt::check_flag(removed.name)?;
+            Became::ProxyOff => {
+                if value != Value::Text("off".to_owned()) {
+                    return Err(Error::V2Proxy);
                 }
                 notices.push(Notice::Ignored { flag });
             }

@@ -3,6 +3,8 @@
 //! YAML gives values without quotes a type by their form: `1.10` is a number, and would become the text `1.1`. But only the flag
 //! knows what it expects. The parser returns values as texts where it is asked for texts, so the file is read twice: the first
 //! time finds out where values are, and where lists and maps.
+//!
+//! The parser must be a port of libyaml, as etcd's is. Strict parsers of YAML 1.2 refuse files that etcd accepts.
 
 use std::cell::Cell;
 use std::fmt;
@@ -368,6 +370,14 @@ mod tests {
         let Node::List(maps) = read else { panic!() };
         let expected = [("b", 3, text("3")), ("a", 2, text("2")), ("a", 1, text("1")), ("a", 5, text("4"))];
         assert_eq!(maps[2..], [map(&expected), map(&[("a", 1, text("1"))])]);
+    }
+
+    #[test]
+    fn what_etcd_accepts_beyond_yaml_1_2_is_read() {
+        let list = Node::List(vec![text("x")]);
+        for (written, value) in [("'x,\ny'", text("x, y")), ("[\nx\n]", list), ("'x'# c", text("x"))] {
+            assert_eq!(parse(&format!("k: {written}\n")).unwrap(), map(&[("k", 1, value)]), "{written}");
+        }
     }
 
     #[test]

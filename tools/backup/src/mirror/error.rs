@@ -1,5 +1,7 @@
 use std::fmt;
 
+use quorate_format::etcd_error::EtcdError;
+
 use super::divergence::Divergence;
 use super::gather::Trouble;
 use crate::etcd;
@@ -48,8 +50,8 @@ pub enum Error {
 
 /// Returns advice for errors that don't go away by themselves.
 fn advice(status: &tonic::Status) -> &'static str {
-    match status.message() {
-        "etcdserver: mvcc: database space exceeded" => {
+    match EtcdError::of(status.message()) {
+        Some(EtcdError::NoSpace) => {
             "; its NOSPACE alarm is active, perhaps copied with the source's data: raise the quota if the database is \
              full, then run `etcdctl alarm disarm`"
         }

@@ -1,6 +1,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use quorate_backoff::Backoff;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, sleep};
 
@@ -16,10 +17,9 @@ use super::watch::Feed;
 use crate::etcd::Members;
 use crate::report::sentence;
 
-/// Pause after the first failed attempt to connect. It doubles each time, up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// A connection that lasted this long resets the pause.
+/// Delays between attempts to connect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
+/// A connection that lasted this long resets the backoff.
 const GOOD: Duration = Duration::from_secs(30);
 /// Time to wait for transactions that an earlier connection has sent.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ impl Mirror {
 
     /// Runs until an error that retrying can't solve. After that, nothing more is written to the target.
     pub async fn run(mut self) -> Error {
-        let mut pause = PAUSE;
+        let mut backoff = BACKOFF;
         loop {
             let begun = Instant::now();
             let Err(error) = self.with_target().await;
@@ -73,19 +73,18 @@ impl Mirror {
                 return error;
             }
             self.target_number += 1;
-            self.wait(&error, begun, &mut pause).await;
+            self.wait(&error, begun, &mut backoff).await;
         }
     }
 
-    async fn wait(&self, error: &Error, begun: Instant, pause: &mut Duration) {
+    async fn wait(&self, error: &Error, begun: Instant, backoff: &mut Backoff) {
         let words = sentence(error);
         tracing::warn!(error = words, "the mirror is interrupted, and will connect again");
         self.board.waits(words);
         if begun.elapsed() > GOOD {
-            *pause = PAUSE;
+            backoff.reset();
         }
-        sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        *pause = PAUSE_MAX.min(*pause * 2);
+        backoff.wait().await;
     }
 
     async fn with_target(&mut self) -> Result<Infallible, Error> {
@@ -115,7 +114,7 @@ impl Mirror {
 
     /// Connects to one member of the source after another, until the cut-over.
     async fn with_sources(&mut self, target: &Member, leases: &Leases) -> Result<(), Error> {
-        let mut pause = PAUSE;
+        let mut backoff = BACKOFF;
         loop {
             let begun = Instant::now();
             match self.with_source(target, leases).await {
@@ -126,7 +125,7 @@ impl Mirror {
                 Err(error) if error.is_final() || error.side() != Some(Side::Source) => return Err(error),
                 Err(error) => {
                     self.source_number += 1;
-                    self.wait(&error, begun, &mut pause).await;
+                    self.wait(&error, begun, &mut backoff).await;
                 }
             }
         }

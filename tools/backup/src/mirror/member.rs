@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest,
@@ -23,10 +24,6 @@ const HASH_LIMIT: Duration = Duration::from_secs(120);
 const QUESTIONS_MAX: usize = 32;
 /// Maximum size of one response. A list of leases takes 11 bytes per lease.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
-
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-const LEASE_EXISTS: &str = "etcdserver: lease already exists";
-const LEASE_MISSING: &str = "etcdserver: requested lease not found";
 
 /// A connection to a member that has answered a linearizable read.
 #[derive(Clone)]
@@ -113,7 +110,7 @@ impl Member {
     async fn time_to_live(&self, id: i64, keys: bool) -> Result<LeaseTimeToLiveResponse, Error> {
         let question = LeaseTimeToLiveRequest { id, keys };
         match self.within(ANSWER_LIMIT, self.lease().lease_time_to_live(question)).await {
-            Err(Error::Call { status, .. }) if status.message() == LEASE_MISSING => {
+            Err(Error::Call { status, .. }) if EtcdError::of(status.message()) == Some(EtcdError::LeaseNotFound) => {
                 Ok(LeaseTimeToLiveResponse { id, ttl: -1, ..LeaseTimeToLiveResponse::default() })
             }
             answer => answer,
@@ -123,7 +120,7 @@ impl Member {
     /// Grants a lease. Succeeds if it already exists.
     pub(super) async fn grant(&self, id: i64, ttl_s: i64) -> Result<(), Error> {
         let granted = self.within(ANSWER_LIMIT, self.lease().lease_grant(LeaseGrantRequest { ttl: ttl_s, id })).await;
-        fine_if(LEASE_EXISTS, granted)
+        fine_if(EtcdError::LeaseExist, granted)
     }
 
     pub(super) async fn grant_all(&self, leases: &[(i64, i64)]) -> Result<(), Error> {
@@ -134,13 +131,13 @@ impl Member {
     /// Revokes a lease. Succeeds if it doesn't exist.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
         let revoked = self.within(ANSWER_LIMIT, self.lease().lease_revoke(LeaseRevokeRequest { id })).await;
-        fine_if(LEASE_MISSING, revoked)
+        fine_if(EtcdError::LeaseNotFound, revoked)
     }
 
     /// Compacts up to a revision. Succeeds if that, or more, was compacted before.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = CompactionRequest { revision, physical: false };
-        fine_if(COMPACTED, self.within(HASH_LIMIT, self.kv().compact(request)).await)
+        fine_if(EtcdError::Compacted, self.within(HASH_LIMIT, self.kv().compact(request)).await)
     }
 
     /// Returns the hash of all keys up to a revision.
@@ -172,21 +169,22 @@ impl Member {
     }
 }
 
-fn fine_if<T>(message: &str, answer: Result<T, Error>) -> Result<(), Error> {
+fn fine_if<T>(expected: EtcdError, answer: Result<T, Error>) -> Result<(), Error> {
     match answer {
-        Err(Error::Call { status, .. }) if status.message() == message => Ok(()),
+        Err(Error::Call { status, .. }) if EtcdError::of(status.message()) == Some(expected) => Ok(()),
         answer => answer.map(drop),
     }
 }
 
 /// Returns whether a transaction was refused because it has too many operations.
 pub(super) fn has_too_many_operations(status: &Status) -> bool {
-    status.code() == Code::InvalidArgument && status.message() == "etcdserver: too many operations in txn request"
+    status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::TooManyOps)
 }
 
 /// Returns whether the target, or gRPC on the way to it, refused a request because of its size.
 pub(super) fn is_too_large(status: &Status) -> bool {
     let by_grpc =
         status.code() == Code::ResourceExhausted && status.message().contains("received message larger than max");
-    by_grpc || status.code() == Code::InvalidArgument && status.message() == "etcdserver: request is too large"
+    by_grpc
+        || status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::RequestTooLarge)
 }

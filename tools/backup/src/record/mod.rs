@@ -5,7 +5,6 @@
 //! - [`begin`]: finds the revision at which to continue after a start. [`Status`]: the progress. [`serve`]: publishes
 //!   it over HTTP.
 
-mod backoff;
 mod begin;
 mod error;
 mod outbox;
@@ -14,7 +13,13 @@ pub mod serve;
 mod status;
 mod watch;
 
+use std::time::Duration;
+
 pub use error::Error;
+use quorate_backoff::Backoff;
 pub use recorder::{Recorder, Settings};
 pub use status::{Board, Gap, RecordedTo, Status};
 pub use watch::cluster_id;
+
+/// Delays after the cluster or the store has failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));

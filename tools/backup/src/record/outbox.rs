@@ -4,9 +4,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_backoff::Backoff;
 use tokio::time::Instant;
 
-use super::backoff::Backoff;
+use super::BACKOFF;
 use super::status::RecordedTo;
 use crate::changes::{ChunkStore, ChunkStoreError, Name};
 
@@ -37,8 +38,7 @@ type Writing = Pin<Box<dyn Future<Output = Result<(), ChunkStoreError>> + Send>>
 
 impl Outbox {
     pub(super) fn new(chunk_store: ChunkStore) -> Self {
-        let backoff = Backoff::new();
-        Self { chunk_store, letters: VecDeque::new(), bytes: 0, writing: None, backoff, retry_at: None }
+        Self { chunk_store, letters: VecDeque::new(), bytes: 0, writing: None, backoff: BACKOFF, retry_at: None }
     }
 
     pub(super) fn push(&mut self, letter: Letter) {
@@ -69,7 +69,7 @@ impl Outbox {
         let result = writing.await;
         self.writing = None;
         if let Err(error) = result {
-            self.retry_at = Some(Instant::now() + self.backoff.next());
+            self.retry_at = Some(Instant::now() + self.backoff.next_delay());
             return Err(error);
         }
         self.backoff.reset();

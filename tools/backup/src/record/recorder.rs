@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+use super::BACKOFF;
 use super::Error;
-use super::backoff::Backoff;
 use super::begin::{self, Begin, Recorded};
 use super::outbox::{BYTES_MAX, LAST_LIMIT, Letter, Outbox};
 use super::status::{Board, Gap, RecordedTo, Source};
@@ -75,7 +75,7 @@ impl Recorder {
     /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, or if received changes
     /// could not be stored before the end.
     pub async fn run(mut self) -> Result<(), Error> {
-        let mut backoff = Backoff::new();
+        let mut backoff = BACKOFF;
         loop {
             let begun = Instant::now();
             match self.record().await {
@@ -99,7 +99,7 @@ impl Recorder {
             if begun.elapsed() > IDLE_LIMIT {
                 backoff.reset();
             }
-            self.write_until(|_| false, Some(Instant::now() + backoff.next())).await;
+            self.write_until(|_| false, Some(Instant::now() + backoff.next_delay())).await;
             if self.stop.is_cancelled() {
                 break;
             }

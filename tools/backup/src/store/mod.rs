@@ -16,6 +16,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{
     BackoffConfig, Certificate, ClientOptions, ObjectStore, ObjectStoreExt, ObjectStoreScheme, PutMode, RetryConfig,
 };
+use quorate_backoff::Backoff;
 
 use crate::report::{Reason, sentence};
 
@@ -28,9 +29,9 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_LIMIT: Duration = Duration::from_secs(120);
 const TRIES: usize = 8;
 /// Maximum number of attempts at a write. The client itself doesn't retry writes, because the first may have succeeded.
-/// [`put_new`] does, and compares the stored object. The pause doubles each time.
+/// [`put_new`] does, and compares the stored object.
 const WRITES: usize = 3;
-const WRITE_PAUSE: Duration = Duration::from_secs(1);
+const WRITE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1500), Duration::from_secs(3));
 
 /// The store and how to connect to it. Credentials come from the environment variables that each service's own tools
 /// use.
@@ -265,7 +266,7 @@ fn client(authority: Option<&PathBuf>) -> Result<ClientOptions, Error> {
 /// may have written it without getting the response.
 pub async fn put_new(store: &dyn ObjectStore, name: &str, bytes: Bytes) -> Result<(), Error> {
     let path = Path::from(name);
-    let mut pause = WRITE_PAUSE;
+    let mut backoff = WRITE_BACKOFF;
     for left in (0..WRITES).rev() {
         let Err(source) = put_once(store, &path, &bytes).await else { break };
         let name = name.to_owned();
@@ -275,8 +276,7 @@ pub async fn put_new(store: &dyn ObjectStore, name: &str, bytes: Bytes) -> Resul
         if left == 0 || reason(&source) != Reason::StoreUnavailable {
             return Err(Error::Object { name, source: Cause(source) });
         }
-        tokio::time::sleep(pause).await;
-        pause *= 2;
+        backoff.wait().await;
     }
     Ok(())
 }

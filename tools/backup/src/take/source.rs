@@ -5,7 +5,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use quorate_backoff::Backoff;
 use quorate_format::bbolt::Reader;
+use quorate_format::etcd_error::EtcdError;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 
@@ -22,7 +24,7 @@ const QUESTION: Duration = Duration::from_secs(10);
 /// Time during which a new pod retries if no member can be reached. A NetworkPolicy may admit the pod only a moment
 /// after it has started. An election also ends within this time.
 const ADMISSION: Duration = Duration::from_secs(10);
-const ADMISSION_STEP: Duration = Duration::from_millis(500);
+const ADMISSION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
 /// Time limit for a hash. The member reads all its keys for it.
 const HASHING: Duration = Duration::from_secs(600);
 /// A member that lags by more entries would provide an old snapshot.
@@ -53,13 +55,12 @@ struct Candidate {
 pub(super) async fn fetch(order: &Order<'_>, path: &Path) -> Result<Snapshot, Error> {
     let mut last = Error::Unavailable("no endpoint was given".to_owned());
     let begun = Instant::now();
+    let mut backoff = ADMISSION_BACKOFF;
     let may_wait = || !order.members.endpoints.is_empty() && begun.elapsed() < ADMISSION;
     for _ in 0..TRIES {
         let candidates = loop {
             match candidates(order).await {
-                Err(Error::Unavailable(_) | Error::NoQuorum { .. }) if may_wait() => {
-                    tokio::time::sleep(ADMISSION_STEP).await;
-                }
+                Err(Error::Unavailable(_) | Error::NoQuorum { .. }) if may_wait() => backoff.wait().await,
                 found => break found?,
             }
         };
@@ -195,7 +196,7 @@ async fn member_hash(endpoint: &str, session: &Session, revision: i64) -> Result
             };
             Ok(Hash { hash: answer.hash, revision, compact_revision })
         }
-        Err(status) if status.message().contains("compacted") => {
+        Err(status) if EtcdError::of(status.message()) == Some(EtcdError::Compacted) => {
             Err(Error::Compacted { endpoint: endpoint.to_owned(), revision })
         }
         Err(status) => Err(failed(status)),

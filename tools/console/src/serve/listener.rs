@@ -9,19 +9,19 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_backoff::Backoff;
 use quorate_client::failure::{Exit, Failure};
 use quorate_client::globals::Globals;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, LocalSet, spawn_local};
-use tokio::time::sleep;
 
 use super::site::Site;
 use crate::browser;
 
 /// Number of connections at the same time. A browser has six at most.
 const CONNECTIONS: usize = 64;
-/// Pause after a connection couldn't be accepted, for example because there are too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delays after a connection couldn't be accepted, for example because there are too many open files.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// Settings of the console.
 #[derive(Clone, Debug, Default)]
@@ -76,6 +76,7 @@ impl Listener {
         let site = self.site.clone();
         spawn_local(async move { site.look().await });
         let mut connections = JoinSet::new();
+        let mut backoff = BACKOFF;
         loop {
             while connections.try_join_next().is_some() {}
             if connections.len() >= CONNECTIONS {
@@ -83,7 +84,7 @@ impl Listener {
             }
             match self.listener.accept().await {
                 Ok((stream, _)) => drop(connections.spawn_local(connect(self.site.clone(), stream))),
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => backoff.wait().await,
             }
         }
     }

@@ -24,7 +24,7 @@ pub use listener::Options;
 mod tests {
     use std::collections::BTreeMap;
     use std::future;
-    use std::sync::{Mutex, PoisonError};
+    use std::sync::{Arc, Mutex, PoisonError};
     use std::time::Duration;
 
     use bytes::Bytes;
@@ -39,7 +39,8 @@ mod tests {
     use quorate_proto::served::etcdserverpb::kv_server::{Kv, KvServer};
     use quorate_proto::served::etcdserverpb::{self as pb, request_op};
     use tokio::net::{TcpListener, TcpStream};
-    use tokio::time::timeout;
+    use tokio::sync::Notify;
+    use tokio::time::{self, timeout};
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::transport::Server;
     use tonic::{Response, Status};
@@ -53,17 +54,20 @@ mod tests {
         keys: Mutex<BTreeMap<Bytes, (i64, Bytes)>>,
         /// Whether it accepts calls and doesn't answer them.
         is_silent: bool,
+        /// Notified of each call that it leaves without an answer.
+        ignored: Arc<Notify>,
     }
 
     impl Member {
         fn with(keys: &[(&'static str, &'static str)]) -> Self {
             let pair =
                 |(at, (key, value)): (i64, &(&'static str, &'static str))| ((*key).into(), (at, (*value).into()));
-            Self { keys: Mutex::new((1..).zip(keys).map(pair).collect()), is_silent: false }
+            Self { keys: Mutex::new((1..).zip(keys).map(pair).collect()), ..Self::default() }
         }
 
         async fn wait(&self) {
             if self.is_silent {
+                self.ignored.notify_one();
                 future::pending().await
             }
         }
@@ -335,15 +339,26 @@ mod tests {
         .await;
     }
 
+    /// No test reaches this time limit, except by [`expire`].
+    const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
+
+    /// Skips the time limit of the next ignored call. The clock runs until then, because a paused one doesn't wait for sockets.
+    async fn expire(ignored: &Notify) {
+        ignored.notified().await;
+        time::pause();
+        time::advance(COMMAND_TIMEOUT).await;
+        time::resume();
+    }
+
     #[tokio::test]
     async fn a_member_that_does_not_answer_delays_one_page_only() {
-        let silent = start(Member { is_silent: true, ..Member::default() }).await;
-        let endpoints = vec![silent, start(Member::with(&KEYS)).await];
-        // The member that answers has the same limit.
-        let globals = Globals { endpoints, command_timeout: Duration::from_secs(3), ..Globals::default() };
+        let silent = Member { is_silent: true, ..Member::default() };
+        let ignored = silent.ignored.clone();
+        let endpoints = vec![start(silent).await, start(Member::with(&KEYS)).await];
+        let globals = Globals { endpoints, command_timeout: COMMAND_TIMEOUT, ..Globals::default() };
         serve_at(globals, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
-            let late = browser.get("keys", "text/html").await;
+            let (late, ()) = tokio::join!(browser.get("keys", "text/html"), expire(&ignored));
             assert!(late.code == 502 && late.content.contains("answer in time"), "{} {}", late.code, late.content);
             assert_eq!(browser.get("keys", "text/html").await.code, 200);
         })

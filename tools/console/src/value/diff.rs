@@ -1,7 +1,11 @@
 //! Compares two texts line by line.
 
-/// Number of different lines for which the shortest comparison is searched. Beyond that, all of them count as replaced.
-const LINES_MAX: usize = 1500;
+use std::time::{Duration, Instant};
+
+use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline};
+
+/// Time in which the shortest comparison is searched. After that, the remaining lines count as replaced.
+const SEARCH_LIMIT: Duration = Duration::from_millis(100);
 /// Number of equal lines that are shown around a change.
 const CONTEXT: usize = 3;
 
@@ -22,49 +26,14 @@ pub(crate) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
         true => (old.split('\n').collect(), new.split('\n').collect()),
         false => (old.lines().collect(), new.lines().collect()),
     };
-    let start = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-    let (old_rest, new_rest) = (&old[start..], &new[start..]);
-    let end = old_rest.iter().rev().zip(new_rest.iter().rev()).take_while(|(old, new)| old == new).count();
-    let (old_middle, tail) = old_rest.split_at(old_rest.len() - end);
-    let new_middle = &new_rest[..new_rest.len() - end];
-
-    let mut lines: Vec<Line<'a>> = old[..start].iter().copied().map(Line::Same).collect();
-    compare(old_middle, new_middle, &mut lines);
-    lines.extend(tail.iter().copied().map(Line::Same));
-    fold(&lines)
-}
-
-/// Compares by the longest common subsequence.
-fn compare<'a>(old: &[&'a str], new: &[&'a str], lines: &mut Vec<Line<'a>>) {
-    if old.len().max(new.len()) > LINES_MAX {
-        lines.extend(old.iter().copied().map(Line::Removed).chain(new.iter().copied().map(Line::Added)));
-        return;
-    }
-    // `common[i * width + j]` is the number of lines that `old[i..]` and `new[j..]` have in common.
-    let width = new.len() + 1;
-    let mut common = vec![0_u16; (old.len() + 1) * width];
-    for i in (0..old.len()).rev() {
-        for j in (0..new.len()).rev() {
-            common[i * width + j] = if old[i] == new[j] {
-                common[(i + 1) * width + j + 1] + 1
-            } else {
-                common[(i + 1) * width + j].max(common[i * width + j + 1])
-            };
-        }
-    }
-    let (mut i, mut j) = (0, 0);
-    while i < old.len() || j < new.len() {
-        if i < old.len() && j < new.len() && old[i] == new[j] {
-            lines.push(Line::Same(old[i]));
-            (i, j) = (i + 1, j + 1);
-        } else if j == new.len() || (i < old.len() && common[(i + 1) * width + j] >= common[i * width + j + 1]) {
-            lines.push(Line::Removed(old[i]));
-            i += 1;
-        } else {
-            lines.push(Line::Added(new[j]));
-            j += 1;
-        }
-    }
+    let operations = capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(Instant::now() + SEARCH_LIMIT));
+    let changes = operations.iter().flat_map(|operation| operation.iter_changes(&old, &new));
+    let lines = changes.map(|change| match change.tag() {
+        ChangeTag::Equal => Line::Same(change.value()),
+        ChangeTag::Delete => Line::Removed(change.value()),
+        ChangeTag::Insert => Line::Added(change.value()),
+    });
+    fold(&lines.collect::<Vec<_>>())
 }
 
 /// Leaves out equal lines that are far from a change.
@@ -114,7 +83,15 @@ mod tests {
         assert_eq!(diff("a", "a\n"), [Line::Same("a"), Line::Added("")]);
         assert_eq!(diff("", "a"), [Line::Added("a")]);
         assert_eq!(diff("a", ""), [Line::Removed("a")]);
-        let long = "x\n".repeat(LINES_MAX + 1);
-        assert_eq!(diff(&long, "y").len(), LINES_MAX + 2);
+        let long = "x\n".repeat(1501);
+        assert_eq!(diff(&long, "y").len(), 1502);
+    }
+
+    #[test]
+    fn long_texts_with_little_in_common_are_compared_in_bounded_time() {
+        let text = |step: u64| (0..100_000).map(|line| format!("{}\n", line * line * step % 1009)).collect::<String>();
+        let (old, new, begun) = (text(3), text(7), Instant::now());
+        assert!(diff(&old, &new).iter().any(|line| matches!(line, Line::Added(_))));
+        assert!(begun.elapsed() < 100 * SEARCH_LIMIT);
     }
 }

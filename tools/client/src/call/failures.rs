@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Error;
+use crate::Error;
 
 /// Maximum number of attempts at a call, as in etcd's Go client.
 const ATTEMPTS_MAX: u32 = 100;

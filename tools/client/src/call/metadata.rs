@@ -4,7 +4,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use super::Error;
+use crate::Error;
 
 /// The metadata that every call gets.
 #[derive(Clone, Default)]

@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Uri};
 
-use super::Error;
-use super::error::chain;
 use super::greeting::Greeted;
+use crate::Error;
+use crate::error::chain;
 use crate::globals::Globals;
 
 /// An address of the cluster.

@@ -3,8 +3,8 @@
 use http_body_util::{BodyExt, Limited};
 use tokio::time::timeout;
 
-use super::{Endpoint, error::chain};
 use crate::globals::Globals;
+use crate::{Endpoint, error::chain};
 
 /// Maximum size of a response. It is far above what servers send.
 const BODY_BYTES_MAX: usize = 16 << 20;

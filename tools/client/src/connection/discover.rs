@@ -1,6 +1,6 @@
 //! `--discovery-srv`: finds endpoints by the SRV records of a domain.
 
-use super::Error;
+use crate::Error;
 use crate::globals::Globals;
 
 /// Replaces the endpoints in the flags with those found. Endpoints with TLS come first. With

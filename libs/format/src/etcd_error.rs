@@ -1,0 +1,47 @@
+//! Errors of etcd's API. Many share one gRPC code, so only their messages tell them apart.
+
+/// The names are those of etcd's package `rpctypes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EtcdError {
+    AuthFailed,
+    AuthNotEnabled,
+    AuthOldRevision,
+    Compacted,
+    LeaseExist,
+    LeaseNotFound,
+    NoSpace,
+    PermissionDenied,
+    RequestTooLarge,
+    TooManyOps,
+    Unhealthy,
+    UserEmpty,
+    UserNotFound,
+}
+
+impl EtcdError {
+    /// Recognises the message of a gRPC status. Its prefix doesn't count, because it depends on the call: `etcdserver:` or `auth:`.
+    pub fn of(message: &str) -> Option<Self> {
+        let known = [
+            (Self::AuthFailed, "authentication failed"),
+            (Self::AuthNotEnabled, "authentication is not enabled"),
+            (Self::AuthOldRevision, "revision of auth store is old"),
+            (Self::Compacted, "required revision has been compacted"),
+            (Self::LeaseExist, "lease already exists"),
+            (Self::LeaseNotFound, "requested lease not found"),
+            (Self::NoSpace, "database space exceeded"),
+            (Self::PermissionDenied, "permission denied"),
+            (Self::RequestTooLarge, "request is too large"),
+            (Self::TooManyOps, "too many operations in txn request"),
+            (Self::Unhealthy, "unhealthy cluster"),
+            (Self::UserEmpty, "user name is empty"),
+            (Self::UserNotFound, "user name not found"),
+        ];
+        known.into_iter().find(|(_, text)| message.contains(text)).map(|(error, _)| error)
+    }
+
+    /// Returns whether the caller lacks credentials or permissions.
+    pub fn is_denial(self) -> bool {
+        matches!(self, Self::AuthFailed | Self::PermissionDenied | Self::UserEmpty)
+    }
+}

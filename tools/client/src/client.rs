@@ -1,0 +1,385 @@
+//! Makes calls to a cluster. Tries its endpoints in turn, within the command's time limit.
+
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::AuthenticateRequest;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Request;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic_prost::ProstCodec;
+
+use crate::call::failures::Failures;
+use crate::call::metadata;
+use crate::connection::pauses::Pauses;
+use crate::globals::Globals;
+use crate::output::Json;
+use crate::{Call, CallMetadata, Credentials, Endpoint, Error, log};
+
+/// Pause before a retry, as in etcd's client.
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// Maximum size of a request, unless `--max-request-bytes` is set.
+const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
+/// Maximum size of a reply, unless `--max-recv-bytes` is set.
+const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
+
+const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+const NO_USER: &str = "etcdserver: user name is empty";
+const BAD_TOKEN: &str = "etcdserver: invalid auth token";
+const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
+
+/// A channel that adds [`CallMetadata`] to each call.
+pub type AuthorizedChannel = InterceptedService<Channel, CallMetadata>;
+
+/// A client of one cluster. It connects at the first call, and stays with an endpoint until that fails. Clones use the
+/// same connection.
+#[derive(Clone)]
+pub struct Client {
+    endpoints: Vec<Endpoint>,
+    /// Position in `endpoints`. `channel` is the connection to that endpoint.
+    current: usize,
+    channel: Option<Channel>,
+    login: Option<Login>,
+    token: Option<AsciiMetadataValue>,
+    /// Whether no stream has begun with the token yet.
+    token_is_new: bool,
+    command_timeout: Duration,
+    max_request_bytes: usize,
+    max_recv_bytes: usize,
+    /// Whether failed attempts at calls aren't logged.
+    is_silent: bool,
+}
+
+/// User name and password with which to request a token.
+#[derive(Clone)]
+struct Login {
+    name: String,
+    password: String,
+}
+
+impl Client {
+    /// Creates a client for the endpoints in the flags. Logs in if there is a user.
+    pub async fn open(globals: &Globals) -> Result<Self, Error> {
+        Self::open_endpoints(globals, &globals.endpoint_list()).await
+    }
+
+    /// Creates a client for `endpoints`. Everything else comes from the flags.
+    pub async fn open_endpoints(globals: &Globals, endpoints: &[String]) -> Result<Self, Error> {
+        let endpoints: Vec<Endpoint> =
+            endpoints.iter().map(|endpoint| Endpoint::parse(endpoint, globals)).collect::<Result<_, _>>()?;
+        if endpoints.is_empty() {
+            return Err(Error::NoEndpoint);
+        }
+        let (max_request_bytes, max_recv_bytes) = limits(globals.max_request_bytes, globals.max_recv_bytes)?;
+        let mut client = Self {
+            endpoints,
+            current: 0,
+            channel: None,
+            login: None,
+            token: None,
+            token_is_new: false,
+            command_timeout: globals.command_timeout,
+            max_request_bytes,
+            max_recv_bytes,
+            is_silent: false,
+        };
+        match Credentials::from_flags(globals) {
+            None => {}
+            Some(Credentials::Token(token)) => client.token = Some(metadata::token(&token)?),
+            Some(Credentials::Password { name, password }) => {
+                client.login = Some(Login { name, password });
+                let deadline = Instant::now() + globals.dial_limit();
+                client.log_in_until(deadline).await.map_err(|error| Error::Login(Box::new(error)))?;
+            }
+        }
+        Ok(client)
+    }
+
+    /// Stops logging failed attempts at calls. The caller reports the errors itself.
+    pub fn silent(self) -> Self {
+        Self { is_silent: true, ..self }
+    }
+
+    /// Returns a client of the same user for another endpoint. It connects at its first call.
+    pub fn at(&self, endpoint: Endpoint) -> Self {
+        Self { endpoints: vec![endpoint], current: 0, channel: None, ..self.clone() }
+    }
+
+    /// Gets a token, if there is a user.
+    async fn log_in_until(&mut self, deadline: Instant) -> Result<(), Error> {
+        let Some(Login { name, password }) = &self.login else { return Ok(()) };
+        let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
+        // A request for a token must not contain an old one.
+        self.token = None;
+        match self.attempt_until(&request, deadline).await {
+            Ok(reply) => self.token = Some(metadata::token(&reply.token)?),
+            Err(error) => {
+                self.warn_of_failure(AuthenticateRequest::PATH, 0, &error);
+                if error.message() != Some(NOT_ENABLED) {
+                    return Err(error);
+                }
+                // Authentication is disabled, so no token is needed.
+            }
+        }
+        self.token_is_new = true;
+        Ok(())
+    }
+
+    /// Returns the endpoints as the user wrote them.
+    pub fn endpoints(&self) -> Vec<&str> {
+        self.endpoints.iter().map(Endpoint::name).collect()
+    }
+
+    /// Makes a call within the command's time limit.
+    pub async fn call<C: Call>(&mut self, request: C) -> Result<C::Reply, Error> {
+        self.call_until(request, Instant::now() + self.command_timeout).await
+    }
+
+    /// Makes a call. If a connection is refused, tries the next endpoint until the deadline. A request that may have
+    /// reached a server is repeated only if that is harmless.
+    pub async fn call_until<C: Call>(&mut self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
+        let bytes = request.encoded_len();
+        if bytes > self.max_request_bytes {
+            return Err(Error::TooLarge { bytes, limit: self.max_request_bytes });
+        }
+        let mut failures = Failures::default();
+        loop {
+            let error = match self.attempt_until(&request, deadline).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            if let Some(attempt) = failures.add(&error) {
+                self.warn_of_failure(C::PATH, attempt, &error);
+            }
+            if failures.are_final(self.endpoints.len()) {
+                return Err(error);
+            } else if self.needs_another_token(&error) {
+                self.log_in_until(deadline).await?;
+            } else if error.is_unavailable() && C::REPEATABLE {
+                self.next_endpoint();
+            } else {
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn attempt_until<C: Call>(&mut self, request: &C, deadline: Instant) -> Result<C::Reply, Error> {
+        let metadata = CallMetadata { token: self.token.clone(), require_leader: false };
+        let channel = self.connection_until(metadata, deadline).await?;
+        let call = self.unary(channel, request.clone());
+        timeout_at(deadline, call).await.map_err(|_| Error::Deadline(None)).flatten()
+    }
+
+    /// Returns whether the server refused the call because its token has expired, or is older than the last change of users and
+    /// roles. The call can be repeated with a new token. A token that the user has given can't be replaced.
+    fn needs_another_token(&self, error: &Error) -> bool {
+        match error.message() {
+            Some(NO_USER) => self.login.is_some(),
+            // A client that is identified by its certificate has no token, and only needs to repeat the call.
+            Some(BAD_TOKEN | OLD_REVISION) => self.login.is_some() || self.token.is_none(),
+            _ => false,
+        }
+    }
+
+    async fn unary<C: Call>(&self, channel: AuthorizedChannel, request: C) -> Result<C::Reply, Error> {
+        let mut grpc = Grpc::new(channel).max_decoding_message_size(self.max_recv_bytes);
+        grpc.ready().await.map_err(Error::transport)?;
+        let path = PathAndQuery::from_static(C::PATH);
+        let reply = grpc.unary(Request::new(request), path, ProstCodec::default()).await?;
+        Ok(reply.into_inner())
+    }
+
+    /// Returns a connection for a stream. The stream must accept messages up to [`Client::max_recv_bytes`].
+    pub async fn channel_until(&mut self, deadline: Instant) -> Result<AuthorizedChannel, Error> {
+        self.stream_channel_until(false, deadline).await
+    }
+
+    /// Does the same as [`Client::channel_until`], for streams that the server must end when it loses its leader.
+    pub async fn leader_channel_until(&mut self, deadline: Instant) -> Result<AuthorizedChannel, Error> {
+        self.stream_channel_until(true, deadline).await
+    }
+
+    /// Gets a new token for each stream. When a stream is opened again, the old token may have expired, and servers
+    /// report this differently for each kind of stream.
+    async fn stream_channel_until(
+        &mut self,
+        require_leader: bool,
+        deadline: Instant,
+    ) -> Result<AuthorizedChannel, Error> {
+        if !std::mem::take(&mut self.token_is_new) {
+            self.log_in_until(deadline).await?;
+            self.token_is_new = false;
+        }
+        self.connection_until(CallMetadata { token: self.token.clone(), require_leader }, deadline).await
+    }
+
+    pub fn max_recv_bytes(&self) -> usize {
+        self.max_recv_bytes
+    }
+
+    /// Returns the deadline of a command that starts now.
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.command_timeout
+    }
+
+    /// Drops the current connection. The next call uses the next endpoint.
+    pub fn next_endpoint(&mut self) {
+        self.channel = None;
+        self.current = (self.current + 1) % self.endpoints.len();
+    }
+
+    /// Returns the current connection, or connects to the first endpoint that accepts. If all endpoints refuse, waits
+    /// before it tries them again.
+    async fn connection_until(
+        &mut self,
+        metadata: CallMetadata,
+        deadline: Instant,
+    ) -> Result<AuthorizedChannel, Error> {
+        if let Some(channel) = &self.channel {
+            return Ok(InterceptedService::new(channel.clone(), metadata));
+        }
+        let mut pauses = Pauses::new();
+        let mut last = None;
+        loop {
+            for _ in 0..self.endpoints.len() {
+                let endpoint = self.endpoints.get(self.current).ok_or(Error::NoEndpoint)?;
+                match timeout_at(deadline, endpoint.connect()).await {
+                    Ok(Ok(channel)) => {
+                        self.channel = Some(channel.clone());
+                        return Ok(InterceptedService::new(channel, metadata));
+                    }
+                    Ok(Err(refused)) => last = Some(refused),
+                    Err(_) => return Err(Error::Deadline(last)),
+                }
+                self.next_endpoint();
+            }
+            if timeout_at(deadline, sleep(pauses.next())).await.is_err() {
+                return Err(Error::Deadline(last));
+            }
+        }
+    }
+
+    fn warn_of_failure(&self, method: &str, attempt: u32, error: &Error) {
+        if self.is_silent {
+            return;
+        }
+        let fields = vec![
+            ("logger", Json::from("etcd-client")),
+            ("target", Json::from(format!("etcd-endpoints://{}", self.endpoints().join(",")))),
+            ("method", Json::from(method)),
+            ("attempt", Json::from(attempt)),
+            ("error", Json::from(error.detail())),
+        ];
+        log::warn("retrying of unary invoker failed", fields);
+    }
+}
+
+/// Returns the maximum sizes of requests and replies, in bytes. A value that isn't positive is replaced with the
+/// default.
+fn limits(request: i64, recv: i64) -> Result<(usize, usize), Error> {
+    let given = |flag| usize::try_from(flag).ok().filter(|bytes| *bytes > 0);
+    match (given(request), given(recv)) {
+        (Some(send_bytes), Some(recv_bytes)) if send_bytes > recv_bytes => {
+            Err(Error::Limits { recv_bytes, send_bytes })
+        }
+        (request, recv) => {
+            let recv = recv.map_or(DEFAULT_MAX_RECV_BYTES, |bytes| bytes.min(DEFAULT_MAX_RECV_BYTES));
+            Ok((request.unwrap_or(DEFAULT_MAX_REQUEST_BYTES), recv))
+        }
+    }
+}
+
+#[cfg(test)]
+impl Client {
+    /// Creates a client as without any flags.
+    pub(crate) async fn usual(endpoints: &[String]) -> Self {
+        Self::open_endpoints(&Globals::default(), endpoints).await.unwrap()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use bytes::Bytes;
+    use clap::Parser;
+    use http_body_util::{BodyExt, Full};
+    use hyper::body::Incoming;
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
+    use tokio::net::TcpListener;
+    use tonic::Status;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Flags {
+        #[command(flatten)]
+        globals: Globals,
+    }
+
+    /// Servers also close the connection if a client certificate is missing, or the TLS handshake.
+    #[tokio::test]
+    async fn a_closed_connection_is_handled_like_a_refused_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            drop(listener.accept().await);
+            // The second attempt shows that the client has noticed the first one's end. Only then may the time run out.
+            let _second = listener.accept().await;
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(3600)).await;
+            std::future::pending::<()>().await;
+        });
+        let flags = Flags::parse_from(["etcdctl", "--command-timeout=1h"]);
+        let mut client = Client::open_endpoints(&flags.globals, &[endpoint]).await.unwrap();
+        let error = client.call(PutRequest::default()).await.unwrap_err();
+        assert!(matches!(error, Error::Deadline(Some(_))), "{error:?}");
+    }
+
+    /// Starts a server that refuses all calls with this text. Returns its address, and the number of its calls.
+    async fn refuse(text: &'static str) -> (String, Arc<AtomicUsize>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counted = calls.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let counted = counted.clone();
+                let answer = service_fn(move |request: hyper::Request<Incoming>| {
+                    counted.fetch_add(1, Ordering::Relaxed);
+                    async move {
+                        // A server that doesn't read the request would reset the stream.
+                        let _ = request.into_body().collect().await;
+                        Ok::<_, Infallible>(Status::unavailable(text).into_http::<Full<Bytes>>())
+                    }
+                });
+                let server = http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(server.serve_connection(TokioIo::new(stream), answer));
+            }
+        });
+        (endpoint, calls)
+    }
+
+    #[tokio::test]
+    async fn a_member_that_cannot_answer_is_asked_once() {
+        for text in [
+            "etcdserver: no space left on the disk of this member",
+            "etcdserver: this member waits until the others have replaced it, because it has lost data",
+        ] {
+            let (first, second) = (refuse(text).await, refuse(text).await);
+            let mut client = Client::usual(&[first.0, second.0]).await;
+            let error = client.call(RangeRequest::default()).await.unwrap_err();
+            assert_eq!(error.to_string(), text);
+            assert_eq!([first.1, second.1].map(|calls| calls.load(Ordering::Relaxed)), [1, 1], "{text}");
+        }
+    }
+}
