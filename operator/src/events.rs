@@ -139,8 +139,6 @@ impl Events {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
     use crate::crd::status::MemberStatus;
     use crate::plan::Situation;

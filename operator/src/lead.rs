@@ -2,6 +2,7 @@
 //!
 //! The clocks of the replicas may differ, so no replica compares its own clock with the times in the Lease. A replica takes the Lease over
 //! if it hasn't seen a change of it for as long as the Lease lasts. The holder stops acting earlier than that if it can't renew the Lease.
+//! The crate `kube-lease-manager` does compare these clocks, so it isn't used.
 
 use std::time::Duration;
 
@@ -240,8 +241,6 @@ impl LastChange {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use parking_lot::Mutex;
 
     use super::*;

@@ -360,14 +360,11 @@ pub fn of_failure(cluster: &EtcdCluster, words: &str, unknown: bool, now: Timest
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
     use crate::crd::auth::AuthStatus;
     use crate::crd::maintenance::Auto;
     use crate::observe::Alarm;
     use crate::observe::world::Authentication;
-    use crate::plan;
     use crate::plan::fixture::Sim;
 
     fn holds(status: &EtcdClusterStatus, type_: &str) -> bool {

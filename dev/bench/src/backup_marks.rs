@@ -17,8 +17,8 @@ use tokio::task::JoinHandle;
 
 use crate::driver::clients::Clients;
 use crate::driver::fill::fill;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
+use crate::report::statistics::percentile;
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const LIMIT: Duration = Duration::from_secs(600);

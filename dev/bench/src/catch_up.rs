@@ -14,9 +14,8 @@ use quorate_e2e::member::Member;
 use quorate_e2e::wait::{self, Look};
 
 use crate::driver::pace::steadily;
-use crate::report::median::median;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
+use crate::report::statistics::{median, percentile};
 
 /// Duration of the first writes, which aren't measured. Meanwhile the disk finishes the writes of the previous round.
 const SETTLING: Duration = Duration::from_secs(10);

@@ -16,9 +16,8 @@ use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::cluster::Cluster;
 
-use crate::report::median::median;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
+use crate::report::statistics::{median, percentile};
 
 /// Time between two puts.
 const PACE: Duration = Duration::from_millis(5);

@@ -23,9 +23,8 @@ use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::compact;
 use crate::driver::fill::{fill, put_small};
-use crate::report::median::median;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
+use crate::report::statistics::{median, percentile};
 
 /// Quota above the default of 2 GiB, so that all data fits.
 const QUOTA: &str = "--quota-backend-bytes=8589934592";

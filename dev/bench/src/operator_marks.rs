@@ -12,9 +12,8 @@ use quorate_e2e::kubernetes::{Datastore, Operated};
 use serde_json::{Value, json};
 
 use crate::driver::clients::Clients;
-use crate::report::median::median;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
+use crate::report::statistics::{median, percentile};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";

@@ -11,8 +11,8 @@ use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
-use crate::report::median::median;
 use crate::report::publish::publish;
+use crate::report::statistics::median;
 
 const STEP_LIMIT: Duration = Duration::from_secs(900);
 

@@ -16,8 +16,8 @@ use quorate_e2e::cluster::Cluster;
 
 use crate::driver::figures::costs;
 use crate::driver::workload::{KEY, Summary, Workload};
-use crate::report::median::median;
 use crate::report::publish::publish;
+use crate::report::statistics::median;
 
 /// Time limit of a run.
 const RUN_LIMIT: Duration = Duration::from_secs(1800);

@@ -14,9 +14,8 @@ use quorate_e2e::client::gateway::Gateway;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Look};
 
-use crate::report::median::median;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
+use crate::report::statistics::{median, percentile};
 
 const USER: &str = "root";
 const PASSWORD: &str = "a root's password";

@@ -2,7 +2,7 @@
 
 use quorate_client::failure::Failure;
 use quorate_client::go;
-use quorate_ctl::fuzzing::{parse_compare, parse_operation};
+use quorate_ctl::command::kv::txn::{parse_compare, parse_operation};
 
 use crate::{Verdict, refused};
 

@@ -1,6 +1,6 @@
 //! Values that etcdctl's console shows.
 
-use quorate_ctl::fuzzing::in_all_forms;
+use quorate_console::in_all_forms;
 
 use crate::Verdict;
 

@@ -306,11 +306,6 @@ impl Kubernetes {
         self.members.kill(at)
     }
 
-    /// Starts member `at` of the datastore again.
-    pub fn launch_member(&mut self, at: usize) -> Result<(), Error> {
-        self.members.launch(at, &self.sandbox)
-    }
-
     /// Returns a list of objects, which helps to find the reason for a failed test.
     fn listing(&self, what: &[&str]) -> Result<String, Error> {
         let mut command = self.command(&tool("kubectl")?);

@@ -120,8 +120,6 @@ fn subject(der: &CertificateDer<'_>) -> Result<DistinguishedName, Reason> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use std::time::Duration;
 
     use rcgen::{

@@ -139,8 +139,6 @@ async fn remember(client: &Client, namespace: &str, member: &str, disk: Value) -
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
     use crate::plan::fixture::Sim;
 

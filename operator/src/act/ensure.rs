@@ -198,8 +198,6 @@ async fn mark(client: &Client, namespace: &str, pod: &Pod, metadata: Value) -> k
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::mark_volume;

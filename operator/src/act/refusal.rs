@@ -56,8 +56,6 @@ impl Refusals {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use kube::core::Status;
 
     use super::*;

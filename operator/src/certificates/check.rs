@@ -74,8 +74,6 @@ fn verify(material: &Material, trust: &Trust, end: End, host: Option<&str>, now:
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use jiff::SignedDuration;
     use k8s_openapi::ByteString;
     use serde_json::json;

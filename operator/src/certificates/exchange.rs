@@ -113,8 +113,6 @@ fn others(places: &[Place], lost: &Place) -> Trust {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use jiff::{SignedDuration, Timestamp};
     use proptest::prelude::*;
 

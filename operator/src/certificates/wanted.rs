@@ -144,8 +144,6 @@ fn spellings(host: &str, namespace: &str) -> Vec<String> {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use jiff::{SignedDuration, Timestamp};
     use k8s_openapi::ByteString;
     use k8s_openapi::api::core::v1::Secret;

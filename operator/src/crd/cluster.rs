@@ -221,8 +221,6 @@ pub enum PullPolicy {
 /// Resources that clusters have stored under earlier releases must stay valid. The samples are in `e2e/samples/`.
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use std::path::Path;
 
     use serde::de::DeserializeOwned;

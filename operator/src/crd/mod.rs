@@ -118,8 +118,6 @@ pub fn yaml(definition: &CustomResourceDefinition) -> Result<String, serde_norwa
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use std::path::Path;
 
     use serde_json::{Value, json};

@@ -20,8 +20,6 @@ pub mod volume;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use std::collections::BTreeMap;
 
     use kube::ResourceExt;

@@ -51,8 +51,6 @@ fn within(config: &Config, silence: Duration, counters: &Requests) -> kube::Resu
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;

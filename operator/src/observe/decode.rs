@@ -144,8 +144,6 @@ pub async fn list<K: Watched>(client: &Client, namespace: &str, which: &ListPara
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use kube::core::{ObjectList, WatchEvent};
     use serde_json::json;
 

@@ -108,8 +108,6 @@ fn key<K: Watched>(object: &Decoded<K>) -> Key {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

@@ -116,8 +116,6 @@ pub fn last_message(status: &ContainerStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

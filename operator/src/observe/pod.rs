@@ -276,8 +276,6 @@ fn sentence(reason: &str, message: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;

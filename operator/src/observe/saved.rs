@@ -111,8 +111,6 @@ impl Durable for EtcdRestore {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
 
     #[test]

@@ -240,8 +240,6 @@ impl fmt::Display for Change {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;
@@ -297,7 +295,7 @@ mod tests {
 
         /// Makes at most `limit` changes, as if the operator stopped then. Returns how many changes were planned.
         fn look(&mut self, auth: &Value, secrets: &[(&str, &str)], known: &mut AuthStatus, limit: usize) -> usize {
-            let wanted = self::wanted(&serde_json::from_value(auth.clone()).unwrap(), "a-root", |name, _| {
+            let wanted = wanted(&serde_json::from_value(auth.clone()).unwrap(), "a-root", |name, _| {
                 let found = secrets.iter().find(|(secret, _)| *secret == name);
                 found.map_or(Password::Missing("it is not there".to_owned()), |(name, text)| Password::Given {
                     text: Text((*text).to_owned()),

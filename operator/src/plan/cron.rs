@@ -50,8 +50,6 @@ impl<'a> Line<'a> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
 
     #[test]

@@ -46,8 +46,6 @@ fn millibytes(resources: &ResourceRequirements) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

@@ -24,8 +24,6 @@ pub(crate) mod fixture;
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::fixture::{Fault, Sim};

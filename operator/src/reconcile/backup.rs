@@ -213,8 +213,6 @@ async fn publish_event(backup: &EtcdBackup, phase: Option<Phase>, message: &str,
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::Value;
 
     use super::*;

@@ -425,8 +425,6 @@ async fn report_error(cluster: &EtcdCluster, context: &Context, error: &Error, i
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::io::Read as _;
 
     use k8s_openapi::api::core::v1::Pod;

@@ -269,8 +269,6 @@ fn backups_of(context: &Context, namespace: &str, cluster: &str) -> Vec<Arc<Etcd
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use kube::runtime::{reflector, watcher};
 
     use super::*;

@@ -197,8 +197,6 @@ async fn publish_event(restore: &EtcdRestore, phase: Option<Phase>, message: &st
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::time::Duration;
 
     use kube::runtime::reflector;

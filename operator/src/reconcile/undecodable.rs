@@ -72,8 +72,6 @@ async fn write(context: &Context, kind: &ApiResource, object: &Undecodable, stat
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
 
     #[test]

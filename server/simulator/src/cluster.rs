@@ -75,6 +75,11 @@ impl Cluster {
         std::mem::take(&mut self.ended)
     }
 
+    /// Adds an event to the trace, at the current time.
+    pub fn log(&mut self, actor: Actor, event: impl std::fmt::Display) {
+        self.trace.log(self.now, actor, event);
+    }
+
     pub fn count_fault(&mut self, kind: &'static str) {
         *self.faults.entry(kind).or_default() += 1;
     }
@@ -97,7 +102,7 @@ impl Cluster {
     /// Adds what a member has logged to the trace.
     pub fn retell(&mut self, id: Id) {
         for line in said::take_lines() {
-            self.trace.log(self.now, Actor::Member(id), line);
+            self.log(Actor::Member(id), line);
         }
     }
 
@@ -115,7 +120,7 @@ impl Cluster {
             return Ok(());
         };
         member.start(&self.network).map_err(|reason| format!("member {id}: {reason}"))?;
-        self.trace.log(self.now, Actor::Member(id), "starts");
+        self.log(Actor::Member(id), "starts");
         Ok(())
     }
 
@@ -183,7 +188,7 @@ impl Cluster {
     }
 
     pub fn log_fault(&mut self, what: std::fmt::Arguments<'_>) {
-        self.trace.log(self.now, Actor::Fate, what);
+        self.log(Actor::Fate, what);
     }
 
     /// Cuts all links between two groups of machines in both directions.

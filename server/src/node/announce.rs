@@ -70,11 +70,9 @@ mod tests {
 
     use quorate_config::{Command, Notice, Sources, Url};
     use quorate_telemetry::{capture, command_line};
-    use serde_json::Value;
 
     use super::super::test_config::config;
     use super::*;
-    use crate::node::settings::settings;
     use crate::node::test_config::read;
 
     #[tokio::test]

@@ -314,11 +314,6 @@ impl Store {
         &self.hub
     }
 
-    /// Returns the number of bytes of memory that the key index takes.
-    pub fn index_bytes(&self) -> usize {
-        self.shared.read().index.memory_bytes()
-    }
-
     /// Returns the number of keys in a range at the current revision. `None` if a large write keeps the store locked.
     pub fn count_soon(&self, key: &[u8], range_end: &[u8]) -> Option<usize> {
         let range = kv::index::KeyRange::new(key, range_end);

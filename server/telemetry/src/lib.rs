@@ -176,7 +176,6 @@ impl<S: Subscriber> Layer<S> for EtcdLayer {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use quorate_config::Notice;
     use quorate_format::position::Position;
@@ -190,7 +189,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::capture::Capture;
-    use super::{capture, *};
+    use super::*;
 
     fn lines_of(level: LogLevel, format: LogFormat, scene: impl FnOnce(&Handle)) -> Vec<String> {
         let capture = Capture::of(level, format);

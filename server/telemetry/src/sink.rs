@@ -88,13 +88,13 @@ pub(crate) struct RotatedFile {
 }
 
 impl RotatedFile {
-    fn open(path: &Path, rotation: Option<LogRotation>) -> std::io::Result<Self> {
+    fn open(path: &Path, rotation: Option<LogRotation>) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, bytes, rotation })
     }
 
-    fn write(&mut self, line: &[u8]) -> std::io::Result<()> {
+    fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let bytes = line.len() as u64;
         if let Some(rotation) = self.rotation
             && self.bytes > 0
@@ -109,14 +109,14 @@ impl RotatedFile {
     }
 
     /// Renames `name.log` to `name-<time>.log`, opens a new file, and deletes old files that exceed the limits.
-    fn rotate(&mut self, rotation: LogRotation) -> std::io::Result<()> {
+    fn rotate(&mut self, rotation: LogRotation) -> io::Result<()> {
         let (stem, extension) = self.name_parts();
         let zone = if rotation.in_local_time { TimeZone::system() } else { TimeZone::UTC };
         let time = jiff::Timestamp::now().to_zoned(zone).strftime("%Y-%m-%dT%H-%M-%S%.3f").to_string();
         let aside = self.path.with_file_name(format!("{stem}-{time}{extension}"));
         match std::fs::rename(&self.path, &aside) {
             // Another program has moved the file, or an earlier rotation failed after this step.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
         *self = Self::open(&self.path, Some(rotation))?;
@@ -127,7 +127,7 @@ impl RotatedFile {
         self.delete_old(rotation)
     }
 
-    fn delete_old(&self, rotation: LogRotation) -> std::io::Result<()> {
+    fn delete_old(&self, rotation: LogRotation) -> io::Result<()> {
         let (stem, extension) = self.name_parts();
         let folder = match self.path.parent() {
             Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -172,9 +172,9 @@ fn compress(path: &Path) {
         PathBuf::from(name)
     };
     let part = named(".part");
-    let written = || -> std::io::Result<()> {
+    let written = || -> io::Result<()> {
         let mut file = GzEncoder::new(File::create(&part)?, Compression::default());
-        std::io::copy(&mut File::open(path)?, &mut file)?;
+        io::copy(&mut File::open(path)?, &mut file)?;
         file.finish()?.sync_all()?;
         std::fs::rename(&part, named(COMPRESSED))?;
         std::fs::remove_file(path)
@@ -265,7 +265,7 @@ mod tests {
         compress(&old);
         let packed = std::fs::read(folder.path().join("etcd-2026-01-02T03-04-05.678.log.gz")).unwrap();
         let mut text = String::new();
-        std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(packed.as_slice()), &mut text).unwrap();
+        Read::read_to_string(&mut flate2::read::GzDecoder::new(packed.as_slice()), &mut text).unwrap();
         assert_eq!(text, "a line\n".repeat(1000));
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "the file itself is gone");
     }

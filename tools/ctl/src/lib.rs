@@ -12,7 +12,4 @@ pub mod completion;
 pub mod environment;
 pub mod utl;
 
-#[doc(hidden)]
-pub mod fuzzing;
-
 pub use quorate_tls::look_up_without_libraries;

@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_command_line_contradicts_itself_nowhere() {
-        <Arguments as clap::CommandFactory>::command().debug_assert();
+        <Arguments as CommandFactory>::command().debug_assert();
     }
 
     #[test]

@@ -115,8 +115,6 @@ impl Merge {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use tokio::sync::mpsc::{self, Sender};
 
     use super::*;

@@ -83,8 +83,6 @@ fn parts(url: &str) -> Option<(bool, u16)> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

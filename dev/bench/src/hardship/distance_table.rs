@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::distance::{Call, Role, SERIES, Seen, name};
 use super::load::{DEADLINE, millis};
 use super::table::{SAME_LATENCY_MS, SAME_SHARE, is_longer, verdict};
-use crate::report::percentile::percentile;
+use crate::report::statistics::percentile;
 
 const CALLS: [Call; 2] = [Call::Write, Call::Read];
 const PERCENTS: [usize; 2] = [50, 99];

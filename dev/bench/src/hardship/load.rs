@@ -14,7 +14,7 @@ use quorate_e2e::Error;
 use quorate_e2e::member::connect;
 use quorate_e2e::wait::{self, Look};
 
-use crate::report::percentile::percentile;
+use crate::report::statistics::percentile;
 
 /// Time between two writes, over all clients.
 const PACE: Duration = Duration::from_millis(10);

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::load::Figures;
-use crate::report::median::median;
+use crate::report::statistics::median;
 
 /// Differences that count as equal, because two runs of the same server differ as much. A time is worse only if it exceeds both its bound
 /// in ms and the ratio.

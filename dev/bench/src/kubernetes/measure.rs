@@ -13,10 +13,9 @@ use quorate_e2e::kubernetes::ApiServer;
 use super::load::Load;
 use super::objects::PODS_PER_NODE;
 use crate::driver::figures::{QUOTA, costs};
-use crate::report::median::median;
-use crate::report::percentile::percentile;
 use crate::report::publish::publish;
 use crate::report::rows::{FLAVOURS, Row, table};
+use crate::report::statistics::{median, percentile};
 
 /// Time after the creation of the objects, in which members and API server finish its consequences.
 const SETTLING: Duration = Duration::from_secs(10);

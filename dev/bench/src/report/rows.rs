@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use quorate_e2e::binaries::Flavour;
 
-use crate::report::median::median;
+use crate::report::statistics::median;
 
 /// Both servers, in the order of all tables.
 pub const FLAVOURS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];

@@ -127,12 +127,9 @@ fn sums(folder: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
     use std::process::Command;
 
     use super::*;
-    use crate::files;
-    use crate::place::Place;
 
     #[test]
     fn the_charts_and_the_packages_have_the_same_version() {
@@ -154,7 +151,7 @@ mod tests {
         let text = std::fs::read_to_string(folder.path().join("SHA256SUMS")).unwrap();
         let names: Vec<_> = text.lines().map(|line| line.split_once("  ").unwrap().1).collect();
         assert_eq!(names, ["a", "b"]);
-        let mut check = std::process::Command::new("sha256sum");
+        let mut check = Command::new("sha256sum");
         check.args(["--check", "--quiet", "SHA256SUMS"]).current_dir(folder.path());
         assert!(check.status().unwrap().success());
     }

@@ -325,7 +325,7 @@ fn meta_at(file: &File, offset: u64) -> Result<Option<Meta>, Error> {
 mod tests {
     use std::io::Write;
 
-    use super::super::layout::{BUCKET_ELEMENT, NO_FREELIST, PAGE_BYTES};
+    use super::super::layout::{NO_FREELIST, PAGE_BYTES};
     use super::super::tree::{Pages, Tree};
     use super::*;
 

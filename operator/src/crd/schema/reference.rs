@@ -225,8 +225,6 @@ fn range(least: Option<String>, most: Option<String>, unit: &str) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::path::Path;
 
     use super::{Field, Page, all_named, markdown, page};

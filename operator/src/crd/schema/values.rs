@@ -61,8 +61,6 @@ fn strict(schema: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
 
     #[test]

@@ -145,8 +145,6 @@ fn of_status(member: &str, status: StatusResponse) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use tokio::net::TcpSocket;
 
     use super::*;

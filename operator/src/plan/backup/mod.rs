@@ -334,8 +334,6 @@ fn say(seen: &Seen<'_>, mut status: EtcdBackupStatus, phase: Phase, reason: &str
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

@@ -136,8 +136,6 @@ pub fn newest(backups: &[EtcdBackup]) -> Option<&EtcdBackup> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;

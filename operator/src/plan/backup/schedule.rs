@@ -424,8 +424,6 @@ fn end(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;

@@ -380,8 +380,6 @@ fn all_serve(members: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use jiff::SignedDuration;
     use proptest::prelude::*;
     use serde_json::json;

@@ -87,8 +87,6 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use proptest::prelude::*;
 
     use crate::crd::tls::Mode;

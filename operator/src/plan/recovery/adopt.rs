@@ -108,8 +108,6 @@ pub fn owner(cluster: &EtcdCluster, records: &[EtcdMember], object: &impl Resour
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use serde_json::json;
 

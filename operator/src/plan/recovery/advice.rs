@@ -81,8 +81,6 @@ fn in_memory(world: &World) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use jiff::{SignedDuration, Timestamp};
     use proptest::prelude::*;
     use serde_json::json;

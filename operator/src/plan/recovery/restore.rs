@@ -122,8 +122,6 @@ pub fn clear_retired(world: &World) -> Option<Decision> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use kube::ResourceExt;
     use proptest::prelude::*;
     use serde_json::json;

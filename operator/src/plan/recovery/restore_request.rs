@@ -388,8 +388,6 @@ pub fn comes_before(one: &EtcdRestore, other: &EtcdRestore) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;

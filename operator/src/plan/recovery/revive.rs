@@ -134,8 +134,6 @@ pub fn cluster_id(world: &World) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::collections::{BTreeMap, BTreeSet};
 
     use jiff::SignedDuration;

@@ -157,8 +157,6 @@ fn without_volumes(world: &World, view: &View, member: &Member, id: u64) -> Deci
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use std::collections::BTreeSet;
 
     use kube::ResourceExt;

@@ -94,8 +94,6 @@ fn has_failed(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::sync::Arc;
 
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

@@ -202,8 +202,6 @@ fn trouble(world: &World, decision: &Decision) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::collections::BTreeSet;
     use std::sync::Arc;
 

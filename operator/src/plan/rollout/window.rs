@@ -29,8 +29,6 @@ pub fn is_open(maintenance: &Maintenance, now: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;

@@ -255,8 +255,6 @@ fn claim_of(member: &Member) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
-
     use proptest::prelude::*;
 
     use super::has_lost_data;

@@ -168,8 +168,6 @@ fn last(world: &World, name: &str) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use jiff::SignedDuration;
     use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
     use serde_json::json;

@@ -188,8 +188,6 @@ fn provided(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

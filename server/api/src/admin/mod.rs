@@ -10,7 +10,6 @@ mod log_level;
 mod pprof;
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -171,7 +170,6 @@ fn query(uri: &Uri) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use axum::http::Request;
     use http_body_util::BodyExt as _;
     use quorate_telemetry::capture;
     use tower::ServiceExt as _;

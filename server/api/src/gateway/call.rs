@@ -1,6 +1,5 @@
 //! Calls of the JSON gateway. Each is passed to the gRPC services in this process.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 

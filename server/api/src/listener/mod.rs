@@ -203,13 +203,11 @@ impl Listener {
                             server.serve(stream, Extensions::new()).await;
                         }
                         (stream, Some(secured)) => {
-                            if let Some((stream, extensions)) = secured.accept(stream, remote).await {
+                            if let Some((stream, extensions)) = secured.accept(stream.boxed(), remote).await {
                                 server.serve(stream, extensions).await;
                             }
                         }
-                        (Incoming::Unix(stream), None) => {
-                            server.serve(Box::new(stream) as Box<dyn Io>, Extensions::new()).await;
-                        }
+                        (stream, None) => server.serve(stream.boxed(), Extensions::new()).await,
                     }
                 };
                 tokio::select! {

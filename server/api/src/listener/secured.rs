@@ -8,7 +8,7 @@ use quorate_tls::peer::Names;
 use quorate_tls::server::{Acceptor, Refused, TlsStream};
 
 use super::names;
-use super::socket::{Incoming, Io};
+use super::socket::Io;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
@@ -27,7 +27,7 @@ pub struct Secured {
 impl Secured {
     /// Performs the TLS handshake. Returns the connection and the extensions for its requests: [`OverTls`], and [`CommonName`] if the
     /// client has presented a certificate. Returns `None` if the connection was refused.
-    pub async fn accept(&self, stream: Incoming, remote: Option<SocketAddr>) -> Option<(Box<dyn Io>, Extensions)> {
+    pub async fn accept(&self, stream: Box<dyn Io>, remote: Option<SocketAddr>) -> Option<(Box<dyn Io>, Extensions)> {
         match self.acceptor.accept(stream).await {
             Ok(stream) => {
                 let names = Shown::by(&stream);
@@ -90,7 +90,7 @@ struct Shown {
 }
 
 impl Shown {
-    fn by(stream: &TlsStream<Incoming>) -> Self {
+    fn by(stream: &TlsStream<Box<dyn Io>>) -> Self {
         let (_, session) = stream.get_ref();
         Self {
             server_name: session.server_name().unwrap_or_default().to_owned(),

@@ -101,25 +101,25 @@ pub fn variable(name: &str) -> String {
 pub fn read(kind: Kind, text: &str) -> Result<Value, String> {
     let brief = |error: value::Error| error.brief();
     Ok(match kind {
-        Kind::Bool => Value::Bool(value::parse_bool(text).map_err(brief)?),
-        Kind::Uint => Value::Uint(value::parse_uint(text).map_err(brief)?),
-        Kind::Uint32 => match value::parse_uint(text).map_err(brief)? {
+        Bool => Value::Bool(value::parse_bool(text).map_err(brief)?),
+        Uint => Value::Uint(value::parse_uint(text).map_err(brief)?),
+        Uint32 => match value::parse_uint(text).map_err(brief)? {
             number if number <= u64::from(u32::MAX) => Value::Uint(number),
             _ => return Err(value::OUT_OF_RANGE.to_owned()),
         },
-        Kind::Int => Value::Int(value::parse_int(text).map_err(brief)?),
-        Kind::Duration => Value::Duration(value::parse_duration(text).map_err(brief)?),
-        Kind::Text => Value::Text(text.to_owned()),
-        Kind::Gates => match FeatureGates::parse(text) {
+        Int => Value::Int(value::parse_int(text).map_err(brief)?),
+        Duration => Value::Duration(value::parse_duration(text).map_err(brief)?),
+        Text => Value::Text(text.to_owned()),
+        Gates => match FeatureGates::parse(text) {
             Ok(_) => Value::Text(text.to_owned()),
             Err(error) => return Err(error.to_string()),
         },
-        Kind::List => Value::List(list(text)),
-        Kind::Urls => Value::Urls(urls(text)?),
-        Kind::UrlsOrAny if text.trim() == "*" => Value::List(vec!["*".to_owned()]),
-        Kind::UrlsOrAny => Value::List(urls(text)?.iter().map(Url::to_string).collect()),
-        Kind::Choice(choices) if choices.contains(&text) => Value::Text(text.to_owned()),
-        Kind::Choice(_) => return Err("invalid value".to_owned()),
+        List => Value::List(list(text)),
+        Urls => Value::Urls(urls(text)?),
+        UrlsOrAny if text.trim() == "*" => Value::List(vec!["*".to_owned()]),
+        UrlsOrAny => Value::List(urls(text)?.iter().map(Url::to_string).collect()),
+        Choice(choices) if choices.contains(&text) => Value::Text(text.to_owned()),
+        Choice(_) => return Err("invalid value".to_owned()),
     })
 }
 

@@ -92,7 +92,7 @@ impl Core {
 
     /// Returns this member's vote, and the time since it voted or last heard from its leader.
     pub async fn own_vote(&self) -> Result<(Vote, Duration), Error> {
-        let look = |state: &openraft::RaftState<types::TypeConfig>| {
+        let look = |state: &openraft::RaftState<TypeConfig>| {
             (*state.vote_ref(), state.vote_last_modified().map(|modified| modified.elapsed()).unwrap_or_default())
         };
         self.raft.with_raft_state(look).await.map_err(|_| Error::Stopped)

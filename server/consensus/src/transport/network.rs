@@ -1,6 +1,5 @@
 //! Sends openraft's messages to other members, as calls of the peer protocol.
 
-use std::future::Future;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, Stream, StreamExt};

@@ -18,7 +18,7 @@ impl Fate {
     /// Begins a calm. If it isn't the last one, a minority of the members may stay away, all disks may be slow, or the leader may reach
     /// only a few members.
     pub fn calm(&mut self, cluster: &mut Cluster, is_last: bool) -> Result<(), String> {
-        cluster.trace.log(cluster.now, Actor::Fate, if is_last { "the last calm begins" } else { "a calm begins" });
+        cluster.log(Actor::Fate, if is_last { "the last calm begins" } else { "a calm begins" });
         cluster.agenda.cancel(Event::is_fate);
         (cluster.phase.is_calm, cluster.phase.is_over) = (true, is_last);
         (self.minority_leader, self.scenario) = (None, None);

@@ -39,7 +39,7 @@ impl Fate {
         cluster.phase.is_calm = false;
         self.absent.clear();
         cluster.phase.is_quiet = self.random.chance(30);
-        cluster.trace.log(cluster.now, Actor::Fate, "a storm begins");
+        cluster.log(Actor::Fate, "a storm begins");
         let end = cluster.now + self.random.time(5 * SECOND, 15 * SECOND);
         cluster.agenda.add(end, Event::Calm);
         if !(self.random.chance(SCENARIOS) && self.begin_scenario(cluster)) {

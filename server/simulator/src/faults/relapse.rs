@@ -69,7 +69,7 @@ impl Relapse {
         let host = machine_of(id);
         let (applied, logged) = (parts.store.applied().index, parts.log.last().index);
         self.copied = Some(Copied { host, member: id, applied, logged, is_for_blackout });
-        cluster.trace.log(cluster.now, Actor::Fate, format_args!("the disk of member {host} is copied"));
+        cluster.log(Actor::Fate, format_args!("the disk of member {host} is copied"));
         cluster.agenda.add(cluster.now + RELAPSE, Event::Relapse);
         if is_for_blackout {
             let_some_lag(cluster, [host, machine_of(status.leader)]);

@@ -117,11 +117,7 @@ impl Snapshots {
             }
             Fault::CutLinks => cut_links(cluster, host, back),
         }
-        cluster.trace.log(
-            cluster.now,
-            Actor::Fate,
-            format_args!("the snapshot of member {host} meets a fault: {fault:?}"),
-        );
+        cluster.log(Actor::Fate, format_args!("the snapshot of member {host} meets a fault: {fault:?}"));
         cluster.count_fault("interrupted snapshots");
         Ok(())
     }
@@ -131,11 +127,7 @@ impl Snapshots {
         let random = &mut self.random;
         let death = if random.chance(50) { Death::Killed } else { Death::PowerLoss };
         let back = cluster.now + random.time(Duration::from_millis(5), Duration::from_secs(1));
-        cluster.trace.log(
-            cluster.now,
-            Actor::Fate,
-            format_args!("member {host}: {death:?}, between two operations of its disk"),
-        );
+        cluster.log(Actor::Fate, format_args!("member {host}: {death:?}, between two operations of its disk"));
         cluster.end_process(host, death);
         cluster.agenda.add(back, Event::Restart(host));
     }
@@ -157,11 +149,7 @@ impl Snapshots {
         let installed = parts.store.installed().map_err(|error| error.to_string())?;
         let before = std::mem::replace(&mut seen.installed, installed);
         let Some(position) = installed.filter(|_| installed != before) else { return Ok(()) };
-        cluster.trace.log(
-            cluster.now,
-            Actor::Member(host),
-            format_args!("has installed a snapshot of entry {position}"),
-        );
+        cluster.log(Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));
         cluster.count_fault("installed snapshots");
         fate.note_snapshot(cluster, host);
         // Makes the comparison begin at the first revision that isn't compacted.

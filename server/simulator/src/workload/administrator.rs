@@ -129,7 +129,7 @@ impl Administrator {
     pub fn take_changes(&mut self, cluster: &mut Cluster) {
         let results = std::mem::take(&mut *self.results.lock());
         for result in results {
-            cluster.trace.log(cluster.now, Actor::Administrator, result);
+            cluster.log(Actor::Administrator, result);
         }
     }
 
@@ -145,7 +145,7 @@ impl Administrator {
                 cluster.agenda.add(delivery, Event::Populate);
                 continue;
             }
-            cluster.trace.log(cluster.now, Actor::Administrator, format_args!("starts member {id} on a new machine"));
+            cluster.log(Actor::Administrator, format_args!("starts member {id} on a new machine"));
             cluster.add_member(id, &[])?;
         }
         Ok(())

@@ -174,7 +174,7 @@ impl Clients {
         let actor = Actor::Client(client);
         match result {
             Ok(answer) => {
-                cluster.trace.log(cluster.now, actor, format_args!("gets {answer}"));
+                cluster.log(actor, format_args!("gets {answer}"));
                 operation.check(&answer, *before, ledger)?;
                 ledger.note_answer(answer.revision);
                 self.answered += 1;
@@ -183,13 +183,13 @@ impl Clients {
                 }
             }
             Err(Failure::NoEffect(reason)) => {
-                cluster.trace.log(cluster.now, actor, format_args!("is refused: {reason}"));
+                cluster.log(actor, format_args!("is refused: {reason}"));
                 if let Some(value) = operation.value() {
                     ledger.note_refused(value)?;
                 }
             }
             Err(Failure::Unknown(reason)) => {
-                cluster.trace.log(cluster.now, actor, format_args!("doesn't know the outcome: {reason}"));
+                cluster.log(actor, format_args!("doesn't know the outcome: {reason}"));
             }
         }
         Ok(())
@@ -198,7 +198,7 @@ impl Clients {
     /// Ends a request that has no answer yet. It may take effect nevertheless.
     pub fn give_up(&mut self, cluster: &mut Cluster, client: usize, number: u64) {
         if self.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
-            cluster.trace.log(cluster.now, Actor::Client(client), "stops waiting");
+            cluster.log(Actor::Client(client), "stops waiting");
             self.continue_soon(cluster, client);
         }
     }

@@ -125,7 +125,7 @@ impl Leases {
     }
 
     fn abandon_lease(&mut self, cluster: &mut Cluster, id: i64) {
-        cluster.trace.log(cluster.now, Actor::Holder, format_args!("renews lease {id} no more"));
+        cluster.log(Actor::Holder, format_args!("renews lease {id} no more"));
         if let Some(lease) = self.find(id) {
             lease.is_kept = false;
         }
@@ -134,7 +134,7 @@ impl Leases {
     fn grant_lease(&mut self, cluster: &mut Cluster, member: Id) {
         self.last_id += 1;
         let (id, ttl) = (self.last_id, 2 + self.random.below(2) as i64);
-        cluster.trace.log(cluster.now, Actor::Holder, format_args!("asks member {member} for lease {id} of {ttl} s"));
+        cluster.log(Actor::Holder, format_args!("asks member {member} for lease {id} of {ttl} s"));
         self.ask_for_lease(cluster, member, id, move |parts| async move {
             let lease = pb::LeaseGrantRequest { id, ttl };
             parts.raft.propose(pb::InternalRaftRequest { lease_grant: Some(lease), ..Default::default() }).await?;
@@ -146,7 +146,7 @@ impl Leases {
     }
 
     fn revoke_lease(&mut self, cluster: &mut Cluster, member: Id, id: i64) {
-        cluster.trace.log(cluster.now, Actor::Holder, format_args!("asks member {member} to revoke lease {id}"));
+        cluster.log(Actor::Holder, format_args!("asks member {member} to revoke lease {id}"));
         if let Some(lease) = self.find(id) {
             (lease.is_kept, lease.is_revoked) = (false, true);
         }
@@ -211,7 +211,7 @@ impl Leases {
         let heard = std::mem::take(&mut *self.heard.lock());
         for Heard { id, asked, answer } in heard {
             if let Answer::Granted(time) = answer {
-                cluster.trace.log(now, Actor::Holder, format_args!("has lease {id}"));
+                cluster.log(Actor::Holder, format_args!("has lease {id}"));
                 self.leases.push(Lease { id, time, renewed: asked, is_kept: true, is_revoked: false });
                 // Its key may have ended already.
                 self.looked_at = 0;
@@ -232,7 +232,7 @@ impl Leases {
         self.looked_at = newest;
         let is_gone = |lease: &Lease| ledger.at(&key(lease.id), newest).is_none();
         for lease in self.leases.extract_if(.., |lease| is_gone(lease)) {
-            cluster.trace.log(now, Actor::Holder, format_args!("has lost lease {}", lease.id));
+            cluster.log(Actor::Holder, format_args!("has lost lease {}", lease.id));
             lease.check_end(now, elected)?;
         }
         Ok(())

@@ -92,13 +92,9 @@ impl Maintenance {
         let finished = std::mem::take(&mut *self.finished.lock());
         for finished in finished {
             match finished {
-                Finished::Work(result) => cluster.trace.log(cluster.now, Actor::Administrator, result),
+                Finished::Work(result) => cluster.log(Actor::Administrator, result),
                 Finished::Backup(Backup { revision, pairs }) => {
-                    cluster.trace.log(
-                        cluster.now,
-                        Actor::Administrator,
-                        format_args!("gets revision {revision} as a backup"),
-                    );
+                    cluster.log(Actor::Administrator, format_args!("gets revision {revision} as a backup"));
                     let pairs: Vec<KeyValue> = pairs.into_values().collect();
                     let checked = ledger.check_all(revision, &pairs);
                     checked.map_err(|reason| format!("a backup is wrong: {reason}"))?;

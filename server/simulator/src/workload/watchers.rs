@@ -96,11 +96,7 @@ impl Watchers {
         if let Some(member) = cluster.members.get_mut(&id) {
             member.stir();
         }
-        cluster.trace.log(
-            cluster.now,
-            Actor::Watcher(watcher),
-            format_args!("watches member {id} from revision {from} on"),
-        );
+        cluster.log(Actor::Watcher(watcher), format_args!("watches member {id} from revision {from} on"));
         Some(())
     }
 

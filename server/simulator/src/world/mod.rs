@@ -254,7 +254,7 @@ impl World {
 
     /// Cleans up after a process that has ended by itself.
     fn bury(&mut self, id: Id, ended: Ended) -> Result<(), String> {
-        self.cluster.trace.log(self.cluster.now, Actor::Member(id), &ended);
+        self.cluster.log(Actor::Member(id), &ended);
         let had_to_work = self.cluster.members.get(&id).is_some_and(Member::has_to_work);
         self.cluster.end_process(id, Death::Killed);
         match ended {

@@ -180,16 +180,13 @@ fn check_order(mut applied: Position, batch: &[Entry]) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use std::ops::ControlFlow;
-    use std::sync::Arc;
     use std::thread;
-    use std::time::Duration;
 
     use quorate_proto::served::etcdserverpb as pb;
 
     use super::*;
-    use crate::apply::Payload;
+    use crate::Options;
     use crate::backend::{Family, Memory, View};
-    use crate::{Options, Store};
 
     fn open(memory: &Memory, compaction_hashes: bool) -> (Store, Writer) {
         let options = Options {

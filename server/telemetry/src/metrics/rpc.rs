@@ -172,7 +172,7 @@ impl Rpcs {
                 let path = format!("/{service}/{method}");
                 let rpc = Rpc {
                     path: path.clone(),
-                    streams: *kind != Kind::Unary,
+                    streams: *kind != Unary,
                     started: started.get_or_create_owned(&labels),
                     msg_received: received.get_or_create_owned(&labels),
                     msg_sent: sent.get_or_create_owned(&labels),

@@ -464,7 +464,7 @@ mod tests {
 
     use super::*;
     use crate::disk::{Disk, MemoryDisk};
-    use crate::{Entry, EntryKind, Metadata, Options, Wal};
+    use crate::{EntryKind, Wal};
 
     /// Returns an empty log with its writer, and entries for it.
     fn open(tail_bytes: usize, count: u64) -> (Wal, Writer, Vec<Entry>) {

@@ -9,7 +9,6 @@ mod faults;
 mod model;
 mod threads;
 
-use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -64,12 +64,6 @@ impl Object {
         }
         self
     }
-
-    /// Adds the fields of another object.
-    pub fn flattened(mut self, other: Object) -> Self {
-        self.0.extend(other.0);
-        self
-    }
 }
 
 impl From<Object> for Json {

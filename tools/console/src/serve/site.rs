@@ -209,7 +209,7 @@ mod tests {
     fn a_theme_is_found_among_the_cookies_of_other_pages() {
         let theme = |cookies: &'static str| {
             let headers = HeaderMap::from_iter([(header::COOKIE, header::HeaderValue::from_static(cookies))]);
-            super::theme(&headers)
+            theme(&headers)
         };
         assert_eq!(theme("theme=blue; etcd-console-theme=dark; console=1"), "dark");
         assert_eq!(theme("etcd-console-theme=<b>"), "");

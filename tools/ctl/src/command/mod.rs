@@ -6,7 +6,7 @@ pub(crate) mod cluster;
 mod concurrency;
 mod console;
 mod elect;
-pub(crate) mod kv;
+pub mod kv;
 mod lease;
 mod line;
 mod lock;

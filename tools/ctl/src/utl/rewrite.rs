@@ -126,7 +126,7 @@ fn put(bucket: &mut bbolt::BucketWriter<'_, &File>, row: &MetaRow) -> Result<(),
 pub(super) fn data_folder(meta: &[(&str, &str)]) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let snap = folder.path().join("member/snap");
-    std::fs::create_dir_all(&snap).unwrap();
+    fs::create_dir_all(&snap).unwrap();
     let mut writer = Writer::create(File::create(snap.join("db")).unwrap()).unwrap();
     let mut keys = writer.bucket("key").unwrap();
     keys.put(b"k", b"v").unwrap();

@@ -28,8 +28,6 @@ fn waiting(cluster: &EtcdCluster) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
 
     #[test]

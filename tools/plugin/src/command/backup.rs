@@ -62,8 +62,6 @@ async fn wait(access: &Access, id: &str, limit: SignedDuration) -> Result<(), Er
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

@@ -51,8 +51,6 @@ fn has_flag(arguments: &[String], name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::json;
 
     use super::*;

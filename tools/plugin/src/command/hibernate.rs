@@ -75,8 +75,6 @@ fn wanted(cluster: &EtcdCluster, name: &str, asked: Option<i32>) -> Result<i32, 
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use super::*;
 
     fn cluster(replicas: i32, before: Option<&str>) -> EtcdCluster {

@@ -131,8 +131,6 @@ async fn log(pods: &Api<Pod>, pod: &str, container: &str, previous: bool) -> Str
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use serde_json::{Value, json};
 
     use super::*;

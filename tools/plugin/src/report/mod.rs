@@ -12,8 +12,6 @@ pub use contents::{Report, report};
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
-
     use std::collections::BTreeMap;
 
     use jiff::Timestamp;

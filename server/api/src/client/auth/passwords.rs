@@ -216,7 +216,7 @@ mod tests {
         drop(running);
         // The comparison for the other user was requested last, but only one runs before it. The rest isn't polled yet, so it can't end.
         assert!(!wrong.remove(0).await.unwrap());
-        let others = tokio::time::timeout(std::time::Duration::from_secs(30), others).await;
+        let others = tokio::time::timeout(Duration::from_secs(30), others).await;
         assert!(others.expect("all that was tried on the one user came first").unwrap());
         assert!(join_all(wrong).await.into_iter().all(|is_right| !is_right.unwrap()));
         assert!(join_all(right).await.into_iter().all(|is_right| is_right.unwrap()));

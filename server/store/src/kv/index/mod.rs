@@ -170,7 +170,6 @@ fn bounds(range: &KeyRange) -> Bounds<'_> {
 /// Compares the tree with the model, and tests the guarantees on which readers of the store rely.
 #[cfg(test)]
 mod tests {
-    use std::ops::ControlFlow;
 
     use proptest::prelude::*;
 

@@ -5,4 +5,4 @@ pub(crate) mod del;
 pub(crate) mod get;
 pub(crate) mod make_mirror;
 pub(crate) mod put;
-pub(crate) mod txn;
+pub mod txn;

@@ -217,10 +217,10 @@ mod tests {
             bucket.finish().unwrap();
         }
         let (mut file, _) = writer.finish().unwrap();
-        std::io::Seek::rewind(&mut file).unwrap();
+        io::Seek::rewind(&mut file).unwrap();
         let path = folder.join("snapshot.db");
-        let mut appender = Appender::new(fs::File::create(&path).unwrap());
-        std::io::copy(&mut file, &mut appender).unwrap();
+        let mut appender = Appender::new(File::create(&path).unwrap());
+        io::copy(&mut file, &mut appender).unwrap();
         appender.finish().unwrap();
         path
     }
@@ -378,7 +378,7 @@ mod tests {
             restore(folder.path(), &[]).unwrap_err().text(),
             "snapshot missing hash but --skip-hash-check=false"
         );
-        fs::File::options().append(true).open(&path).unwrap().write_all(&[0; 1]).unwrap();
+        File::options().append(true).open(&path).unwrap().write_all(&[0; 1]).unwrap();
         restore(folder.path(), &["--skip-hash-check=true"]).unwrap();
     }
 
