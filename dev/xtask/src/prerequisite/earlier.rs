@@ -32,8 +32,6 @@ const PREVIOUS: Release = Release {
     programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "previous",
 };
-/// Dependencies of which this checkout uses more features than a release.
-const GROWN: [&str; 4] = ["aws-lc-sys", "libmimalloc-sys", "tokio", "tonic"];
 
 /// Builds all programs of the first release, and the images of both releases.
 pub fn build(place: &Place) -> Result<(), Failure> {
@@ -101,35 +99,29 @@ impl Release {
         place.cache.join("earlier").join(self.commit)
     }
 
-    /// Fills `folder` with the programs, without their line tables, and with the charts.
+    /// Fills `folder` with the programs and the charts.
     fn make(&self, place: &Place, folder: &Path) -> Result<(), Failure> {
         let source = folder.join("source");
-        self.unpack(place, &source)?;
-        // Cargo reads `.cargo/` of the folder in which it runs, which is this checkout. With the same settings, it needn't compile many
-        // dependencies again.
-        let mut cargo = run::cargo(place, &["build", "--manifest-path"]);
-        // The release's own crates compile in a fifth of the time without optimisation.
-        let profile = ["--config=profile.dev.opt-level=0", "--config=profile.dev.package.'*'.opt-level=1"];
-        cargo.arg(source.join("Cargo.toml")).args(profile).env("LIBRARY_PATH", rocksdb(place)?);
+        files::make_folder(&source)?;
+        // Both releases share a target directory. With `--touch`, cargo sees that their crates differ.
+        let script = r#"git archive "$1" | tar --extract --touch --directory "$2""#;
+        let mut extract = run::command(place, "sh", &["-c", script, "sh", self.commit]);
+        extract.arg(&source);
+        run::run(extract)?;
+
+        // The tests put little load on these binaries, so they aren't optimised.
+        let settings =
+            ["debug", "debug-assertions", "incremental"].map(|name| format!("--config=profile.dev.{name}=false"));
+        let mut cargo = run::cargo(place, &["build", "--locked", "--manifest-path"]);
+        cargo.arg(source.join("Cargo.toml")).args(settings).env("LIBRARY_PATH", rocksdb(place)?);
+        // In this checkout's own target directory, they would replace the binaries under test.
+        cargo.env("CARGO_TARGET_DIR", place.target.join("earlier"));
         for program in build::executables(&build::messages(cargo, self.programs)?) {
-            let mut strip = run::command(place, "strip", &["--strip-debug", "-o"]);
-            strip.arg(folder.join(program.file_name().unwrap_or_default())).arg(&program);
-            run::run(strip)?;
+            let copy = folder.join(program.file_name().unwrap_or_default());
+            std::fs::copy(&program, copy).map_err(Failure::io(format!("copying {}", program.display())))?;
         }
         std::fs::rename(source.join("charts"), folder.join("charts")).map_err(Failure::io("moving the charts"))?;
         files::remove_folder(&source)
-    }
-
-    /// Writes the files of the release to `source`.
-    fn unpack(&self, place: &Place, source: &Path) -> Result<(), Failure> {
-        files::make_folder(source)?;
-        let mut extract = run::command(place, "sh", &["-c", r#"git archive "$1" | tar --extract --directory "$2""#]);
-        extract.args(["sh", self.commit]).arg(source);
-        run::run(extract)?;
-        let manifest = source.join("Cargo.toml");
-        let adapted = adapt(self.commit, &files::read(&manifest)?, &files::read(&place.checkout.join("Cargo.toml"))?);
-        files::write(&source.join("features.rs"), "")?;
-        files::write(&manifest, adapted)
     }
 }
 
@@ -139,37 +131,4 @@ fn rocksdb(place: &Place) -> Result<PathBuf, Failure> {
     let mut directories = messages.split("\"native=").filter_map(|rest| rest.split('"').next()).map(PathBuf::from);
     let found = directories.find(|directory| directory.join("librocksdb.a").is_file());
     found.ok_or_else(|| Failure("cargo reports no directory with librocksdb.a".into()))
-}
-
-/// Returns the `Cargo.toml` of the release `commit` for a build in the target folder of this checkout, whose own is `present`.
-fn adapt(commit: &str, earlier: &str, present: &str) -> String {
-    let profiles = |manifest: &str| manifest.find("\n[profile.").unwrap_or(manifest.len());
-    // Cargo would take crates of the same name and version in another folder for those of this checkout. `Cargo.lock` has the old version,
-    // so cargo writes it again and would refuse `--locked`.
-    let version = format!("\nversion = \"0.1.0-earlier-{}\"\n", &commit[..7]);
-    let own = earlier[..profiles(earlier)].replacen("\nversion = \"0.1.0\"\n", &version, 1);
-    // With other features or another profile, cargo would compile the dependencies again. An empty package asks for the same features.
-    let package =
-        "[package]\nname = \"features\"\nedition = \"2024\"\n\n[lib]\npath = \"features.rs\"\n\n[dependencies]";
-    let is_grown = |line: &&str| line.split_once(" = ").is_some_and(|(name, _)| GROWN.contains(&name));
-    let grown: Vec<&str> = present.lines().filter(is_grown).collect();
-    format!("{own}\n{package}\n{}\n{}", grown.join("\n"), &present[profiles(present)..])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_earlier_crates_have_a_version_of_their_own_and_the_features_and_profiles_of_this_checkout() {
-        let earlier = "[workspace.package]\nversion = \"0.1.0\"\n\n[workspace.dependencies]\nhttp = \"1\"\n\n\
-            [profile.release]\ndebug = true\n";
-        let present = "[workspace.package]\nversion = \"0.2.0\"\n\n[workspace.dependencies]\nhttp = \"1\"\ntonic = \"2\"\n\n\
-            [profile.release]\ncodegen-units = 4\n\n\
-            [profile.release.package]\n\"*\" = { debug = false }\n";
-        let adapted = "[workspace.package]\nversion = \"0.1.0-earlier-82d7c89\"\n\n[workspace.dependencies]\nhttp = \"1\"\n\n\
-            [package]\nname = \"features\"\nedition = \"2024\"\n\n[lib]\npath = \"features.rs\"\n\n[dependencies]\ntonic = \"2\"\n\n\
-            [profile.release]\ncodegen-units = 4\n\n[profile.release.package]\n\"*\" = { debug = false }\n";
-        assert_eq!(adapt(FIRST.commit, earlier, present), adapted);
-    }
 }
