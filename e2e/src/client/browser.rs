@@ -75,7 +75,7 @@ impl Browser {
 
     /// Clicks the link or the button with this text. A page that changes may replace it meanwhile, so this tries again.
     pub async fn click(&self, text: &str) -> Result<(), Error> {
-        let path = format!("//*[a or button][not(@hidden)][normalize-space()=\"{text}\"]");
+        let path = format!("//*[self::a or self::button][not(@hidden)][normalize-space()=\"{text}\"]");
         self.act(Locator::XPath(&path), async |element| element.click().await).await
     }
 
