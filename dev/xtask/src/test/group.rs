@@ -21,7 +21,7 @@ pub enum Group {
     Simulation,
     /// The quick tests of the e2e suites `server` and `compat` that any user can run. They need our binaries and etcd's.
     ProcessesBasic,
-    /// The other tests of these suites. They are slow, or need root, a browser or other tools.
+    /// The other tests of these suites, and the ignored unit tests. They are slow, or need root, a browser or other tools.
     ProcessesExtra,
     /// Both of these groups.
     Processes,
@@ -38,6 +38,15 @@ pub enum Group {
 impl Group {
     /// The groups of `make test`.
     pub const FIRST_TIER: [Group; 3] = [Group::InProcess, Group::Simulation, Group::ProcessesBasic];
+
+    /// Returns the groups that this one stands for.
+    pub fn parts(&self) -> &[Group] {
+        if *self == Group::Processes {
+            &[Group::ProcessesBasic, Group::ProcessesExtra]
+        } else {
+            std::slice::from_ref(self)
+        }
+    }
 
     /// Returns the group's name on the command line.
     pub fn name(self) -> String {
@@ -65,9 +74,9 @@ impl Group {
     pub fn arguments(self) -> Vec<&'static str> {
         let mut arguments: Vec<_> = self.suites().iter().flat_map(|suite| ["--test", suite]).collect();
         arguments.extend::<&[_]>(match self {
-            Group::InProcess => &["--run-ignored=all", "--lib", "--bin=xtask"],
+            Group::InProcess => &["--lib", "--bin=xtask"],
             Group::ProcessesBasic => &[],
-            Group::ProcessesExtra => &["--run-ignored=only"],
+            Group::ProcessesExtra => &["--lib", "--run-ignored=only"],
             _ => &["--run-ignored=all"],
         });
         arguments
@@ -80,8 +89,8 @@ impl Group {
     /// Returns whether the group runs the ignored tests of this source file.
     pub fn has_ignored_tests_of(self, file: &Path) -> bool {
         match self {
-            Group::InProcess => !file.starts_with("e2e/tests"),
-            Group::ProcessesBasic | Group::Emulated => false,
+            Group::InProcess | Group::ProcessesBasic | Group::Emulated => false,
+            Group::ProcessesExtra if !file.starts_with("e2e/tests") => true,
             _ => self.suites().iter().any(|suite| file.starts_with(Path::new("e2e/tests").join(suite))),
         }
     }

@@ -22,7 +22,7 @@ use crate::run::{self, Failure};
 pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
     let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
     let mut report = Report::default();
-    for group in groups {
+    for group in groups.iter().flat_map(Group::parts) {
         let start = Instant::now();
         // A failed build must not prevent the other groups from running.
         if let Err(Failure(text)) = run_group(place, *group, &mut report) {
@@ -64,8 +64,9 @@ fn nextest(place: &Place, group: Group) -> Result<Command, Failure> {
     let mut nextest = run::like_cargo(place, cargo_tool::nextest(place)?, &["nextest", "run", "--workspace"]);
     nextest.args(group.arguments());
     if !matches!(group, Group::InProcess | Group::Simulation) {
-        // Each test starts up to three members, so three tests keep two CPUs busy.
-        nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| "3".to_owned()));
+        // Each test starts up to three members, so three tests keep two CPUs busy. The basic ones wait more.
+        let at_once = if group == Group::ProcessesBasic { "4" } else { "3" };
+        nextest.arg("--test-threads").arg(std::env::var("QUORATE_E2E_AT_ONCE").unwrap_or_else(|_| at_once.to_owned()));
         // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames of tokio.
         nextest.env("RUST_BACKTRACE", "0");
     }
