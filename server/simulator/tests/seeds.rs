@@ -12,7 +12,7 @@ use quorate_simulator::tally::Tally;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 /// The seeds that have failed once.
 const KNOWN: &str = include_str!("../seeds.txt");
-/// Other seeds of each test run, and their simulated time. `make simulate` tries more. Two processors need less than two minutes for all.
+/// Other seeds of each test run, and their simulated time. `make simulate` tries more.
 const OTHERS: Range<u64> = 1..201;
 const SECONDS: u64 = 30;
 
