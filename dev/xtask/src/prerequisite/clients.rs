@@ -68,7 +68,7 @@ pub fn complete(folder: PathBuf, make: impl FnOnce(&Path) -> Result<(), Failure>
 }
 
 fn go(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
-    let mut command = tools::go_build(place, "-s -w", &folder.join("client"));
+    let mut command = tools::go_build(place, &folder.join("client"));
     command.arg(".").current_dir(sources);
     run::run(command)
 }

@@ -1,8 +1,7 @@
 //! Builds the foreign tools of the tests from pinned Go modules.
 //!
-//! Each group of tools has its own `go.mod` in `e2e/tools/`, because the dependencies of different groups conflict. A
-//! build is cached in a folder named by the hash of the module's files and the build options, and `bin/tools/` links to
-//! it.
+//! The modules are in `e2e/tools/`. All tools that use client-go share the module `kubernetes`, so Go compiles that library once. A
+//! build is cached in a directory named by the hash of the module's files and the build options, and `bin/tools/` links to it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,27 +9,29 @@ use std::process::Command;
 use sha2::{Digest, Sha256};
 
 use crate::place::Place;
-use crate::prerequisite::mixin;
+use crate::prerequisite::{clients, mixin};
 use crate::run::{self, Failure};
 
-/// Tools that share a `go.mod`.
+/// Tools that are built together.
 struct Group {
-    /// Name of the folder in `e2e/tools/`.
     name: &'static str,
-    /// Options for Go's linker.
-    ldflags: &'static str,
+    /// Directory of the `go.mod` in `e2e/tools/`.
+    module: &'static str,
     /// Names of the binaries, each with its Go package.
     tools: &'static [(&'static str, &'static str)],
 }
 
+/// Options for Go's linker. Without a version, Kubernetes reports a placeholder that kubectl refuses. Other tools lack the variable.
+const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3";
+
 /// All groups in the order in which they are built, the quickest first.
 const GROUPS: [Group; 9] = [
-    Group { name: "mixin", ldflags: "-s -w", tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")] },
+    Group { name: "mixin", module: "mixin", tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")] },
     // A program of ours that calls the library of this name.
-    Group { name: "kstatus", ldflags: "-s -w", tools: &[("kstatus", "quorate.test/tools/kstatus")] },
+    Group { name: "kstatus", module: "kubernetes", tools: &[("kstatus", "quorate.test/tools/kubernetes/kstatus")] },
     Group {
         name: "etcd",
-        ldflags: "-s -w",
+        module: "etcd",
         tools: &[
             ("etcd", "go.etcd.io/etcd/server/v3"),
             ("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
@@ -39,29 +40,28 @@ const GROUPS: [Group; 9] = [
     },
     Group {
         name: "etcd-tools",
-        ldflags: "-s -w",
+        module: "etcd-tools",
         tools: &[
             ("benchmark", "go.etcd.io/etcd/v3/tools/benchmark"),
             ("etcd-dump-logs", "go.etcd.io/etcd/v3/tools/etcd-dump-logs"),
         ],
     },
     // CoreDNS with only the plugins that the tests use.
-    Group { name: "coredns", ldflags: "-s -w", tools: &[("coredns", "quorate.test/tools/coredns")] },
-    Group { name: "helm", ldflags: "-s -w", tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
+    Group { name: "coredns", module: "kubernetes", tools: &[("coredns", "quorate.test/tools/kubernetes/coredns")] },
+    Group { name: "helm", module: "kubernetes", tools: &[("helm", "helm.sh/helm/v3/cmd/helm")] },
     Group {
         name: "versitygw",
-        ldflags: "-s -w",
+        module: "versitygw",
         tools: &[("versitygw", "github.com/versity/versitygw/cmd/versitygw")],
     },
     Group {
         name: "kube-router",
-        ldflags: "-s -w",
+        module: "kubernetes",
         tools: &[("kube-router", "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router")],
     },
     Group {
         name: "kubernetes",
-        // An unstamped build reports a placeholder as its version, which kubectl refuses.
-        ldflags: "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3",
+        module: "kubernetes",
         tools: &[
             ("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"),
             ("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
@@ -94,7 +94,7 @@ pub fn build(place: &Place, names: &[String]) -> Result<(), Failure> {
 }
 
 fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
-    let module = place.checkout.join("e2e/tools").join(group.name);
+    let module = place.checkout.join("e2e/tools").join(group.module);
     let folder = place.cache.join("tools").join(format!("{}-{}", group.name, key(&module, group)?));
     if folder.is_dir() {
         return Ok(folder);
@@ -103,7 +103,7 @@ fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
     let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
     std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("making {}", unfinished.display())))?;
     for (name, package) in group.tools {
-        let mut command = go_build(place, group.ldflags, &unfinished.join(name));
+        let mut command = go_build(place, &unfinished.join(name));
         command.arg(package).current_dir(&module);
         run::run(command)?;
     }
@@ -118,23 +118,19 @@ fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
 }
 
 /// Returns the command `go build` without its package. All builds have the same settings, so that Go compiles a package only once.
-pub fn go_build(place: &Place, ldflags: &str, program: &Path) -> Command {
+pub fn go_build(place: &Place, program: &Path) -> Command {
     // The compiler takes less time if it writes no debug information and collects its garbage less often. The code is the same.
     let options = ["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
     let mut command = run::command(place, "go", &options);
-    command.arg(format!("-ldflags={ldflags}")).arg("-o").arg(program).env("CGO_ENABLED", "0").env("GOGC", "400");
+    command.arg(format!("-ldflags={LDFLAGS}")).arg("-o").arg(program).env("CGO_ENABLED", "0").env("GOGC", "400");
     command
 }
 
 /// Returns the first 16 hex digits of the hash over everything that affects the build.
 fn key(module: &Path, group: &Group) -> Result<String, Failure> {
     let mut hash = Sha256::new();
-    let sources = ["go.mod", "go.sum", "main.go"].map(|file| module.join(file));
-    // Only a module with a program of its own has the last one.
-    for path in sources.iter().filter(|path| !path.ends_with("main.go") || path.exists()) {
-        hash.update(std::fs::read(path).map_err(Failure::io(format!("reading {}", path.display())))?);
-    }
-    hash.update(group.ldflags);
+    hash.update(clients::key(module)?);
+    hash.update(LDFLAGS);
     for (name, package) in group.tools {
         hash.update(format!("{name}={package};"));
     }
@@ -164,7 +160,7 @@ mod tests {
         let place = Place::find().unwrap();
         for group in &GROUPS {
             let text =
-                std::fs::read_to_string(place.checkout.join("e2e/tools").join(group.name).join("go.mod")).unwrap();
+                std::fs::read_to_string(place.checkout.join("e2e/tools").join(group.module).join("go.mod")).unwrap();
             for (_, package) in group.tools {
                 // `go mod tidy` writes a single tool on the line of the keyword `tool`, and several tools in a list.
                 let is_listed = ["\t", "tool "].iter().any(|before| text.contains(&format!("{before}{package}\n")));
