@@ -56,7 +56,7 @@ demo:
 
 test test-all:
 	@$(NEED) $(GROUPS)
-	@$(XTASK) test $(GROUPS)
+	@$(XTASK) test $(patsubst processes,processes-basic processes-extra,$(GROUPS))
 
 verify fix:
 	@$(NEED) workspace
@@ -65,13 +65,13 @@ verify fix:
 compatibility:
 	@$(NEED) processes-basic
 	@$(XTASK) tools etcd
-	@cargo build
+	@cargo build --workspace
 	@QUORATE_WRITE_PAGE=1 cargo test --workspace --test compat surface:: -- --include-ignored
 
 pictures:
 	@$(NEED) processes
 	@$(XTASK) tools etcd
-	@cargo build
+	@cargo build --workspace
 	@QUORATE_WRITE_SCREENSHOTS=1 cargo test --workspace --test server console:: -- --include-ignored
 
 cargo:

@@ -45,7 +45,7 @@ enum Task {
     },
     /// Builds the foreign tools of the tests unless they are in the cache, and links them in bin/tools/.
     Tools {
-        /// Groups to build: names of folders in e2e/tools/. All if omitted.
+        /// Groups to build, such as etcd, helm or kubernetes. All if omitted.
         groups: Vec<String>,
     },
     /// Builds the test programs for client libraries of other languages, schemathesis and Azurite. Links them in bin/clients/ and bin/tools/.
@@ -65,7 +65,8 @@ enum Task {
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
-        /// Groups to run. The first three if omitted.
+        /// Groups to run.
+        #[arg(required = true)]
         groups: Vec<test::Group>,
     },
     /// Checks formatting, clippy, layout rules, dependencies and documentation. Changes nothing.

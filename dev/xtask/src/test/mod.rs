@@ -18,11 +18,10 @@ use crate::place::Place;
 use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure};
 
-/// Runs the groups, or those of `make test` if `groups` is empty. Fails if a test failed or no test ran. In CI, a skipped test fails too.
+/// Runs the groups. Fails if a test failed or no test ran. In CI, a skipped test fails too.
 pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
-    let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
     let mut report = Report::default();
-    for group in groups.iter().flat_map(Group::parts) {
+    for group in groups {
         let start = Instant::now();
         // A failed build must not prevent the other groups from running.
         if let Err(Failure(text)) = run_group(place, *group, &mut report) {
