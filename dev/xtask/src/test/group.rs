@@ -61,11 +61,18 @@ impl Group {
         let mut arguments: Vec<_> = self.suites().iter().flat_map(|suite| ["--test", suite]).collect();
         arguments.extend::<&[_]>(match self {
             Group::InProcess => &["--lib", "--bin=xtask"],
+            // Two progress bars would overwrite each other.
+            Group::Simulation => &["--run-ignored=all", "--show-progress=none"],
             Group::ProcessesBasic => &[],
             Group::ProcessesExtra => &["--lib", "--run-ignored=only"],
             _ => &["--run-ignored=all"],
         });
         arguments
+    }
+
+    /// Returns the group's profile in `.config/nextest.toml`.
+    pub fn profile(self) -> &'static str {
+        if self == Group::Simulation { "simulation" } else { "default" }
     }
 
     pub fn filter(self) -> &'static str {

@@ -1,4 +1,4 @@
-//! Runs the tests with cargo-nextest, one group after the other. The last line is the count of all groups.
+//! Runs the tests with cargo-nextest. The last line is the count of all groups.
 //!
 //! - [`group`]: the groups, and what must be built for each.
 //! - [`needs`]: tests with prerequisites, which this machine may lack.
@@ -8,7 +8,9 @@ mod group;
 mod needs;
 mod report;
 
+use std::path::Path;
 use std::process::Command;
+use std::thread;
 use std::time::Instant;
 
 pub use group::Group;
@@ -20,15 +22,14 @@ use crate::run::{self, Failure};
 
 /// Runs the groups. Fails if a test failed or no test ran. In CI, a skipped test fails too.
 pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
-    let mut report = Report::default();
-    for group in groups {
-        let start = Instant::now();
-        // A failed build must not prevent the other groups from running.
-        if let Err(Failure(text)) = run_group(place, *group, &mut report) {
-            report.failed.push(text);
-        }
-        report.durations.push((group.name(), start.elapsed()));
-    }
+    let nextest = cargo_tool::nextest(place)?;
+    // Tests on real processes often wait. Simulations never wait and have no time limit, so they use the CPUs meanwhile.
+    let (background, foreground): (Vec<_>, Vec<_>) = groups.iter().partition(|group| **group == Group::Simulation);
+    let (mut report, simulated) = thread::scope(|scope| {
+        let simulated = scope.spawn(|| run_in_order(place, &nextest, &background));
+        (run_in_order(place, &nextest, &foreground), simulated.join())
+    });
+    report.append(simulated.unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
     if std::env::var_os("CI").is_some_and(|value| !value.is_empty()) {
         report.failed.extend(report.skipped.drain(..).map(|test| format!("{test}, and CI must run every test")));
     }
@@ -36,12 +37,25 @@ pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
     if report.failed.is_empty() && report.passed > 0 { Ok(()) } else { Err(Failure("the tests did not pass".into())) }
 }
 
-fn run_group(place: &Place, group: Group, report: &mut Report) -> Result<(), Failure> {
+fn run_in_order(place: &Place, nextest: &Path, groups: &[Group]) -> Report {
+    let mut report = Report::default();
+    for group in groups {
+        let start = Instant::now();
+        // A failed build must not prevent the other groups from running.
+        if let Err(Failure(text)) = run_group(place, nextest, *group, &mut report) {
+            report.failed.push(text);
+        }
+        report.durations.push((group.name(), start.elapsed()));
+    }
+    report
+}
+
+fn run_group(place: &Place, nextest: &Path, group: Group, report: &mut Report) -> Result<(), Failure> {
     if group.needs_root() && !needs::is_root() {
         report.skipped.push(format!("the group {} needs root", group.name()));
         return Ok(());
     }
-    let mut nextest = nextest(place, group)?;
+    let mut nextest = command(place, nextest, group);
     group.prepare(place, &mut nextest)?;
     let mut filter = group.filter().to_owned();
     for test in needs::unmet(place, |file| group.has_ignored_tests_of(file))? {
@@ -51,7 +65,7 @@ fn run_group(place: &Place, group: Group, report: &mut Report) -> Result<(), Fai
     nextest.args(["--filterset", &filter]);
 
     // .config/nextest.toml names this file.
-    let junit = place.checkout.join("target/nextest/default/junit.xml");
+    let junit = place.checkout.join("target/nextest").join(group.profile()).join("junit.xml");
     let _ = std::fs::remove_file(&junit);
     let (failed_before, outcome) = (report.failed.len(), run::run(nextest));
     report.add(&std::fs::read_to_string(junit).unwrap_or_default());
@@ -59,9 +73,11 @@ fn run_group(place: &Place, group: Group, report: &mut Report) -> Result<(), Fai
     if report.failed.len() == failed_before { outcome } else { Ok(()) }
 }
 
-fn nextest(place: &Place, group: Group) -> Result<Command, Failure> {
-    let mut nextest = run::like_cargo(place, cargo_tool::nextest(place)?, &["nextest", "run", "--workspace"]);
-    nextest.args(group.arguments());
+fn command(place: &Place, binary: &Path, group: Group) -> Command {
+    // At the lowest priority, simulations don't delay tests that have time limits.
+    let niceness = if group == Group::Simulation { "19" } else { "0" };
+    let mut nextest = run::like_cargo(place, "nice", &["-n", niceness]);
+    nextest.arg(binary).args(["nextest", "run", "--workspace", "--profile", group.profile()]).args(group.arguments());
     if !matches!(group, Group::InProcess | Group::Simulation) {
         // Each test starts up to three members, so three tests keep two CPUs busy. The basic ones wait more.
         let at_once = if group == Group::ProcessesBasic { "4" } else { "3" };
@@ -69,5 +85,5 @@ fn nextest(place: &Place, group: Group) -> Result<Command, Failure> {
         // A failed test reports its error and the logs of its processes. A backtrace would add a hundred stack frames of tokio.
         nextest.env("RUST_BACKTRACE", "0");
     }
-    Ok(nextest)
+    nextest
 }

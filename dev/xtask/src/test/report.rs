@@ -25,6 +25,13 @@ impl Report {
             }
         }
     }
+
+    pub fn append(&mut self, Report { passed, failed, skipped, durations }: Report) {
+        self.passed += passed;
+        self.failed.extend(failed);
+        self.skipped.extend(skipped);
+        self.durations.extend(durations);
+    }
 }
 
 impl fmt::Display for Report {
@@ -53,5 +60,8 @@ mod tests {
         report.durations.push(("install".to_owned(), Duration::from_secs(125)));
         let all = "  2 min  5 s  install\nskipped: f needs root\nfailed: a::c\n2 passed, 1 failed, 1 skipped";
         assert_eq!(report.to_string(), all);
+        let mut total = Report { passed: 1, ..Report::default() };
+        total.append(report);
+        assert_eq!(total.to_string(), all.replace("2 passed", "3 passed"));
     }
 }
