@@ -56,7 +56,7 @@ demo:
 
 test test-all:
 	@$(NEED) $(GROUPS)
-	@$(XTASK) test $(patsubst processes,processes-basic processes-extra,$(GROUPS))
+	@$(XTASK) test $(GROUPS)
 
 verify fix:
 	@$(NEED) workspace

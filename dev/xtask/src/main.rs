@@ -65,8 +65,7 @@ enum Task {
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
     Test {
-        /// Groups to run.
-        #[arg(required = true)]
+        /// Groups to run. The first three if omitted.
         groups: Vec<test::Group>,
     },
     /// Checks formatting, clippy, layout rules, dependencies and documentation. Changes nothing.

@@ -21,7 +21,7 @@ struct Group {
     tools: &'static [(&'static str, &'static str)],
 }
 
-/// Options for Go's linker. Without a version, Kubernetes reports a placeholder that kubectl refuses. Other tools lack the variable.
+/// Options for Go's linker. Without a version, Kubernetes reports a placeholder that kubectl refuses. Other tools ignore it.
 const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3";
 
 /// All groups in the order in which they are built, the quickest first.

@@ -23,6 +23,8 @@ pub enum Group {
     ProcessesBasic,
     /// The other tests of these suites, and the ignored unit tests. They are slow, or need root, a browser or other tools.
     ProcessesExtra,
+    /// Both of these groups.
+    Processes,
     /// The e2e suite `operator`. It runs Kubernetes.
     Kubernetes,
     /// The e2e suite `install`, on packages of the development binaries.
@@ -34,6 +36,18 @@ pub enum Group {
 }
 
 impl Group {
+    /// The groups of `make test`.
+    pub const FIRST_TIER: [Group; 3] = [Group::InProcess, Group::Simulation, Group::ProcessesBasic];
+
+    /// Returns the groups that this one stands for.
+    pub fn parts(&self) -> &[Group] {
+        if *self == Group::Processes {
+            &[Group::ProcessesBasic, Group::ProcessesExtra]
+        } else {
+            std::slice::from_ref(self)
+        }
+    }
+
     /// Returns the group's name on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
@@ -48,7 +62,7 @@ impl Group {
         match self {
             Group::InProcess => &["bbolt", "store", "wal"],
             Group::Simulation => &["seeds"],
-            Group::ProcessesBasic | Group::ProcessesExtra => &["server", "compat"],
+            Group::ProcessesBasic | Group::ProcessesExtra | Group::Processes => &["server", "compat"],
             Group::Kubernetes => &["operator"],
             Group::Install => &["install"],
             Group::Release => &["install", "release"],
@@ -102,7 +116,7 @@ impl Group {
         }
         match self {
             Group::InProcess | Group::Simulation | Group::ProcessesBasic => Ok(()),
-            Group::ProcessesExtra => {
+            Group::ProcessesExtra | Group::Processes => {
                 clients::build(place)?;
                 schemathesis::build(place)?;
                 if needs::is_met(place, "node")? {

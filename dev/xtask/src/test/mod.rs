@@ -20,11 +20,13 @@ use crate::place::Place;
 use crate::prerequisite::cargo_tool;
 use crate::run::{self, Failure};
 
-/// Runs the groups. Fails if a test failed or no test ran. In CI, a skipped test fails too.
+/// Runs the groups, or those of `make test` if `groups` is empty. Fails if a test failed or no test ran. In CI, a skipped test fails too.
 pub fn run(place: &Place, groups: &[Group]) -> Result<(), Failure> {
+    let groups = if groups.is_empty() { &Group::FIRST_TIER } else { groups };
     let nextest = cargo_tool::nextest(place)?;
     // Tests on real processes often wait. Simulations never wait and have no time limit, so they use the CPUs meanwhile.
-    let (background, foreground): (Vec<_>, Vec<_>) = groups.iter().partition(|group| **group == Group::Simulation);
+    let (background, foreground): (Vec<_>, Vec<_>) =
+        groups.iter().flat_map(Group::parts).partition(|group| **group == Group::Simulation);
     let (mut report, simulated) = thread::scope(|scope| {
         let simulated = scope.spawn(|| run_in_order(place, &nextest, &background));
         (run_in_order(place, &nextest, &foreground), simulated.join())
