@@ -4,7 +4,7 @@
 #   docker build --target operator .   the Kubernetes operator, and quorate-backup, which runs in the pods that make backups
 #
 # The binaries are static, so the images need no base image. By default the stage `binaries` compiles them. With
-# `--build-context binaries=FOLDER` they come from a folder that dev/scripts/image-root has filled, and no image is pulled.
+# `--build-context binaries=DIR` they come from a directory that dev/scripts/image-root has filled, and no image is pulled.
 # `cargo xtask images` does this for the tests.
 
 FROM docker.io/library/rust:1.95.0-bookworm AS binaries
@@ -27,11 +27,11 @@ LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
 COPY --from=binaries /image/server/ /
-# Empty folders that etcd's image has too.
+# Empty directories that etcd's image has too.
 COPY --from=binaries --chown=65532:65532 /image/data/ /var/etcd/
 COPY --from=binaries --chown=65532:65532 /image/data/ /var/lib/etcd/
 ENV PATH=/usr/local/bin:/bin
-# Relative paths, such as that of the default data folder, mean the same as in etcd's image.
+# Relative paths, such as that of the default data directory, mean the same as in etcd's image.
 WORKDIR /var/lib/etcd
 # The user is a number because Kubernetes can't verify that a user name isn't root's.
 USER 65532:65532

@@ -1000,7 +1000,7 @@ spec:
                     maxItems: 32
                     type: array
                     x-kubernetes-validations:
-                    - message: 'etcd.extraArgs: the operator sets names, folders, URLs, certificates, and how members find each other (use the typed fields), and refuses flags that keep a member from serving or its data from the disk'
+                    - message: 'etcd.extraArgs: the operator sets names, directories, URLs, certificates, and how members find each other (use the typed fields), and refuses flags that keep a member from serving or its data from the disk'
                       rule: '!self.exists(a, a.matches(''^--(name|data-dir|wal-dir|listen-.*|advertise-.*|initial-.*|discovery.*|force-new-cluster|cert-file|key-file|trusted-ca-file|client-.*|auto-tls|peer-.*|config-file|quota-backend-bytes|auto-compaction-.*|heartbeat-interval|election-timeout|snapshot-count|max-request-bytes|log-level|version|help|unsafe-no-fsync|proxy|gateway|v2-.*)(=|$)''))'
                   extraEnv:
                     description: More environment variables. Names that begin with `ETCD_` are refused, because etcd reads them as flags.

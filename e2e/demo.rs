@@ -104,7 +104,7 @@ fn write_script(kubernetes: &Kubernetes, path: &Path) -> Result<(), Error> {
     }
     let (tools, own) = (binaries::tool("kubectl")?.with_file_name(""), binaries::own_dir());
     let (tools, own) = (tools.display(), own.display());
-    // Entering the network changes the working folder, so the script changes it back.
+    // Entering the network changes the working directory, so the script changes it back.
     let _ = writeln!(script, " \"PATH={tools}:{own}:$PATH\" sh -c 'cd \"$0\" && exec \"$@\"' \"$PWD\" \"$@\"");
     std::fs::write(path, script)
         .and_then(|()| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700)))

@@ -100,7 +100,7 @@ metrics:
     # Maximum age in seconds of a schedule's last successful backup; above it, an alert fires. Set more than two backup
     # intervals.
     backupAgeSeconds: 93600
-    # URL of the folder that contains docs/. Alerts link to the pages there.
+    # URL of the directory that contains docs/. Alerts link to the pages there.
     runbooks: https://github.com/quorate/quorate/blob/main
   dashboards:
     # Creates a ConfigMap for each dashboard in files/dashboards/. The sidecar of Grafana, which comes with

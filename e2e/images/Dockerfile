@@ -9,7 +9,7 @@ FROM scratch AS coredns
 COPY coredns /coredns
 ENTRYPOINT ["/coredns"]
 
-# Has the same paths, working folder and command as upstream's own image.
+# Has the same paths, working directory and command as upstream's own image.
 FROM scratch AS upstream-etcd
 COPY etcd etcdctl etcdutl /usr/local/bin/
 ENV PATH=/usr/local/bin
@@ -18,7 +18,7 @@ WORKDIR /var/lib/etcd/
 EXPOSE 2379 2380
 CMD ["/usr/local/bin/etcd"]
 
-# Serves a folder as S3 storage. Pods pass the arguments, such as `--access A --secret S --port :7070 posix /data`.
+# Serves a directory as S3 storage. Pods pass the arguments, such as `--access A --secret S --port :7070 posix /data`.
 FROM scratch AS versitygw
 COPY versitygw /versitygw
 ENTRYPOINT ["/versitygw"]

@@ -35,7 +35,7 @@ impl Flavour {
         self.find("etcdctl")
     }
 
-    /// Returns the path of `etcdutl`, which works on data folders and snapshot files.
+    /// Returns the path of `etcdutl`, which works on data directories and snapshot files.
     pub fn etcdutl(self) -> Result<PathBuf, Error> {
         self.find("etcdutl")
     }

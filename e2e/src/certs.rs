@@ -11,7 +11,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::Error;
 
-/// Certificate authority that writes the certificates it signs to a folder.
+/// Certificate authority that writes the certificates it signs to a directory.
 pub struct Authority {
     folder: PathBuf,
     name: String,

@@ -1,4 +1,4 @@
-//! A cluster of members that run on this machine, in a temporary folder.
+//! A cluster of members that run on this machine, in a temporary directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::wait::{self, Look};
 /// Time limit for the members to agree on a leader or on a revision.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Members and the folder with their data. Dropping the cluster ends the processes and removes the folder.
+/// Members and the directory with their data. Dropping the cluster ends the processes and removes the directory.
 #[derive(Debug)]
 pub struct Cluster {
     members: Vec<Member>,
     initial_cluster: String,
-    // Declared after `members`, because fields are dropped in this order and the processes must end before their folder
+    // Declared after `members`, because fields are dropped in this order and the processes must end before their directory
     // is removed.
     folder: TempDir,
 }
@@ -47,7 +47,7 @@ impl Builder {
         Ok(cluster)
     }
 
-    /// Creates the folder and reserves the ports, but starts no member.
+    /// Creates the directory and reserves the ports, but starts no member.
     pub fn prepare(self) -> Result<Cluster, Error> {
         self.make(false)
     }
@@ -62,7 +62,7 @@ impl Builder {
         let folder = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .map_err(Error::io("making a temporary folder"))?;
+            .map_err(Error::io("making a temporary directory"))?;
         let mut members = Vec::new();
         for at in 0..self.size {
             let mut member = Member::prepare(self.flavour, &format!("m{at}"), folder.path())?;
@@ -166,7 +166,7 @@ impl Cluster {
         &mut self.members[at]
     }
 
-    /// Returns the folder with the data and logs of all members. It is removed with the cluster.
+    /// Returns the directory with the data and logs of all members. It is removed with the cluster.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }

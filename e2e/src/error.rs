@@ -31,7 +31,7 @@ pub enum Error {
     },
     #[error("making a certificate")]
     Certificate(#[source] rcgen::Error),
-    /// An answer was not as expected.
+    /// A response was not as expected.
     #[error("{what}: {answer}")]
     Answer { what: String, answer: String },
 }

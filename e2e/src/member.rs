@@ -21,7 +21,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// Numbers of threads that members use in turn. One thread and several threads need different runtimes, and users have both.
 const THREADS: [&str; 2] = ["1", "4"];
 
-/// A member with its ports and folder, running or not.
+/// A member with its ports and directory, running or not.
 #[derive(Debug)]
 pub struct Member {
     name: String,
@@ -44,7 +44,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Reserves the ports of a member. Starts nothing. The data folder will be `folder/NAME.etcd`.
+    /// Reserves the ports of a member. Starts nothing. The data directory will be `folder/NAME.etcd`.
     pub fn prepare(flavour: Flavour, name: &str, folder: &Path) -> Result<Member, Error> {
         Ok(Member {
             name: name.to_owned(),
@@ -91,7 +91,7 @@ impl Member {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Selects the binary for all later starts. The data folder stays.
+    /// Selects the binary for all later starts. The data directory stays.
     pub fn set_flavour(&mut self, flavour: Flavour) {
         self.flavour = flavour;
         self.program = None;
@@ -119,7 +119,7 @@ impl Member {
         &self.name
     }
 
-    /// Returns the data folder.
+    /// Returns the data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.folder.join(format!("{}.etcd", self.name))
     }
@@ -230,7 +230,7 @@ impl Member {
         connect(&[self.endpoint()]).await
     }
 
-    /// Returns the member's answer to `Status`.
+    /// Returns the member's response to `Status`.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
         self.client().await?.status().await.map_err(Error::client(format!("the status of {}", self.name)))
     }

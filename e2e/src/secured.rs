@@ -16,14 +16,14 @@ pub struct Secured {
     pub cluster: Cluster,
     pub authority: Authority,
     pub client: Signed,
-    // Declared last, so that the cluster ends before this folder is removed.
+    // Declared last, so that the cluster ends before this directory is removed.
     pub folder: TempDir,
 }
 
 impl Secured {
     /// Prepares members with these flags. Each member has its own certificate.
     pub fn prepare(flavour: Flavour, size: usize, flags: &[&str]) -> Result<Secured, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
         let mut authority = Authority::new(folder.path(), "ca")?;
         let client = authority.sign("client", &Wanted::local("a client"))?;
         let mut cluster = Cluster::builder(flavour, size).prepare_secured()?;

@@ -21,8 +21,8 @@ enum Command {
     Run(Box<Run>),
     /// Prints the custom resource definitions, for `kubectl apply --server-side -f -`.
     Crds {
-        /// Writes one file for each definition into this folder instead.
-        #[arg(long, value_name = "FOLDER")]
+        /// Writes one file for each definition into this directory instead.
+        #[arg(long, value_name = "DIR")]
         folder: Option<PathBuf>,
     },
     /// Prints the reference page of all resource fields, as Markdown.

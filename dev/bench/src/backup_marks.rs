@@ -50,7 +50,7 @@ async fn make(site: &Operated, kind: &str, name: &str, spec: &Value) -> Result<(
 }
 
 fn cluster(more: &Value) -> Value {
-    // On a busy machine, pods with a CPU request get processor time before pods without one.
+    // On a busy machine, pods with a CPU request get CPU time before pods without one.
     let mut spec = json!({"replicas": 3, "image": {"pullPolicy": "Never"}, "storage": {"size": "8Gi"},
         "resources": {"requests": {"cpu": "100m"}}, "etcd": {"quotaBackendBytes": 6_i64 << 30}});
     if let (Some(spec), Some(more)) = (spec.as_object_mut(), more.as_object()) {

@@ -1,6 +1,6 @@
-//! Measures how long a client's puts take while another client receives a large answer, or while a compaction runs.
+//! Measures how long a client's puts take while another client receives a large response, or while a compaction runs.
 //!
-//! A separate thread receives and discards the large answer, so that the puts wait only for the server.
+//! A separate thread receives and discards the large response, so that the puts wait only for the server.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
@@ -31,10 +31,10 @@ const QUOTA: &str = "--quota-backend-bytes=8589934592";
 const KEY: &str = "fill/";
 const KEY_END: &str = "fill0";
 
-/// Puts while another client receives a large answer, on upstream's server and on ours, and prints the slowest puts.
+/// Puts while another client receives a large response, on upstream's server and on ours, and prints the slowest puts.
 #[derive(Args)]
 pub struct Arguments {
-    /// MiB of values in the large answer.
+    /// MiB of values in the large response.
     #[arg(long, default_value_t = 200, value_parser = crate::amount::count::<usize>)]
     mib: usize,
     /// Number of keys of which the compaction removes a version.
@@ -43,7 +43,7 @@ pub struct Arguments {
     /// Number of rounds. The table shows medians.
     #[arg(long, default_value_t = 5, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Measures only this kind of answer.
+    /// Measures only this kind of response.
     #[arg(long)]
     only: Option<Beside>,
     /// Also writes the table to this file.
@@ -155,7 +155,7 @@ fn field(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
     [&[number << 3 | 2, value.len() as u8], value].concat()
 }
 
-/// Sends a request and discards the answer until it ends. A watch doesn't end by itself, so it is closed after `bytes`
+/// Sends a request and discards the response until it ends. A watch doesn't end by itself, so it is closed after `bytes`
 /// bytes.
 async fn read(endpoint: &str, beside: Beside, bytes: usize) -> Result<(), Error> {
     let range = [field(1, KEY), field(2, KEY_END)].concat();

@@ -96,7 +96,7 @@ async fn list(cluster: &mut Cluster, leases: u32) -> Result<f64, Error> {
     Ok(took)
 }
 
-/// Renews leases with etcd's load generator. Returns the renewals per second, and the members' processor time in
+/// Renews leases with etcd's load generator. Returns the renewals per second, and the members' CPU time in
 /// milliseconds for 1,000 renewals.
 async fn renew(cluster: &mut Cluster) -> Result<(f64, f64), Error> {
     let arguments = [

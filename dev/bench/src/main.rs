@@ -105,7 +105,7 @@ impl Bench {
         builder
     }
 
-    /// Measures until the time limit or Ctrl-C. Then all processes end and their folders are removed, as after a
+    /// Measures until the time limit or Ctrl-C. Then all processes end and their directories are removed, as after a
     /// complete measurement.
     async fn finish(self, minutes: u32) -> Result<(), Error> {
         let unfinished = |why: String| Err(Error::Answer { what: "the measurement is unfinished".into(), answer: why });

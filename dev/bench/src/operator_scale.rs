@@ -1,4 +1,4 @@
-//! Measures what the operator uses for many clusters that don't change: memory, processor time, and calls of the API
+//! Measures what the operator uses for many clusters that don't change: memory, CPU time, and calls of the API
 //! server. Then gives it a default image that doesn't exist, which must cost only one cluster, and at last one that all clusters get.
 
 use std::fmt::Write as _;
@@ -107,7 +107,7 @@ async fn update(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     ))
 }
 
-/// Returns a cluster with slow timers. With the usual ones, 200 idle members would need most of two processor cores.
+/// Returns a cluster with slow timers. With the usual ones, 200 idle members would need most of two CPU cores.
 fn manifest(number: usize) -> String {
     format!(
         "apiVersion: quorate.io/v1alpha1\nkind: EtcdCluster\nmetadata: {{name: sample-{number}, namespace: default}}\n\

@@ -1,7 +1,7 @@
 //! Fuzz targets for all parsers of data that may be malicious or damaged.
 //!
 //! A target is a function that panics if a parser breaks one of its guarantees. `make fuzz` runs one target at a time
-//! with libFuzzer. `corpus/` has useful inputs, and `findings/` has inputs that broke a guarantee, with a folder for
+//! with libFuzzer. `corpus/` has useful inputs, and `findings/` has inputs that broke a guarantee, with a directory for
 //! each target. `make test` runs all of them again (`replay`).
 //!
 //! - [`gateway`]: JSON bodies and HTTP headers.
@@ -54,7 +54,7 @@ fn refused(reason: impl std::fmt::Display) -> Verdict {
 /// Function that tests one input.
 pub type Target = fn(&[u8]) -> Verdict;
 
-/// All targets, by the names of their folders in `corpus/` and `findings/`.
+/// All targets, by the names of their directories in `corpus/` and `findings/`.
 pub const TARGETS: [(&str, Target); 13] = [
     ("config_sources", config::sources),
     ("config_values", config::values),

@@ -15,7 +15,7 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-/// Runs a target on all files of a folder. Returns their number.
+/// Runs a target on all files of a directory. Returns their number.
 fn replay(folder: &Path, target: Target) -> usize {
     let names = names(folder);
     for name in &names {

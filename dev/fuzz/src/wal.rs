@@ -57,7 +57,7 @@ pub fn log(input: &[u8]) -> Verdict {
     }
     let disk = MemoryDisk::default();
     let path = Path::new(FOLDER).join(SegmentName::default().to_string());
-    disk.create_dir(Path::new(FOLDER)).expect("a folder in memory");
+    disk.create_dir(Path::new(FOLDER)).expect("a directory in memory");
     let file = disk.create(&path).expect("a file in memory");
     file.allocate(SEGMENT_BYTES as u64).expect("a file in memory");
     file.write_all_at(&segment, 0).expect("a file in memory");
@@ -68,7 +68,7 @@ pub fn log(input: &[u8]) -> Verdict {
         assert_eq!(open(&disk), Some(Recovered { torn_bytes: 0, ..recovered.clone() }));
     }
     // The disk and its files refer to each other, so they would never be freed.
-    disk.remove_dir_all(Path::new(FOLDER)).expect("a folder in memory");
+    disk.remove_dir_all(Path::new(FOLDER)).expect("a directory in memory");
     if recovered.is_some() { Verdict::Taken } else { Verdict::Refused }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::run::Failure;
 
-/// Creates the folder and its parents unless they exist.
+/// Creates the directory and its parents unless they exist.
 pub fn make_folder(path: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(Failure::io(format!("making {}", path.display())))
 }
@@ -17,19 +17,19 @@ pub fn read(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).map_err(Failure::io(format!("reading {}", path.display())))
 }
 
-/// Writes the file, and creates its folder if that is missing.
+/// Writes the file, and creates its directory if that is missing.
 pub fn write(path: &Path, text: impl AsRef<[u8]>) -> Result<(), Failure> {
     path.parent().map_or(Ok(()), make_folder)?;
     std::fs::write(path, text).map_err(Failure::io(format!("writing {}", path.display())))
 }
 
-/// Copies the file with its permissions, and creates the folder of `to` if that is missing. Returns the number of bytes.
+/// Copies the file with its permissions, and creates the directory of `to` if that is missing. Returns the number of bytes.
 pub fn copy(from: &Path, to: &Path) -> Result<u64, Failure> {
     to.parent().map_or(Ok(()), make_folder)?;
     std::fs::copy(from, to).map_err(Failure::io(format!("copying {} to {}", from.display(), to.display())))
 }
 
-/// Returns the sorted names in the folder.
+/// Returns the sorted names in the directory.
 pub fn names(folder: &Path) -> Result<Vec<String>, Failure> {
     let listing = || format!("listing {}", folder.display());
     let mut names = Vec::new();

@@ -13,12 +13,12 @@ use crate::run::{self, Failure};
 
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Targets to fuzz: names of folders in dev/fuzz/corpus/. All if omitted.
+    /// Targets to fuzz: names of directories in dev/fuzz/corpus/. All if omitted.
     targets: Vec<String>,
     /// Seconds to fuzz each target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
-    /// Replaces the folders of the targets in dev/fuzz/corpus/ with the fewest inputs that reach the same code as all known ones.
+    /// Replaces the directories of the targets in dev/fuzz/corpus/ with the fewest inputs that reach the same code as all known ones.
     #[arg(long)]
     keep: bool,
 }
@@ -37,7 +37,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A fuzz target and the folders of its inputs.
+/// A fuzz target and the directories of its inputs.
 struct Target<'a> {
     place: &'a Place,
     program: &'a Path,
@@ -71,7 +71,7 @@ impl<'a> Target<'a> {
         // `-timeout` is in seconds for each input, `-rss_limit_mb` in MiB for the whole process.
         command.args(["-timeout=10", "-rss_limit_mb=2048"]);
         let result = run::run(command);
-        let _ = std::fs::remove_dir(findings); // Removes only an empty folder: findings stay.
+        let _ = std::fs::remove_dir(findings); // Removes only an empty directory: findings stay.
         result
     }
 
@@ -110,7 +110,7 @@ fn program(place: &Place) -> Result<PathBuf, Failure> {
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 
-/// Returns the names of all targets. Each target has a folder in `dev/fuzz/corpus/`.
+/// Returns the names of all targets. Each target has a directory in `dev/fuzz/corpus/`.
 fn all(place: &Place) -> Result<Vec<String>, Failure> {
     let folder = place.checkout.join("dev/fuzz/corpus");
     let entries = std::fs::read_dir(&folder).map_err(Failure::io(format!("listing {}", folder.display())))?;

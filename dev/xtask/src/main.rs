@@ -1,6 +1,6 @@
 //! Automation that `make` calls, with the same commands on a developer's machine and in CI.
 //!
-//! - [`build`] builds our binaries. [`release`] makes packages, archives and images of them, for each [`processor`].
+//! - [`build`] builds our binaries. [`release`] makes packages, archives and images of them, for each [`CPU`].
 //! - [`prerequisite`] builds the tools and images that tests need. [`mod@test`] runs the tests.
 //! - [`verify`] runs the checks that a commit must pass, among them the layout rules of [`tidy`].
 //! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] shows which deliberate mistakes the simulator finds.
@@ -50,7 +50,7 @@ enum Task {
     },
     /// Builds the test programs for client libraries of other languages, schemathesis and Azurite. Links them in bin/clients/ and bin/tools/.
     Clients,
-    /// Makes the root folder of a Debian for the tests, and links it in bin/tools/.
+    /// Makes the root directory of a Debian for the tests, and links it in bin/tools/.
     Debian,
     /// Builds archives of the container images from the binaries of `cargo build` and bin/tools/, and links them in bin/images/.
     Images,

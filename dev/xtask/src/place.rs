@@ -4,19 +4,19 @@ use std::path::PathBuf;
 
 use crate::run::Failure;
 
-/// Folders that the tasks use.
+/// Directories that the tasks use.
 #[derive(Debug)]
 pub struct Place {
     /// The root of the repository.
     pub checkout: PathBuf,
-    /// `QUORATE_CACHE` if set, else `~/.cache/quorate`. Without a home folder, `.cache/quorate` in the checkout.
+    /// `QUORATE_CACHE` if set, else `~/.cache/quorate`. Without a home directory, `.cache/quorate` in the checkout.
     pub cache: PathBuf,
     /// `CARGO_TARGET_DIR` if set, else `target` in the checkout.
     pub target: PathBuf,
 }
 
 impl Place {
-    /// Reads the folders from environment variables.
+    /// Reads the directories from environment variables.
     pub fn find() -> Result<Place, Failure> {
         let crate_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let checkout = crate_dir.as_deref().and_then(|directory| directory.ancestors().nth(2));
@@ -30,7 +30,7 @@ impl Place {
         Ok(Place { checkout, cache, target })
     }
 
-    /// Returns the folder that contains copies of our binaries.
+    /// Returns the directory that contains copies of our binaries.
     pub fn bin(&self) -> PathBuf {
         self.checkout.join("bin")
     }
@@ -40,27 +40,27 @@ impl Place {
         self.target.join("debug")
     }
 
-    /// Returns the folder with links to the archives of container images.
+    /// Returns the directory with links to the archives of container images.
     pub fn images(&self) -> PathBuf {
         self.checkout.join("bin/images")
     }
 
-    /// Returns the folder with the files of a release.
+    /// Returns the directory with the files of a release.
     pub fn release(&self) -> PathBuf {
         self.checkout.join("bin/release")
     }
 
-    /// Returns the folder with scripts that run binaries for another processor.
+    /// Returns the directory with scripts that run binaries for another CPU.
     pub fn emulated(&self) -> PathBuf {
         self.checkout.join("bin/emulated")
     }
 
-    /// Returns the folder with links to the test programs in other languages.
+    /// Returns the directory with links to the test programs in other languages.
     pub fn clients(&self) -> PathBuf {
         self.checkout.join("bin/clients")
     }
 
-    /// Returns the folder with links to the foreign tools.
+    /// Returns the directory with links to the foreign tools.
     pub fn tools(&self) -> PathBuf {
         self.checkout.join("bin/tools")
     }

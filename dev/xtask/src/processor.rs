@@ -83,7 +83,7 @@ fn remapped(place: &Place) -> impl Iterator<Item = (PathBuf, &'static str)> {
     [(cargo, "cargo"), (place.target.clone(), "target")].into_iter().chain(registries)
 }
 
-/// Builds the server and its tools for another processor than this machine's, and puts scripts into `bin/emulated/` that run them with qemu.
+/// Builds the server and its tools for another CPU than this machine's, and puts scripts into `bin/emulated/` that run them with qemu.
 pub fn emulated(place: &Place) -> Result<(), Failure> {
     let Some(other) = Processor::ALL.into_iter().find(|processor| *processor != Processor::HERE) else {
         return Ok(());

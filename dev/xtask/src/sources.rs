@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::run::Failure;
 
-/// Folders and files that aren't part of the source.
+/// Directories and files that aren't part of the source.
 const SKIPPED: [&str; 4] = [".git", "target", "bin", ".cache"];
-/// Extension of members' data folders, which `make run` creates in the checkout.
+/// Extension of members' data directories, which `make run` creates in the checkout.
 const DATA: &str = "etcd";
 
 /// Returns the paths of all source files, relative to the checkout.

@@ -20,7 +20,7 @@ use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit for a command. A browser starts slowly if the processors are busy.
+/// Time limit for a command. A browser starts slowly if the CPUs are busy.
 const LIMIT: Duration = Duration::from_secs(60);
 /// What chromedriver logs when it accepts commands.
 const STARTED: &str = "successfully on port";
@@ -48,7 +48,7 @@ pub struct Browser {
 impl Browser {
     /// Starts Chromium with a window of this size.
     pub async fn start(width: u32, height: u32) -> Result<Browser, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
         let mut command = Command::new("chromedriver");
         // With port 0, chromedriver takes a free port of IPv6, and ends if the same port of IPv4 is in use.
         let port = Port::reserve()?;

@@ -90,7 +90,7 @@ impl Ctl {
         self.run_with_input(arguments, "").await
     }
 
-    /// Runs the tool on a terminal and gives the answers when it asks for them.
+    /// Runs the tool on a terminal and gives the responses when it asks for them.
     pub async fn run_on_terminal<A: AsRef<OsStr>>(&self, arguments: &[A], answers: &[Answer]) -> Result<Output, Error> {
         terminal::run(self.command(arguments), answers).await
     }

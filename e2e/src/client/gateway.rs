@@ -17,7 +17,7 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::cluster::Cluster;
 
-/// Time limit for an answer.
+/// Time limit for a response.
 const LIMIT: Duration = Duration::from_secs(10);
 /// Maximum number of requests in a stream that wait to be sent.
 const WAITING_REQUESTS: usize = 8;
@@ -48,7 +48,7 @@ pub struct Step {
     pub method: &'static str,
     pub path: &'static str,
     pub body: &'static str,
-    /// Close the connection after the first line, because the answer doesn't end.
+    /// Close the connection after the first line, because the response doesn't end.
     pub only_first_line: bool,
 }
 
@@ -230,7 +230,7 @@ impl Gateway {
             Some((Ok(Frame::data(chunk)), body))
         });
         let (gateway, owned_path) = (self.clone(), path.to_owned());
-        // Runs in a task, because the server may send the head of its answer only after the first request.
+        // Runs in a task, because the server may send the head of its response only after the first request.
         let answer = tokio::spawn(async move {
             let body = Body::new(StreamBody::new(body));
             Ok(gateway.request("POST", &owned_path, &[], body).await?.into_body())

@@ -12,7 +12,7 @@ use crate::Error;
 const PROBE_LIMIT: Duration = Duration::from_secs(3);
 /// Time limit of a request. The first profile of a process takes seconds, and longer on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Maximum number of bytes that are read of an answer.
+/// Maximum number of bytes that are read of a response.
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 
 /// Sends `GET path` and returns the status code and body.
@@ -51,7 +51,7 @@ async fn exchange(
     stream.write_all(request.as_bytes()).await.map_err(Error::io(what))?;
     let mut answer = Vec::new();
     let mut stream = stream.take(ANSWER_LIMIT_BYTES);
-    // etcd's peer port doesn't always close the connection after an answer.
+    // etcd's peer port doesn't always close the connection after a response.
     while !is_whole(&answer) && stream.read_buf(&mut answer).await.map_err(Error::io(what))? > 0 {}
     let answer = String::from_utf8_lossy(&answer).into_owned();
     let code = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
@@ -71,7 +71,7 @@ pub async fn is_healthy(address: SocketAddr) -> Result<(), String> {
     }
 }
 
-/// Returns whether the answer has as many bytes as its `Content-Length` says. Without that header, the answer ends with the
+/// Returns whether the response has as many bytes as its `Content-Length` says. Without that header, the response ends with the
 /// connection.
 fn is_whole(answer: &[u8]) -> bool {
     let text = String::from_utf8_lossy(answer);

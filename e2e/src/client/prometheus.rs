@@ -29,7 +29,7 @@ const OF_CLUSTER: &str = r#"namespace="$namespace",quorate_io_cluster="$cluster"
 #[derive(Debug)]
 pub struct Scrapes {
     members: Vec<(String, SocketAddr)>,
-    /// Folder for promtool's input.
+    /// Directory for promtool's input.
     folder: PathBuf,
     rules: PathBuf,
     /// Queries of the dashboards.

@@ -16,7 +16,7 @@ use crate::wait::{self, Look};
 /// Time limit for a tool to ask a question, and to end.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A question and its answer. The terminal must hide the answer while it is typed.
+/// A question and its response. The terminal must hide the response while it is typed.
 pub type Answer = (&'static str, &'static str);
 
 /// Runs a command on a new terminal. The returned output has both standard output and standard error, as a user sees
@@ -53,7 +53,7 @@ struct Screen {
 }
 
 impl Screen {
-    /// Waits until the question is shown and the terminal hides typed text, then types the answer.
+    /// Waits until the question is shown and the terminal hides typed text, then types the response.
     async fn answer(&mut self, question: &str, answer: &str) -> Result<(), Error> {
         wait::until(&format!("the question {question:?}"), LIMIT, async || {
             self.read()?;

@@ -17,14 +17,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 pub struct Debian {
     /// Ends with everything in it when this process is killed.
     holder: Process,
-    /// Contains the root folder `root` and the log.
+    /// Contains the root directory `root` and the log.
     folder: TempDir,
 }
 
 impl Debian {
-    /// Copies the prepared root folder and starts it.
+    /// Copies the prepared root directory and starts it.
     pub async fn start() -> Result<Debian, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
         let root = folder.path().join("root");
         let copy = Ctl::of("cp".into()).argument("--archive").argument("--reflink=auto");
         copy.run(&[&binaries::debian()?, &root]).await?.success()?;
@@ -39,7 +39,7 @@ impl Debian {
         Ok(debian)
     }
 
-    /// Copies a file to the folder `/root`. Returns its path there.
+    /// Copies a file to the directory `/root`. Returns its path there.
     pub fn receive(&self, file: &Path) -> Result<String, Error> {
         let name = file.file_name().unwrap_or_default();
         let target = self.folder.path().join("root/root").join(name);

@@ -1,7 +1,7 @@
 //! Simulates a disk whose syncs are slow or fail.
 //!
 //! The kernel suspends the process at each fsync and fdatasync, but at no other system call, until this module lets it continue: see
-//! seccomp_unotify(2). Attaching `strace` to a running member would stop it at every system call, which uses as much processor time as the
+//! seccomp_unotify(2). Attaching `strace` to a running member would stop it at every system call, which uses as much CPU time as the
 //! member itself.
 
 use std::collections::VecDeque;

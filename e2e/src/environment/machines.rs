@@ -35,7 +35,7 @@ ip link add members type bridge
 ip address add 10.201.0.1/24 dev members
 ip link set members up";
 
-/// Simulated machines and their members. Dropping this value ends the members, then their machines, and removes the folder.
+/// Simulated machines and their members. Dropping this value ends the members, then their machines, and removes the directory.
 #[derive(Debug)]
 pub struct Machines {
     machines: Vec<Machine>,
@@ -66,7 +66,7 @@ impl Machines {
         let folder = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .map_err(Error::io("making a temporary folder"))?;
+            .map_err(Error::io("making a temporary directory"))?;
         let log = folder.path().join("machines.log");
         let bridge = Sandbox::start::<&str>("the machines' bridge", Kind::Network, &log, BRIDGE, &[]).await?;
         enter(bridge.pid())?;

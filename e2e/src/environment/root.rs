@@ -1,4 +1,4 @@
-//! Runs programs in a root folder that has only what a test puts there, with a network of their own. Nothing on this machine can help them.
+//! Runs programs in a root directory that has only what a test puts there, with a network of their own. Nothing on this machine can help them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,24 +13,24 @@ use crate::wait::{self, Look};
 
 /// Time limit for the first put. An emulated server needs a while to start.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Name of the emulator in the root folder.
+/// Name of the emulator in the root directory.
 const EMULATOR: &str = "/emulator";
 
 pub struct Root {
-    /// Contains the root folder `root` and the log.
+    /// Contains the root directory `root` and the log.
     folder: TempDir,
     is_emulated: bool,
 }
 
 impl Root {
-    /// Makes an empty root folder.
+    /// Makes an empty root directory.
     pub fn new() -> Result<Root, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
-        std::fs::create_dir(folder.path().join("root")).map_err(Error::io("making a root folder"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
+        std::fs::create_dir(folder.path().join("root")).map_err(Error::io("making a root directory"))?;
         Ok(Root { folder, is_emulated: false })
     }
 
-    /// Makes a root folder for programs of a 64-bit ARM, which qemu emulates.
+    /// Makes a root directory for programs of a 64-bit ARM, which qemu emulates.
     pub fn emulated() -> Result<Root, Error> {
         let root = Root::new()?;
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -42,12 +42,12 @@ impl Root {
         Ok(Root { is_emulated: true, ..root })
     }
 
-    /// Returns the path of the root folder.
+    /// Returns the path of the root directory.
     pub fn path(&self) -> PathBuf {
         self.folder.path().join("root")
     }
 
-    /// Extracts an archive into the root folder, without the first `strip` folders of each path.
+    /// Extracts an archive into the root directory, without the first `strip` directories of each path.
     pub async fn unpack(&self, archive: &Path, strip: usize) -> Result<(), Error> {
         let tar = Ctl::of("tar".into()).argument("--extract").argument(format!("--strip-components={strip}"));
         let target = self.path();
@@ -62,7 +62,7 @@ impl Root {
         libraries.fold(copy, Ctl::argument).run(&[self.path()]).await?.success().map(drop)
     }
 
-    /// Starts a server with its default settings, puts a key with `etcdctl`, and gets it. The programs are in `programs` in the root folder.
+    /// Starts a server with its default settings, puts a key with `etcdctl`, and gets it. The programs are in `programs` in the root directory.
     /// The server runs in `working` as the user and group with the number `user`.
     pub async fn must_serve(&self, programs: &str, working: &str, user: u32) -> Result<(), Error> {
         let user = user.to_string();
@@ -89,7 +89,7 @@ impl Root {
         }
     }
 
-    /// Returns the command that runs a program of the root folder.
+    /// Returns the command that runs a program of the root directory.
     fn command(&self, program: &str) -> Vec<String> {
         let emulator = self.is_emulated.then(|| EMULATOR.to_owned());
         emulator.into_iter().chain([program.to_owned()]).collect()

@@ -43,7 +43,7 @@ impl Volume {
         Ok(Volume { holder: namespace::hold("an ext4", &["--mount"], setup, image, &log).await? })
     }
 
-    /// Mounts the folder `source` a second time, but read-only. `folder` receives the log.
+    /// Mounts the directory `source` a second time, but read-only. `folder` receives the log.
     pub async fn for_reading(source: &Path, folder: &Path) -> Result<Volume, Error> {
         let setup = r#"mount --bind "$1" /mnt && mount -o remount,bind,ro /mnt"#;
         let holder =

@@ -12,9 +12,9 @@ pub struct Verdict {
     pub writes: usize,
     /// Number of answered reads.
     pub reads: usize,
-    /// Number of writes without an answer that were applied.
+    /// Number of writes without a response that were applied.
     pub appeared: usize,
-    /// Number of writes without an answer that were not applied.
+    /// Number of writes without a response that were not applied.
     pub vanished: usize,
 }
 
@@ -80,7 +80,7 @@ fn in_order(committed: &Committed) -> Result<(), Violation> {
 }
 
 /// Finds the operation that caused each event, and the event of each acknowledged write. Returns the revisions of the
-/// applied operations that got no answer, by their index in `operations`.
+/// applied operations that got no response, by their index in `operations`.
 fn explain_events(operations: &[Operation], committed: &Committed) -> Result<HashMap<usize, i64>, Violation> {
     let by_value = writers(operations)?;
     let mut known: HashMap<i64, usize> = HashMap::new();
@@ -139,7 +139,7 @@ fn writers(operations: &[Operation]) -> Result<HashMap<&str, usize>, Violation> 
     Ok(by_value)
 }
 
-/// Deletes without an answer, by key. The event of a delete has no value that identifies the operation, so each event
+/// Deletes without a response, by key. The event of a delete has no value that identifies the operation, so each event
 /// is assigned to the earliest such delete of its key.
 struct OpenDeletes<'a> {
     by_key: HashMap<&'a str, Vec<usize>>,

@@ -30,7 +30,7 @@ pub struct Version {
     pub mod_revision: i64,
 }
 
-/// Result of a call. Every known result has the revision from the header of the answer.
+/// Result of a call. Every known result has the revision from the header of the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A put, or a `PutIf` whose condition was true.
@@ -46,7 +46,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the revision from the header of the answer.
+    /// Returns the revision from the header of the response.
     pub fn revision(&self) -> Option<i64> {
         match self {
             Outcome::Written { revision } | Outcome::Deleted { revision, .. } | Outcome::Read { revision, .. } => {
@@ -65,7 +65,7 @@ pub struct Operation {
     pub outcome: Outcome,
     /// Time before the request was sent.
     pub invoked_ns: u64,
-    /// Time after the answer arrived.
+    /// Time after the response arrived.
     pub returned_ns: u64,
 }
 
@@ -85,7 +85,7 @@ impl Call {
         }
     }
 
-    /// Returns whether the answer must be consistent with real time. Only a serializable read may return an old value.
+    /// Returns whether the response must be consistent with real time. Only a serializable read may return an old value.
     pub fn is_linearizable(&self) -> bool {
         !matches!(self, Call::Get { serializable: true, .. })
     }

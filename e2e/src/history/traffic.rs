@@ -81,7 +81,7 @@ impl Traffic {
         Self::start_with_pause(dial.into(), prefix, clients, keys, seed, None)
     }
 
-    /// Starts such clients, which pause between their calls. They leave the processors to a Kubernetes that runs beside them.
+    /// Starts such clients, which pause between their calls. They leave the CPUs to a Kubernetes that runs beside them.
     pub fn start_light(dial: Dial, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
         Self::start_with_pause(dial, prefix, clients, keys, seed, Some(LIGHT_PAUSE))
     }

@@ -20,7 +20,7 @@ use crate::wait::{self, Look};
 
 /// Time limit of a call. It includes the time that the datastore may need to elect a leader.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// Time between two reads of an object. Each read takes a millisecond of processor time in the API server and its
+/// Time between two reads of an object. Each read takes a millisecond of CPU time in the API server and its
 /// proxy.
 const STEP: Duration = Duration::from_millis(230);
 
@@ -83,7 +83,7 @@ impl Api {
         tokio::pin!(answer);
         tokio::select! {
             answer = &mut answer => answer,
-            // If the connection ended without an error, the answer has arrived.
+            // If the connection ended without an error, the response has arrived.
             ended = connection => match ended {
                 Ok(()) => answer.await,
                 Err(error) => Err(failed(error)),

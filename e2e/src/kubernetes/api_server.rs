@@ -37,7 +37,7 @@ pub struct ApiServer {
 
 impl ApiServer {
     /// Starts a kube-apiserver with these etcd endpoints (`host:port`) and additional flags. Its files are in the
-    /// subfolder `name` of `folder`.
+    /// subdirectory `name` of `folder`.
     pub async fn start(endpoints: &[String], folder: &Path, name: &str, flags: &[&str]) -> Result<ApiServer, Error> {
         let folder = folder.join(name);
         std::fs::create_dir_all(&folder).map_err(Error::io(format!("making {}", folder.display())))?;

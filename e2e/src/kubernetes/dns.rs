@@ -3,7 +3,7 @@
 use super::network::{self, Version};
 use super::node::image::Image;
 
-/// Returns the manifest of the name server. Its answers expire after a second, so that tests don't wait for changed
+/// Returns the manifest of the name server. Its responses expire after a second, so that tests don't wait for changed
 /// names.
 #[allow(clippy::too_many_lines, reason = "one manifest")]
 pub(super) fn manifest(replicas: usize, version: Version) -> String {

@@ -138,7 +138,7 @@ impl Operated {
         }
     }
 
-    /// Returns the processor time and memory that the operator's process has used.
+    /// Returns the CPU time and memory that the operator's process has used.
     pub fn cost(&self) -> Result<Cost, Error> {
         match &self.operator {
             Runs::Process(Some(operator)) => Cost::of(operator.pid()),
@@ -223,7 +223,7 @@ impl Operated {
         let task = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(READ_AGAIN).await;
-                // If the API server doesn't answer, clients keep the options that were read before.
+                // If the API server doesn't respond, clients keep the options that were read before.
                 if let Ok(options) = options(&api, &name).await {
                     followed.renew(options);
                 }

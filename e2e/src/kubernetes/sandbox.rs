@@ -12,7 +12,7 @@ use crate::process::Process;
 use crate::wait::{self, Look};
 
 const LIMIT: Duration = Duration::from_secs(20);
-/// Search path with the folders of system programs, which not every user's `PATH` contains.
+/// Search path with the directories of system programs, which not every user's `PATH` contains.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
@@ -138,7 +138,7 @@ impl Sandbox {
     /// Completes a command that ends with `nsenter`.
     fn enter(&self, mut command: Command, more: &[&str], program: impl AsRef<OsStr>) -> Command {
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
-        // Programs in Go take less processor time if they collect their garbage less often.
+        // Programs in Go take less CPU time if they collect their garbage less often.
         command.arg("--").arg(program).env_clear().env("PATH", PATH).env("GOGC", "300");
         command
     }

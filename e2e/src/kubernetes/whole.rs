@@ -1,5 +1,5 @@
 //! A complete Kubernetes: a control plane and nodes that run pods. It has its own Linux namespaces and a temporary
-//! folder.
+//! directory.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -233,7 +233,7 @@ impl Kubernetes {
         self.access.kubeconfig(&User::Admin)
     }
 
-    /// Returns the folder with the files of all components. Its name is unique.
+    /// Returns the directory with the files of all components. Its name is unique.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -331,7 +331,7 @@ impl Drop for Kubernetes {
     }
 }
 
-/// Folder with the files of all components. Its logs are kept if the start or the test fails.
+/// Directory with the files of all components. Its logs are kept if the start or the test fails.
 #[derive(Debug)]
 struct Folder {
     folder: TempDir,
@@ -343,7 +343,7 @@ impl Folder {
         let folder = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .map_err(Error::io("making a temporary folder"))?;
+            .map_err(Error::io("making a temporary directory"))?;
         let logs = folder.path().join("logs");
         std::fs::create_dir(&logs).map_err(Error::io(format!("making {}", logs.display())))?;
         Ok(Folder { folder, is_up: false })

@@ -1,4 +1,4 @@
-//! Makes every call as six different callers, alone, in transactions and in nested transactions. The answers must be
+//! Makes every call as six different callers, alone, in transactions and in nested transactions. The responses must be
 //! the same as upstream's.
 
 use std::fmt::Write as _;
@@ -43,7 +43,7 @@ impl Caller {
     }
 }
 
-/// Makes a call and returns the answer as a line: a summary of the result, or the error's code and text.
+/// Makes a call and returns the response as a line: a summary of the result, or the error's code and text.
 macro_rules! ask {
     ($caller:expr, $client:ident.$method:ident, $message:expr) => {
         ask!($caller, $client.$method, $message, |_| String::new())

@@ -67,7 +67,7 @@ async fn headers_are_upstreams() {
     }
 }
 
-/// Requests that are sent one after the other, each with the number of lines in its answer.
+/// Requests that are sent one after the other, each with the number of lines in its response.
 const WATCH: &[(&str, usize)] = &[
     (r#"{"create_request":{"key":"Zm9v","prev_kv":true}}"#, 1),
     (r#"{"createRequest":{"key":"YQ==","range_end":"eg==","start_revision":"1","watch_id":7}}"#, 2),

@@ -74,7 +74,7 @@ const LEASE: &[Step] = &[
     post("/v3/lease/revoke", r#"{"ID":8}"#),
 ];
 
-/// `LEADER` stands for the leader key in the answer to the last campaign.
+/// `LEADER` stands for the leader key in the response to the last campaign.
 const CONCURRENCY: &[Step] = &[
     post("/v3/lease/grant", r#"{"ID":9,"TTL":600}"#),
     post("/v3/lock/lock", r#"{"name":"bA==","lease":"9"}"#),
@@ -95,7 +95,7 @@ const CONCURRENCY: &[Step] = &[
     post("/v3/lease/revoke", r#"{"ID":9}"#),
 ];
 
-/// A token in an answer is sent with all later requests.
+/// A token in a response is sent with all later requests.
 const AUTH: &[Step] = &[
     post("/v3/auth/status", ""),
     post("/v3/auth/enable", ""),

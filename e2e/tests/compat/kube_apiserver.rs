@@ -44,7 +44,7 @@ fn name_of(object: &Value) -> String {
     object["metadata"]["name"].as_str().unwrap().to_owned()
 }
 
-/// Creates each object once. If a call has no answer, the object may already exist, which counts as success.
+/// Creates each object once. If a call has no response, the object may already exist, which counts as success.
 async fn create(api: &ApiServer, names: &[String]) {
     let one = |name: &String| {
         let object = map(name);

@@ -30,7 +30,7 @@ async fn no_request_shows_the_description_to_be_wrong() {
     let configuration = repository().join("e2e/schemathesis");
     let folder = tempfile::tempdir().unwrap();
     let mut command = tokio::process::Command::new(tool("schemathesis").unwrap());
-    // schemathesis writes files to the folder in which it is started.
+    // schemathesis writes files to the directory in which it is started.
     command.kill_on_drop(true).current_dir(folder.path());
     command.env("SCHEMATHESIS_HOOKS", configuration.join("checks.py"));
     command.arg("--config-file").arg(configuration.join("schemathesis.toml"));

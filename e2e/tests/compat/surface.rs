@@ -137,7 +137,7 @@ async fn paths(cluster: &Cluster) -> Surface {
     found
 }
 
-/// Returns the content of all files in a folder and its subfolders.
+/// Returns the content of all files in a directory and its subdirectories.
 fn texts(folder: &Path) -> Vec<String> {
     let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     paths

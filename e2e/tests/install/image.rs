@@ -22,7 +22,7 @@ fn read(path: &Path) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// Extracts the layout into a folder, and returns the image with this name for this machine: its configuration and the paths of its layers.
+/// Extracts the layout into a directory, and returns the image with this name for this machine: its configuration and the paths of its layers.
 async fn image(layout: &Root, name: &str) -> (Value, Vec<PathBuf>) {
     layout.unpack(&released("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
     let layout = layout.path();

@@ -8,5 +8,5 @@ mod chart;
 mod image;
 mod package;
 
-/// Name of this machine's processor in the names of files.
+/// Name of this machine's CPU in the names of files.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };

@@ -30,7 +30,7 @@ async fn tenant(kubernetes: &Kubernetes, arguments: &[&str]) -> Result<String, q
     kubernetes.kubectl(&all).await?.success()
 }
 
-/// Writes the files of the client's Secret to `folder`, which replaces the folder that the page mounts.
+/// Writes the files of the client's Secret to `folder`, which replaces the directory that the page mounts.
 async fn files(kubernetes: &Kubernetes, folder: &Path) {
     let secret = "/api/v1/namespaces/default/secrets/tenant-client-tls";
     let secret = kubernetes.api().expect(Method::GET, secret, None).await.unwrap();

@@ -133,7 +133,7 @@ async fn exec(kubernetes: &Kubernetes, pod: &str, command: &[&str]) -> String {
     kubernetes.kubectl(&arguments).await.unwrap().success().unwrap()
 }
 
-/// Repeats a request until there is an answer. A Service or its name may become available shortly after its pod.
+/// Repeats a request until there is a response. A Service or its name may become available shortly after its pod.
 async fn greeting(kubernetes: &Kubernetes, from: &str, address: &str) -> String {
     let url = format!("http://{address}/index.html");
     let arguments = ["exec", from, "--", "timeout", "3", "wget", "-qO-", &url];
@@ -230,7 +230,7 @@ async fn a_lost_node_comes_back(kubernetes: &mut Kubernetes) {
     assert_eq!(greeting(kubernetes, "one", "three").await, "this is three\n");
 }
 
-/// Returns the processes that were started for a folder or see mounts of it, and its control groups.
+/// Returns the processes that were started for a directory or see mounts of it, and its control groups.
 fn users(folder: &str) -> Vec<String> {
     let mut users = Vec::new();
     for process in std::fs::read_dir("/proc").unwrap().flatten() {

@@ -1,4 +1,4 @@
-//! Runs the scenarios that need only a namespace of their own. Each test is a Kubernetes with as many of them as two processors can serve.
+//! Runs the scenarios that need only a namespace of their own. Each test is a Kubernetes with as many of them as two CPUs can serve.
 
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Operated, bucket};

@@ -1,4 +1,4 @@
-//! Tests of a release that compile for an hour: programs for another processor, an installation with cargo, and an upgrade from an earlier
+//! Tests of a release that compile for an hour: programs for another CPU, an installation with cargo, and an upgrade from an earlier
 //! version. `make test GROUPS=release` prepares and runs them.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 

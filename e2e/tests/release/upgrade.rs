@@ -3,7 +3,7 @@
 use quorate_e2e::binaries::{released, tool};
 use quorate_e2e::environment::debian::Debian;
 
-/// Ending of the package's name for this machine. The release has packages for other processors too.
+/// Ending of the package's name for this machine. The release has packages for other CPUs too.
 const ENDING: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };
 
 #[tokio::test]

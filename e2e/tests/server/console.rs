@@ -25,7 +25,7 @@ const TRAFFIC: Duration = Duration::from_secs(60);
 const LONG_S: i64 = 600;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts `etcdctl console` with these flags, and waits for its address. Its log is in the folder.
+/// Starts `etcdctl console` with these flags, and waits for its address. Its log is in the directory.
 async fn serve(folder: &Path, flags: &[String]) -> Process {
     let mut command = Command::new(Flavour::Quorate.etcdctl().unwrap());
     command.env_clear().args(["console", "--no-browser"]).args(flags);
@@ -460,7 +460,7 @@ async fn respects_permissions(flavour: Flavour) {
             format!("--cert={}", secured.client.cert.display()),
             format!("--key={}", secured.client.key.display()),
             format!("--user={user}:hush"),
-            // The server compares passwords at a low priority, and other tests use the processors too.
+            // The server compares passwords at a low priority, and other tests use the CPUs too.
             "--dial-timeout=60s".to_owned(),
             "--command-timeout=60s".to_owned(),
         ]

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use quorate_format::{bbolt, revision};
 
-/// Reasons why no data folder was written.
+/// Reasons why no data directory was written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Invalid members or peer URLs, with etcd's error text.
@@ -21,7 +21,7 @@ pub enum Error {
     Write { path: PathBuf, source: io::Error },
     #[error("fsync {}", path.display())]
     Sync { path: PathBuf, source: io::Error },
-    #[error("could not put the restored folder in its place")]
+    #[error("could not put the restored directory in its place")]
     Publish(#[source] io::Error),
     #[error(transparent)]
     Database(#[from] bbolt::Error),

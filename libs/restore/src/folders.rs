@@ -6,20 +6,20 @@ use std::path::{Path, PathBuf};
 use crate::leftovers::{parent, sync};
 use crate::{Error, Leftovers};
 
-/// The folders of a new member, locked against other restores until this is dropped. Then those that this restore has created disappear, if they
+/// The directories of a new member, locked against other restores until this is dropped. Then those that this restore has created disappear, if they
 /// are still empty.
-#[must_use = "the folders are locked only while this exists"]
+#[must_use = "the directories are locked only while this exists"]
 pub struct Folders {
     pub(crate) data_dir: PathBuf,
-    /// The log's folder if it isn't in `member`.
+    /// The log's directory if it isn't in `member`.
     pub(crate) wal_dir: Option<PathBuf>,
-    /// Folders that this restore has created, outermost first.
+    /// Directories that this restore has created, outermost first.
     pub(crate) created: Vec<PathBuf>,
     locks: Vec<File>,
 }
 
 impl Folders {
-    /// Creates the folders if they are missing, locks them, and removes what a killed restore has left in them. Existing members stay as they are.
+    /// Creates the directories if they are missing, locks them, and removes what a killed restore has left in them. Existing members stay as they are.
     pub fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let mut folders = Self {
             data_dir: data_dir.to_owned(),
@@ -36,7 +36,7 @@ impl Folders {
         Ok(folders)
     }
 
-    /// Creates the folder and its missing parents, accessible only to the owner, as etcd does.
+    /// Creates the directory and its missing parents, accessible only to the owner, as etcd does.
     fn create(&mut self, folder: &Path) -> io::Result<()> {
         let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let missing: Vec<&Path> = folder.ancestors().take_while(is_missing).collect();
@@ -50,7 +50,7 @@ impl Folders {
     fn lock_one(&mut self, path: &Path) -> Result<(), Error> {
         let Ok(folder) = File::open(path) else { return Ok(()) };
         let id = |folder: &File| folder.metadata().map(|about| (about.dev(), about.ino())).ok();
-        // The log may be directly in the data folder.
+        // The log may be directly in the data directory.
         if self.locks.iter().any(|held| id(held) == id(&folder)) {
             return Ok(());
         }
@@ -64,7 +64,7 @@ impl Folders {
         }
     }
 
-    /// Makes the names of new folders durable.
+    /// Makes the names of new directories durable.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
         self.created.iter().try_for_each(|folder| sync(parent(folder)))
     }
@@ -73,7 +73,7 @@ impl Folders {
 impl Drop for Folders {
     fn drop(&mut self) {
         for folder in self.created.iter().rev() {
-            // Fails if the folder has files, as after a complete restore.
+            // Fails if the directory has files, as after a complete restore.
             let _ = fs::remove_dir(folder);
         }
     }

@@ -1,6 +1,6 @@
 //! The files of a restore that was killed, as the next one finds them.
 //!
-//! The data folder gets the name `member` in the last step, so until then the restore is unfinished. But the log may be on another volume,
+//! The data directory gets the name `member` in the last step, so until then the restore is unfinished. But the log may be on another volume,
 //! where it has its final name one step earlier. A note beside the unfinished store says that this log belongs to it. Other logs are never
 //! removed.
 
@@ -12,26 +12,26 @@ use std::path::{Path, PathBuf};
 use quorate_format::data_folder::{MEMBER, RESTORING};
 use quorate_format::wal::SegmentName;
 
-/// Folder in `--wal-dir` for the incomplete log.
+/// Directory in `--wal-dir` for the incomplete log.
 pub(crate) const STAGED_LOG: &str = "restoring";
 /// File beside the unfinished store that describes the log's segment. With the store, it gets into `member`, where it says nothing any
 /// more.
 pub(crate) const NOTE: &str = "restored-log";
-/// Folder that the root of a file system has.
+/// Directory that the root of a file system has.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
-/// What an unfinished restore has left in the folders of a new member.
+/// What an unfinished restore has left in the directories of a new member.
 #[derive(Clone, Debug, Default)]
 pub struct Leftovers {
     /// In the order in which they must be removed. The note is in the last one, so that the next restore can continue an interrupted
     /// removal.
     paths: Vec<PathBuf>,
-    /// The data folder, and the log's own folder. One of them can be in the other.
+    /// The data directory, and the log's own directory. One of them can be in the other.
     folders: Vec<PathBuf>,
 }
 
 impl Leftovers {
-    /// Finds them. Changes nothing. `wal_dir` is the log's folder if it isn't in `member`. Returns an empty list if the data folder has a
+    /// Finds them. Changes nothing. `wal_dir` is the log's directory if it isn't in `member`. Returns an empty list if the data directory has a
     /// member.
     pub fn find(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         if exists(&data_dir.join(MEMBER)) { Self::default() } else { Self::of_unfinished(data_dir, wal_dir) }
@@ -53,7 +53,7 @@ impl Leftovers {
         Self { paths, folders: [Some(data_dir), wal_dir].into_iter().flatten().map(Path::to_owned).collect() }
     }
 
-    /// Returns whether a folder has nothing else, except for what a volume always has.
+    /// Returns whether a directory has nothing else, except for what a volume always has.
     pub fn are_all_in(&self, folder: &Path) -> bool {
         let is_free = |entry: fs::DirEntry| {
             let path = entry.path();
@@ -70,7 +70,7 @@ impl Leftovers {
     }
 }
 
-/// Removes a file or folder, and makes that durable.
+/// Removes a file or directory, and makes that durable.
 fn remove(path: &Path) -> io::Result<()> {
     let is_folder = fs::symlink_metadata(path)?.is_dir();
     if is_folder {
@@ -86,7 +86,7 @@ pub(crate) fn segment_in(folder: &Path) -> PathBuf {
     folder.join(SegmentName::default().to_string())
 }
 
-/// Records in the unfinished folder `store` that the log with this segment belongs to it.
+/// Records in the unfinished directory `store` that the log with this segment belongs to it.
 pub(crate) fn note(store: &Path, segment: &Path) -> io::Result<()> {
     let mut file = File::create(store.join(NOTE))?;
     file.write_all(describe(segment)?.as_bytes())?;

@@ -1,6 +1,6 @@
-//! A data folder with a temporary name while it is being written, so that no server starts on an incomplete one.
+//! A data directory with a temporary name while it is being written, so that no server starts on an incomplete one.
 //!
-//! `--data-dir` and `--wal-dir` may be volumes, which can't be renamed. So only folders and files in them are.
+//! `--data-dir` and `--wal-dir` may be volumes, which can't be renamed. So only directories and files in them are.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -14,7 +14,7 @@ use crate::database::{self, Contents, Written};
 use crate::leftovers::{self, NOTE, STAGED_LOG, exists, segment_in, sync};
 use crate::{Cluster, Error, Folders, Leftovers, log, store};
 
-/// Format of a data folder.
+/// Format of a data directory.
 #[derive(Clone, Copy, Debug)]
 pub enum Format {
     /// etcd's format, which either server accepts. Quorate copies the data into a store at its first start.
@@ -23,8 +23,8 @@ pub enum Format {
     Quorate(store::Begin),
 }
 
-/// A data folder that is being written. Dropping it before [`Staging::publish`] removes its files.
-#[must_use = "a folder that isn't published disappears"]
+/// A data directory that is being written. Dropping it before [`Staging::publish`] removes its files.
+#[must_use = "a directory that isn't published disappears"]
 pub struct Staging<'a> {
     folders: &'a Folders,
     format: Format,
@@ -38,7 +38,7 @@ pub struct Staging<'a> {
     tell_leftover: TellLeftover,
 }
 
-/// Called with the path of a file or folder that could not be removed.
+/// Called with the path of a file or directory that could not be removed.
 pub type TellLeftover = fn(&Path, &io::Error);
 
 /// A step of [`Staging::publish`]. A restore that is killed after the last one is complete. After any other one, the next restore begins again,
@@ -49,8 +49,8 @@ enum Step {
     Sync,
     /// Records that the log belongs to this restore.
     Note,
-    /// Gives the log its final name, if it has a folder of its own. It comes before the store: a server that found `member` without its log would
-    /// take it for the folder of a new member.
+    /// Gives the log its final name, if it has a directory of its own. It comes before the store: a server that found `member` without its log would
+    /// take it for the directory of a new member.
     Log,
     Member,
 }
@@ -58,7 +58,7 @@ enum Step {
 const STEPS: [Step; 4] = [Step::Sync, Step::Note, Step::Log, Step::Member];
 
 impl<'a> Staging<'a> {
-    /// Creates the folders under temporary names.
+    /// Creates the directories under temporary names.
     pub fn create(folders: &'a Folders, format: Format, tell_leftover: TellLeftover) -> Result<Self, Error> {
         let member = folders.data_dir.join(RESTORING);
         let wal = folders.wal_dir.as_ref().map_or_else(|| member.join("wal"), |wal_dir| wal_dir.join(STAGED_LOG));
@@ -97,7 +97,7 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Syncs all files, then gives the log and the folder their final names.
+    /// Syncs all files, then gives the log and the directory their final names.
     pub fn publish(mut self) -> Result<(), Error> {
         STEPS.into_iter().try_for_each(|step| self.take(step)).map_err(Error::Publish)?;
         self.published = true;
@@ -165,7 +165,7 @@ impl Drop for Staging<'_> {
     }
 }
 
-/// Syncs a folder and all folders in it. Their files are durable already.
+/// Syncs a directory and all directories in it. Their files are durable already.
 fn sync_folders(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -184,7 +184,7 @@ mod tests {
 
     use super::*;
 
-    /// Folders of a member. The log is in the data folder, on a volume of its own, or in a folder beside `member`.
+    /// Directories of a member. The log is in the data directory, on a volume of its own, or in a directory beside `member`.
     fn layouts(folder: &Path) -> [(PathBuf, Option<PathBuf>); 3] {
         let data_dir = folder.join("data");
         [
@@ -194,7 +194,7 @@ mod tests {
         ]
     }
 
-    /// Writes a whole data folder under its temporary name.
+    /// Writes a whole data directory under its temporary name.
     fn write(folders: &Folders) -> Staging<'_> {
         let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
         rows.put("auth", b"a", b"b").unwrap();
@@ -296,7 +296,7 @@ mod tests {
         stays(&data_dir);
         fs::remove_file(&segment).unwrap();
 
-        // The log belongs to another data folder.
+        // The log belongs to another data directory.
         interrupt(&data_dir, Some(&wal_dir), &STEPS);
         stays(&folder.path().join("other"));
     }
@@ -332,7 +332,7 @@ mod tests {
         assert!(!other.exists());
         drop(held);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-        // The log may be directly in the data folder.
+        // The log may be directly in the data directory.
         drop(Folders::lock(&data_dir, Some(&data_dir)).unwrap());
     }
 }

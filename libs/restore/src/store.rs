@@ -15,7 +15,7 @@ pub trait Store: Rows {
     fn finish(self: Box<Self>, membership: &[u8]) -> Result<(), Error>;
 }
 
-/// Function that begins a store in a new folder. It comes from the program, because a store needs RocksDB, which most programs that use this
+/// Function that begins a store in a new directory. It comes from the program, because a store needs RocksDB, which most programs that use this
 /// crate don't contain.
 pub type Begin = fn(&Path) -> Result<Box<dyn Store>, Error>;
 
@@ -91,7 +91,7 @@ mod tests {
             assert!(data_dir.join("member/store/complete").exists());
             assert!(!data_dir.join("member/snap/db").exists());
             let log = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
-            // Without the log's threads, which could still use the folder while it is removed.
+            // Without the log's threads, which could still use the directory while it is removed.
             let (wal, recovered, _writer) = Wal::open_by_hand(&log, Options::default()).unwrap();
             assert_eq!(recovered.metadata, Metadata { node_id: cluster.local_id, cluster_id: cluster.id });
             assert_eq!((wal.purged(), wal.last()), (Position::new(1, 1), Position::new(1, 1)));

@@ -14,7 +14,7 @@ use super::Error;
 /// Begins the last line of a certificate or key in PEM form.
 const LAST_LINE: &[u8] = b"-----END ";
 
-/// Returns the paths of `cert.pem` and `key.pem` in a folder. If one of them is missing or incomplete, creates both.
+/// Returns the paths of `cert.pem` and `key.pem` in a directory. If one of them is missing or incomplete, creates both.
 pub fn pair(folder: &Path, hosts: &[String], years: u32) -> Result<(PathBuf, PathBuf), Error> {
     let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
     if is_complete(&cert) && is_complete(&key) {
@@ -34,7 +34,7 @@ pub fn pair(folder: &Path, hosts: &[String], years: u32) -> Result<(PathBuf, Pat
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     let pair = KeyPair::generate().map_err(Error::Generate)?;
     let certificate = params.self_signed(&pair).map_err(Error::Generate)?;
-    // The call may also create the data folder, which only its owner may access.
+    // The call may also create the data directory, which only its owner may access.
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(|source| Error::Write { path: folder.to_owned(), source })?;
     // A new key must never be next to an old certificate, also if the process ends between the two writes.

@@ -25,7 +25,7 @@ use super::{Allowed, Error, handshake, pem};
 
 /// Time limit for the handshake with a client.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Number of answers that are signed before other tasks run. Signing takes up to a millisecond.
+/// Number of responses that are signed before other tasks run. Signing takes up to a millisecond.
 const SIGNATURES: usize = 8;
 
 #[derive(Debug, Clone)]
@@ -185,7 +185,7 @@ mod tests {
         let (near, far) = tokio::io::duplex(16 << 10);
         let mut opening = pin!(connector.connect("member.test", near));
         let mut accepting = pin!(acceptor.accept(far));
-        // The client sends its first message, and the server signs the answer.
+        // The client sends its first message, and the server signs the response.
         assert!(opening.as_mut().now_or_never().is_none() && accepting.as_mut().now_or_never().is_none());
         assert_eq!(acceptor.signing.available_permits(), SIGNATURES - 1);
         let (opened, accepted) = futures::future::join(opening, accepting).await;

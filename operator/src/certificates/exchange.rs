@@ -27,7 +27,7 @@ pub struct Has {
     pub is_wanted: bool,
 }
 
-/// A question that only the members can answer.
+/// A question that only the members can respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Whether each member accepts a wanted certificate.

@@ -13,7 +13,7 @@ const DEFAULT_QUOTA: f64 = 2_147_483_648.0;
 pub const SERVER: &str = "server-tls";
 pub const PEER: &str = "peer-tls";
 
-/// Returns the folder in which a volume with certificates is mounted.
+/// Returns the directory in which a volume with certificates is mounted.
 pub fn folder(volume: &str) -> String {
     format!("/etc/etcd/{volume}")
 }

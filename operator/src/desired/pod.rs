@@ -34,7 +34,7 @@ const FAREWELL_SECONDS: i64 = 3;
 pub const NEW: &str = "new";
 pub const EXISTING: &str = "existing";
 const SKIP_ADDRESSES: &str = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
-/// Folder in which the data volume is mounted.
+/// Directory in which the data volume is mounted.
 pub const DATA: &str = "/var/lib/etcd";
 
 /// Input for a pod that isn't part of the resource.

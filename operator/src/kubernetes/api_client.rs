@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tower::util::MapRequestLayer;
 
-/// Time in which the API server has to answer a request. If its machine or the way to it fails, neither an answer nor an error ever comes.
+/// Time in which the API server has to answer a request. If its machine or the way to it fails, neither a response nor an error ever comes.
 /// Webhooks may take 30 s.
 const ANSWER: Duration = Duration::from_secs(35);
 /// The same for the next event of a watch. The API server ends each watch after 290 s.
@@ -38,7 +38,7 @@ impl Clients {
 fn within(config: &Config, silence: Duration, counters: &Requests) -> kube::Result<Client> {
     let mut config = config.clone();
     config.read_timeout = Some(silence);
-    // Otherwise the time since the last answer on the same connection would count too.
+    // Otherwise the time since the last response on the same connection would count too.
     config.reset_reader_on_write = true;
     config.headers.push((USER_AGENT, HeaderValue::from_static(AGENT)));
     let counters = counters.clone();

@@ -86,7 +86,7 @@ mod tests {
             ..Row::default()
         });
         let before = sim.done.len();
-        // The simulation has no pod for the member in the other Kubernetes cluster, so that member doesn't answer. Two of three voters serve.
+        // The simulation has no pod for the member in the other Kubernetes cluster, so that member doesn't respond. Two of three voters serve.
         sim.breathe();
         for _ in 0..5 {
             sim.reconcile(Fault::None);

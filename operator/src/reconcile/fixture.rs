@@ -1,4 +1,4 @@
-//! A Kubernetes API whose answers come from a function, and caches that no watch fills.
+//! A Kubernetes API whose responses come from a function, and caches that no watch fills.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
 

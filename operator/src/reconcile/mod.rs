@@ -143,7 +143,7 @@ impl Context {
             all = all => all.is_ok(),
             () = stop => false,
         };
-        // Fails only if there is an answer already.
+        // Fails only if there is a response already.
         let _ = self.is_complete.set(is_complete);
         is_complete
     }

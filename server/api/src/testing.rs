@@ -98,7 +98,7 @@ pub fn release(mut from: impl AsyncRead + Unpin + Send + 'static, mut to: impl A
     });
 }
 
-/// Returns a Unix socket in this folder, and its listener.
+/// Returns a Unix socket in this directory, and its listener.
 pub async fn listen_in(folder: &Path) -> (PathBuf, Vec<Listener>) {
     let socket = folder.join("socket");
     let url = Url::parse(&format!("unix://{}", socket.display())).unwrap();

@@ -1,6 +1,6 @@
-//! Pauses between the parts of a large answer, in which other connections are served.
+//! Pauses between the parts of a large response, in which other connections are served.
 //!
-//! A client that reads as fast as the server writes would otherwise occupy a thread until the answer is complete. A task that
+//! A client that reads as fast as the server writes would otherwise occupy a thread until the response is complete. A task that
 //! only wakes itself doesn't help: the runtime may poll it dozens of times before it checks the sockets for new requests. A
 //! task that calls `yield_now` continues after that check.
 

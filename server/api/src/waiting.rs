@@ -36,7 +36,7 @@ pub enum Waiting {
 }
 
 impl Waiting {
-    /// Returns the answer to clients. They don't get the reason, because it contains names of files. `etcdctl` recognises "this member", and
+    /// Returns the response to clients. They don't get the reason, because it contains names of files. `etcdctl` recognises "this member", and
     /// then tries only others.
     fn refusal(&self) -> &'static str {
         match self {
@@ -104,7 +104,7 @@ pub async fn answer_during<'a, T>(
     serve_during(work, listeners, move |request, _: &Totals| answer(request, &router, refusal)).await
 }
 
-/// Returns the handler for the peer port. It answers with `process_id`, and refuses all else.
+/// Returns the handler for the peer port. It responds with `process_id`, and refuses all else.
 pub fn answer_peers(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync {
     const REFUSAL: &str = "this member takes no part in its cluster yet";
     let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
@@ -133,7 +133,7 @@ pub async fn serve_during<'a, T>(
 
 fn answer(request: Request<Incoming>, router: &Router, refusal: &str) -> Answer {
     if is_grpc(&request) {
-        // Reads the rest of the request. Otherwise, HTTP/2 could reset the stream before the client has the answer.
+        // Reads the rest of the request. Otherwise, HTTP/2 could reset the stream before the client has the response.
         drop(unread::Read::new(request.into_body()));
         return Box::pin(std::future::ready(Ok(Status::unavailable(refusal).into_http())));
     }

@@ -46,7 +46,7 @@ pub struct Sources {
     pub read_file: Box<ReadFile>,
     /// Returns the local address that the machine's default route uses.
     pub default_host: Box<dyn Fn() -> Option<IpAddr>>,
-    /// Whether a file or folder exists.
+    /// Whether a file or directory exists.
     pub exists: Box<dyn Fn(&Path) -> bool>,
 }
 

@@ -59,7 +59,7 @@ pub enum Notice {
     DefaultDataDir {
         path: String,
     },
-    /// The member's data is in the folder that is named after the name as a number.
+    /// The member's data is in the directory that is named after the name as a number.
     TypedDataDir {
         path: String,
         default: String,
@@ -164,7 +164,7 @@ impl Notice {
             Self::TypedDataDir { path, default } => tracing::warn!(
                 "data-dir" = path,
                 "default-data-dir" = default,
-                "'data-dir' was empty; using the folder with this member's data, which is named after 'name' as a number. Rename it to the \
+                "'data-dir' was empty; using the directory with this member's data, which is named after 'name' as a number. Rename it to the \
                  default, or set 'data-dir'"
             ),
             Self::DefaultHost { host } => tracing::info!(host, "detected default host for advertise"),

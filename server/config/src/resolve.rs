@@ -317,8 +317,8 @@ fn read_data_dir(r: &mut Reader, name: &str, exists: &dyn Fn(&Path) -> bool) -> 
     Ok(PathBuf::from(path))
 }
 
-/// Returns the data folder that etcd would use, if the name in the configuration file is a number for it, such as 1.1 for `1.10`. The
-/// folder must have a log or a store, because an existing member would otherwise start without its data. The default folder must not exist.
+/// Returns the data directory that etcd would use, if the name in the configuration file is a number for it, such as 1.1 for `1.10`. The
+/// directory must have a log or a store, because an existing member would otherwise start without its data. The default directory must not exist.
 fn typed_data_dir(given: &Given, default: &str, exists: &dyn Fn(&Path) -> bool) -> Option<String> {
     let path = format!("{}.etcd", given.typed_name.as_ref()?);
     let member = Path::new(&path).join("member");

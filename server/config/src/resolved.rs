@@ -15,9 +15,9 @@ pub struct Config {
     // --- member ---
     /// `--name`: a label that isn't part of the member's identity. Default `default`, with a warning.
     pub name: String,
-    /// `--data-dir`: default `<name>.etcd`. The member's data is in its subfolder `member/`.
+    /// `--data-dir`: default `<name>.etcd`. The member's data is in its subdirectory `member/`.
     pub data_dir: PathBuf,
-    /// `--wal-dir`: folder of the WAL instead of `<data-dir>/member/wal`. Use [`Config::wal_path`].
+    /// `--wal-dir`: directory of the WAL instead of `<data-dir>/member/wal`. Use [`Config::wal_path`].
     pub wal_dir: Option<PathBuf>,
     /// `--snapshot-count`: number of applied entries between two raft snapshots. Default 10000, at least 1.
     pub snapshot_count: u64,
@@ -32,7 +32,7 @@ pub struct Config {
     pub pre_vote: bool,
     /// `--raft-read-timeout`: idle time after which a peer connection is pinged. Default and minimum 5 s.
     pub raft_read_timeout: Duration,
-    /// `--raft-write-timeout`: time to wait for a peer's answer to a ping. Default and minimum 5 s.
+    /// `--raft-write-timeout`: time to wait for a peer's response to a ping. Default and minimum 5 s.
     pub raft_write_timeout: Duration,
 
     // --- limits ---
@@ -47,7 +47,7 @@ pub struct Config {
     pub max_concurrent_streams: u32,
     /// `--grpc-keepalive-interval`: idle time after which the server pings a client. Default 2 h. `None` (0) means never.
     pub grpc_keepalive_interval: Option<Duration>,
-    /// `--grpc-keepalive-timeout`: time to wait for a client's answer to a ping. Default 20 s (also for `None`, which is 0).
+    /// `--grpc-keepalive-timeout`: time to wait for a client's response to a ping. Default 20 s (also for `None`, which is 0).
     pub grpc_keepalive_timeout: Option<Duration>,
 
     // --- listeners ---

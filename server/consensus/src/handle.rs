@@ -116,7 +116,7 @@ pub(crate) struct Core {
     pub store: Store,
     pub wal: Wal,
     pub observer: Arc<dyn Observer>,
-    /// Longest time from a request's arrival to its answer.
+    /// Longest time from a request's arrival to its response.
     pub request_timeout: Duration,
 }
 
@@ -200,7 +200,7 @@ impl Handle {
         self.0.core.status.clone()
     }
 
-    /// Returns the longest time from a request's arrival to its answer.
+    /// Returns the longest time from a request's arrival to its response.
     pub fn request_timeout(&self) -> Duration {
         self.0.core.request_timeout
     }

@@ -12,9 +12,9 @@ pub trait Observer: Send + Sync {
     fn meter(&self, member_id: u64) -> Arc<dyn Meter>;
     /// A member answered a heartbeat after this time.
     fn round_trip(&self, member_id: u64, took: Duration);
-    /// This leader got no answer to a heartbeat.
+    /// This leader got no response to a heartbeat.
     fn heartbeat_failed(&self);
-    /// A round of read barriers got no answer in time and starts again. If `gave_up` is true, a caller has stopped
+    /// A round of read barriers got no response in time and starts again. If `gave_up` is true, a caller has stopped
     /// waiting.
     fn read_barrier_failed(&self, gave_up: bool);
     /// The leader promoted a learner, or refused to.

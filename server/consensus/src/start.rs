@@ -46,7 +46,7 @@ pub struct Options {
     /// Fewest entries to delete from the log at once.
     pub purge_batch: u64,
     pub max_request_bytes: usize,
-    /// Folder for snapshots to send. It must be on the store's file system.
+    /// Directory for snapshots to send. It must be on the store's file system.
     pub snapshot_dir: PathBuf,
     /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed before that.
     pub first_urls: Vec<String>,
@@ -171,7 +171,7 @@ fn check_reported_terms(inner: &Arc<Inner>) {
             let Some(inner) = inner.upgrade() else { return };
             let said = *reported.borrow_and_update();
             if let Err(refusal) = Handle(inner).check_acknowledged(said) {
-                tracing::error!(%refusal, "another member has a newer record of this member than its own data folder");
+                tracing::error!(%refusal, "another member has a newer record of this member than its own data directory");
             }
         }
     });
@@ -193,12 +193,12 @@ async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
 fn config(options: &Options) -> Result<Config, Error> {
     // openraft uses its election timeouts for several purposes. The maximum is the lease. For this time after a leader's call, members
     // refuse their votes to others. For this time after a quorum has answered a leader, it accepts proposals. The lease ends just
-    // before followers start elections, so that they get votes. The minimum limits the time for the answer to a vote request, which
+    // before followers start elections, so that they get votes. The minimum limits the time for the response to a vote request, which
     // includes a disk sync, so it is as long as possible.
     let lease_ms = options.election.as_millis() as u64 * 9 / 10;
     let config = Config {
         cluster_name: format!("{:x}", options.identity.cluster_id),
-        // The time limit for the answer to a heartbeat. It must be below the election timeouts.
+        // The time limit for the response to a heartbeat. It must be below the election timeouts.
         heartbeat_interval: lease_ms.saturating_sub(2),
         election_timeout_min: lease_ms.saturating_sub(1),
         election_timeout_max: lease_ms,

@@ -13,7 +13,7 @@ struct Answer {
     etcdserver: String,
 }
 
-/// Returns the release of each member, beginning with this one. `None` stands for a member that doesn't answer. Asks
+/// Returns the release of each member, beginning with this one. `None` stands for a member that doesn't respond. Asks
 /// all members at the same time.
 pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Version>> {
     let own_id = raft.identity().member_id;
@@ -25,7 +25,7 @@ pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Ver
     releases
 }
 
-/// Returns the answer from the first of a member's URLs that answers.
+/// Returns the response from the first of a member's URLs that answers.
 async fn of_one(dial: &Dial, peer_urls: &[String], limit: Duration) -> Option<Version> {
     for url in peer_urls {
         if let Some(release) = ask(dial, url, limit).await {

@@ -52,7 +52,7 @@ pub fn spawn(name: &'static str, work: impl FnOnce() + Send + 'static) -> io::Re
 /// a new request for several times as long.
 const SLICE: Duration = Duration::from_millis(1);
 
-/// Timer that yields the processor regularly during long work.
+/// Timer that yields the CPU regularly during long work.
 pub struct Slices(Instant);
 
 impl Slices {
@@ -73,7 +73,7 @@ impl Slices {
 const LONG_SLICE: Duration = Duration::from_millis(5);
 
 /// Lets threads with the usual time slices interrupt this one as soon as they have work. They would otherwise wait for the end of its slice.
-/// This thread still gets its share of the processor. Meant for long work that can't call [`Slices::part_done`].
+/// This thread still gets its share of the CPU. Meant for long work that can't call [`Slices::part_done`].
 ///
 /// Linux does this since release 6.12. Earlier releases ignore the request.
 pub fn be_interruptible() {

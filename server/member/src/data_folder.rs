@@ -1,5 +1,5 @@
-//! The data folder of a member, and the small files in which it records its state. Only one process at a time can use it.
-//! docs/data-folder.md lists all files.
+//! The data directory of a member, and the small files in which it records its state. Only one process at a time can use it.
+//! docs/data-directory.md lists all files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -43,23 +43,23 @@ pub enum Error {
     Mark { path: PathBuf, source: io::Error },
     #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("cannot create the data folder {}", path.display())]
+    #[error("cannot create the data directory {}", path.display())]
     Create { path: PathBuf, source: io::Error },
-    #[error("the data folder {} is not writable by this user", path.display())]
+    #[error("the data directory {} is not writable by this user", path.display())]
     NotWritable { path: PathBuf, source: io::Error },
     #[error(
-        "the data folder {} is in use by another process; stop that server, or give this one a folder of its own by --data-dir",
+        "the data directory {} is in use by another process; stop that server, or give this one a directory of its own by --data-dir",
         .0.display()
     )]
     InUse(PathBuf),
-    #[error("{} exists, so this data folder belongs to a proxy: start it with --discovery and --discovery-fallback=proxy again, or \
+    #[error("{} exists, so this data directory belongs to a proxy: start it with --discovery and --discovery-fallback=proxy again, or \
          use another --data-dir for this member", .0.display())]
     Proxy(PathBuf),
-    #[error("{} exists: a restore or repair into this data folder didn't finish, and must be repeated", .0.display())]
+    #[error("{} exists: a restore or repair into this data directory didn't finish, and must be repeated", .0.display())]
     Restoring(PathBuf),
     #[error("cannot use the data directory {}", path.display())]
     Format { path: PathBuf, source: FormatError },
-    #[error("cannot clean up the data folder {}", path.display())]
+    #[error("cannot clean up the data directory {}", path.display())]
     Tidy { path: PathBuf, source: io::Error },
 }
 
@@ -89,7 +89,7 @@ pub struct Loss {
 /// Permissions of all users except the owner.
 const OF_OTHERS: u32 = 0o077;
 
-/// The data folder of a member. It's locked until all clones are dropped.
+/// The data directory of a member. It's locked until all clones are dropped.
 #[derive(Clone)]
 pub struct DataFolder {
     disk: Arc<dyn Disk>,
@@ -99,11 +99,11 @@ pub struct DataFolder {
 }
 
 impl DataFolder {
-    /// Opens `<data_dir>/member`, or creates it so that only its owner can read it. Refuses the folder of a proxy, of an unfinished restore
+    /// Opens `<data_dir>/member`, or creates it so that only its owner can read it. Refuses the directory of a proxy, of an unfinished restore
     /// or of a newer format.
     pub fn open(data_dir: &Path) -> Result<Self, Error> {
         let proxy = data_dir.join("proxy");
-        // The folder alone is left by a process that ended before it was a proxy.
+        // The directory alone is left by a process that ended before it was a proxy.
         if proxy.join("cluster").exists() {
             return Err(Error::Proxy(proxy));
         }
@@ -115,17 +115,17 @@ impl DataFolder {
         if fs::metadata(data_dir).is_ok_and(|folder| folder.mode() & OF_OTHERS != 0) {
             tracing::warn!(
                 path = %data_dir.display(),
-                "check file permission: the data folder is accessible to users other than its owner"
+                "check file permission: the data directory is accessible to users other than its owner"
             );
         }
         let folder = Self::on(Arc::new(RealDisk::default()), data_dir)?;
         let lock = lock(&member)?.ok_or_else(|| Error::InUse(data_dir.to_owned()))?;
-        // Only etcd uses this folder, but tools that inspect a data folder expect it.
+        // Only etcd uses this directory, but tools that inspect a data directory expect it.
         create(&member.join("snap"))?;
         Ok(Self { _lock: Some(Arc::new(lock)), ..folder })
     }
 
-    /// Opens the data folder on any disk, without a lock. Refuses a newer format, and changes nothing.
+    /// Opens the data directory on any disk, without a lock. Refuses a newer format, and changes nothing.
     pub fn on(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self, Error> {
         let folder = Self { disk, root: data_dir.to_owned(), member: data_dir.join(MEMBER), _lock: None };
         let format = folder.read(FORMAT).map_err(|error| match error {
@@ -148,7 +148,7 @@ impl DataFolder {
         &self.root
     }
 
-    /// Returns the folder in which snapshots are received.
+    /// Returns the directory in which snapshots are received.
     pub fn member(&self) -> &Path {
         &self.member
     }
@@ -167,7 +167,7 @@ impl DataFolder {
         self.member.join(format!("{OUTGOING}checked"))
     }
 
-    /// Returns the path of etcd's own database file. It exists only if etcd or `etcdutl` created the folder.
+    /// Returns the path of etcd's own database file. It exists only if etcd or `etcdutl` created the directory.
     pub fn etcd_database(&self) -> PathBuf {
         self.member.join(ETCD_DATABASE)
     }
@@ -385,7 +385,7 @@ pub fn database_to_import(data_dir: &Path) -> Option<PathBuf> {
     Some(member.join(ETCD_DATABASE)).filter(|database| database.exists() && !member.join(STORE).exists())
 }
 
-/// Deletes the old data of replaced members in the data folder `root`. Returns whether there was any.
+/// Deletes the old data of replaced members in the data directory `root`. Returns whether there was any.
 pub fn remove_former(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
     let former: Vec<String> = disk.list(root)?.into_iter().filter(|name| name.starts_with(FORMER)).collect();
     former.iter().try_for_each(|name| disk.remove_dir_all(&root.join(name)))?;
@@ -405,7 +405,7 @@ fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     if disk.list(path).is_ok() { disk.remove_dir_all(path) } else { disk.remove_file(path) }
 }
 
-/// Locks the folder `member` until the returned file is dropped. Returns `None` if another process has locked it.
+/// Locks the directory `member` until the returned file is dropped. Returns `None` if another process has locked it.
 fn lock(member: &Path) -> Result<Option<File>, Error> {
     let path = member.join("LOCK");
     let lock = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
@@ -417,17 +417,17 @@ fn lock(member: &Path) -> Result<Option<File>, Error> {
     }
 }
 
-/// Creates a folder that only its owner can read, and its missing parents. Makes their names durable: if a power failure took them, the member
+/// Creates a directory that only its owner can read, and its missing parents. Makes their names durable: if a power failure took them, the member
 /// would start as a new one, and would have forgotten its votes.
 fn create(path: &Path) -> Result<(), Error> {
     use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     let failed = |source| Error::Create { path: path.to_owned(), source };
     let missing = path.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).count();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
-    // Also syncs the name of an existing folder, because the process that created it may have been killed before it did so.
+    // Also syncs the name of an existing directory, because the process that created it may have been killed before it did so.
     for parent in path.ancestors().skip(1).take(missing.max(1)) {
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-        // A folder can be writable without being readable. If a volume is mounted at `path`, its parent belongs to another file system.
+        // A directory can be writable without being readable. If a volume is mounted at `path`, its parent belongs to another file system.
         // If that can't be written, it needs no sync.
         if let Err(error) = File::open(parent).and_then(|parent| parent.sync_all())
             && !matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported | ReadOnlyFilesystem)
@@ -481,7 +481,7 @@ mod tests {
         assert!(matches!(DataFolder::open(dir.path()), Err(Error::Proxy(_))));
     }
 
-    /// For example, a volume is mounted there in an image that can't be written. The parent of this one is such a folder too.
+    /// For example, a volume is mounted there in an image that can't be written. The parent of this one is such a directory too.
     #[test]
     fn a_folder_whose_parent_cannot_be_synced_is_used() {
         create(Path::new("/proc/self/fd")).unwrap();

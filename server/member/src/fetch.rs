@@ -10,7 +10,7 @@ use quorate_tls::net::dial::Dial;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the answer from a peer URL, which may be that of a Unix socket. Returns `None` if there is no answer within `limit`.
+/// Returns the response from a peer URL, which may be that of a Unix socket. Returns `None` if there is no response within `limit`.
 pub async fn get(dial: &Dial, url: &str, path: &'static str, limit: Duration) -> Option<Response<Bytes>> {
     tokio::time::timeout(limit, ask(dial, url, path)).await.ok().flatten()
 }

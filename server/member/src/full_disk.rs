@@ -27,7 +27,7 @@ const NEAR_BYTES: u64 = 1 << 30;
 /// The disks that a member uses.
 #[derive(Debug)]
 pub struct Disks {
-    /// The data folder.
+    /// The data directory.
     root: PathBuf,
     data: PathBuf,
     log: PathBuf,
@@ -54,7 +54,7 @@ impl Look {
 }
 
 impl Disks {
-    /// `log` is the folder of the log, which may be on a disk of its own.
+    /// `log` is the directory of the log, which may be on a disk of its own.
     pub fn new(root: &Path, data: &Path, log: &Path, reserve: PathBuf) -> Self {
         Self { root: root.to_owned(), data: data.to_owned(), log: log.to_owned(), reserve, is_full: false }
     }
@@ -95,7 +95,7 @@ impl Disks {
         if data.free < data.reserved() / START_PART { self.shrink_reserve(data, 0) } else { Ok(()) }
     }
 
-    /// Returns the space of the log's disk, if the log has one of its own. Its folder may not exist yet.
+    /// Returns the space of the log's disk, if the log has one of its own. Its directory may not exist yet.
     fn log_disk(&self) -> Option<Space> {
         let device = |folder: &Path| std::fs::metadata(folder).ok().map(|folder| folder.dev());
         if device(&self.log)? == device(&self.data)? { None } else { Space::of(&self.log).ok() }

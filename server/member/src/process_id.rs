@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::fetch;
 use crate::identity::Identity;
 
-/// Path on the peer port at which a process answers with its [`ProcessId`], in JSON. Releases up to 90d04af5 and etcd don't have it.
+/// Path on the peer port at which a process responds with its [`ProcessId`], in JSON. Releases up to 90d04af5 and etcd don't have it.
 pub const PATH: &str = "/quorate/process";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

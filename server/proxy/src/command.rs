@@ -82,8 +82,8 @@ pub struct GrpcProxy {
     /// Has no effect
     #[arg(long)]
     pub enable_pprof: bool,
-    /// Folder for generated certificates
-    #[arg(long, default_value = "default.proxy", value_name = "FOLDER")]
+    /// Directory for generated certificates
+    #[arg(long, default_value = "default.proxy", value_name = "DIR")]
     pub data_dir: PathBuf,
     /// Maximum size of a request to a member, in bytes
     #[arg(long, default_value_t = 1536 << 10, value_name = "BYTES")]

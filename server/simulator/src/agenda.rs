@@ -8,7 +8,7 @@ use crate::{Id, Time};
 pub enum Event {
     /// A client makes its next request.
     Request(usize),
-    /// A client stops waiting for the answer to the request with this number.
+    /// A client stops waiting for the response to the request with this number.
     GiveUp(usize, u64),
     /// A guest puts a key.
     Guest,

@@ -5,7 +5,7 @@
 //! - [`cluster`] has the machines, the network and the [`agenda`] of events.
 //! - [`workload`] has the clients and the administrator.
 //! - [`faults`] breaks processes, links, disks and data in storms, and repairs them in calms.
-//! - [`checks`] compares the members with each other, and with the answers to clients.
+//! - [`checks`] compares the members with each other, and with the responses to clients.
 //! - [`world`] passes each event to one of these. Some simulations follow one of its drills instead of storms.
 //!
 //! [`trace`] records the events, and [`said`] the members' logs. [`simulation`] runs one seed, [`runs`] many, and [`tally`] sums up their reports.

@@ -40,7 +40,7 @@ struct Arguments {
     /// The first seed. By default 1 with --seeds, and otherwise another one each time.
     #[arg(long)]
     first: Option<u64>,
-    /// Number of simulations at the same time. By default, one for each processor.
+    /// Number of simulations at the same time. By default, one for each CPU.
     #[arg(long)]
     at_once: Option<NonZero<usize>>,
     /// Simulated seconds for each seed, 20 to 86400. Nothing breaks in the first 4 and the last 14. A drill takes the time that it needs.

@@ -44,7 +44,7 @@ impl Run {
     }
 }
 
-/// Returns how many simulations keep all processors busy.
+/// Returns how many simulations keep all CPUs busy.
 pub fn processors() -> NonZero<usize> {
     thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN)
 }

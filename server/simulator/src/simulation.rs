@@ -33,7 +33,7 @@ pub struct Report {
     pub seed: u64,
     /// Hash of everything that has happened.
     pub trace: u64,
-    /// Number of requests whose answers were checked.
+    /// Number of requests whose responses were checked.
     pub answered: u64,
     pub faults: BTreeMap<String, u64>,
     /// Description of the first check that has failed.

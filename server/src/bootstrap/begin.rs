@@ -90,7 +90,7 @@ async fn first_members(config: &Config) -> Result<(String, String), Error> {
 async fn refuse_second_life(cluster: &InitialCluster, peers: Peers<'_>) -> Result<(), Error> {
     let others = cluster.members.iter().filter(|member| member.id != cluster.own);
     let urls: Vec<Url> = others.flat_map(|member| member.peer_urls.clone()).collect();
-    // Members that don't answer are ignored. Those that start at the same time accept the connection, and make this one wait for the limit.
+    // Members that don't respond are ignored. Those that start at the same time accept the connection, and make this one wait for the limit.
     let answers = Peers { limit: peers.limit / 2, ..peers }.ask(&urls).await;
     peers.refuse_etcd(answers.iter().filter(|answer| answer.cluster_id == cluster.cluster_id)).await?;
     for answer in answers {

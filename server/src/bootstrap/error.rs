@@ -28,7 +28,7 @@ pub enum Error {
     #[error("--name {0:?} can't be a part of --initial-cluster: choose a name without \",\" and \"=\"")]
     Name(String),
     #[error(
-        "member {0:x} has already been bootstrapped: its data folder is gone; remove the member from the cluster and add it again"
+        "member {0:x} has already been bootstrapped: its data directory is gone; remove the member from the cluster and add it again"
     )]
     AlreadyBootstrapped(u64),
     #[error(
@@ -42,30 +42,30 @@ pub enum Error {
     ListDiffers { list: String, reason: String },
     #[error(transparent)]
     Folder(#[from] data_folder::Error),
-    #[error("cannot import the data folder of etcd: {}", path.display())]
+    #[error("cannot import the data directory of etcd: {}", path.display())]
     Import { path: PathBuf, source: io::Error },
-    #[error("cannot import the data folder of etcd: another process uses {}; stop etcd first", .0.display())]
+    #[error("cannot import the data directory of etcd: another process uses {}; stop etcd first", .0.display())]
     EtcdRuns(PathBuf),
     #[error(
-        "cannot import the data folder of etcd: {} isn't the database that this member has imported, and {} has what the member has \
+        "cannot import the data directory of etcd: {} isn't the database that this member has imported, and {} has what the member has \
          written since then. Move the former away to continue with this member's data, or the latter to continue with etcd's",
         database.display(),
         store.display()
     )]
     NewDatabase { database: PathBuf, store: PathBuf },
-    #[error("cannot import the data folder of etcd: its log {} is damaged; restore the member from a snapshot", path.display())]
+    #[error("cannot import the data directory of etcd: its log {} is damaged; restore the member from a snapshot", path.display())]
     ImportLog { path: PathBuf, source: wal_format::Error },
-    #[error("cannot import the data folder of etcd: its log {} has no metadata", .0.display())]
+    #[error("cannot import the data directory of etcd: its log {} has no metadata", .0.display())]
     NoMetadata(PathBuf),
-    #[error("cannot import the data folder of etcd: {} names no members", .0.display())]
+    #[error("cannot import the data directory of etcd: {} names no members", .0.display())]
     NoMembers(PathBuf),
     #[error(
-        "cannot import the data folder of etcd: its log {} ends at entry {last}, but its database only has entries through {applied}. \
+        "cannot import the data directory of etcd: its log {} ends at entry {last}, but its database only has entries through {applied}. \
          Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a snapshot of etcd by `etcdutl snapshot restore`",
         log.display()
     )]
     LogAhead { log: PathBuf, last: u64, applied: u64 },
-    #[error("cannot import the data folder of etcd: its database {} can't be read", path.display())]
+    #[error("cannot import the data directory of etcd: its database {} can't be read", path.display())]
     Database { path: PathBuf, source: bbolt::Error },
     #[error(
         "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start etcd here again. To move \

@@ -89,7 +89,7 @@ impl EtcdCluster {
         }
     }
 
-    /// Returns the answers of the other members of this cluster. The database of etcd 3.4 may have an outdated list, so the flags count too.
+    /// Returns the responses of the other members of this cluster. The database of etcd 3.4 may have an outdated list, so the flags count too.
     async fn ask(&self, config: &Config, peers: Peers<'_>) -> Vec<Answer> {
         let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
         let mut urls = parse_urls(others.flat_map(|member| &member.peer_urls));

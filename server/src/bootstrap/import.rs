@@ -1,4 +1,4 @@
-//! Starts a member on a data folder made by etcd's tools: `etcdutl snapshot restore` creates a bbolt file and a short log.
+//! Starts a member on a data directory made by etcd's tools: `etcdutl snapshot restore` creates a bbolt file and a short log.
 //!
 //! The keys and the members are copied into a new store. A new log begins after the database's last entry, and has no entries itself. Members
 //! of an etcd that stopped one after the other have databases that end at different entries. A first entry in their logs would have an index
@@ -44,7 +44,7 @@ pub struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// Copies `member/snap/db` to a new store, if the folder has this file and no store yet. Refuses another database beside a store that the
+    /// Copies `member/snap/db` to a new store, if the directory has this file and no store yet. Refuses another database beside a store that the
     /// member has used: an administrator may have returned to etcd meanwhile.
     pub fn prepare(folder: &'a DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
         let database = folder.etcd_database();
@@ -65,7 +65,7 @@ impl<'a> Import<'a> {
             }
             return finish(folder, &database).map(|()| None);
         }
-        // Earlier versions wrote the new log to a folder of its own, and then renamed both folders.
+        // Earlier versions wrote the new log to a directory of its own, and then renamed both directories.
         remove_folder(&with_suffix(wal_dir, "importing"))?;
         let renamed = with_suffix(wal_dir, PUT_ASIDE);
         let log = if renamed.exists() && !Wal::exists(wal_dir, options)? { &renamed } else { wal_dir };
@@ -105,7 +105,7 @@ impl<'a> Import<'a> {
         let Self { note, database, wal_dir, options, found, applied, .. } = &self;
         let given = wal_dir.join(PUT_ASIDE);
         if note.read().is_none() {
-            // With `--wal-dir`, an earlier import into another data folder may have left them.
+            // With `--wal-dir`, an earlier import into another data directory may have left them.
             remove_folder(&given)?;
             remove_folder(&with_suffix(&given, "part"))?;
             note.write(*found)?;
@@ -158,13 +158,13 @@ fn is_blank(database: &Path) -> bool {
     fs::metadata(database).is_ok_and(|file| file.len() == 0) || has_no_rows().unwrap_or(false)
 }
 
-/// Renames a file or folder durably.
+/// Renames a file or directory durably.
 fn rename(from: &Path, to: &Path) -> Result<(), Error> {
     fs::rename(from, to).map_err(failed(from))?;
     sync_folder_of(to)
 }
 
-/// Moves the segments of the original log to the folder `given` beside them. The log's own folder may be a volume, which can't be
+/// Moves the segments of the original log to the directory `given` beside them. The log's own directory may be a volume, which can't be
 /// renamed. Does nothing if `given` exists, because it gets its name when it is complete.
 fn put_aside(wal_dir: &Path, given: &Path) -> Result<(), Error> {
     if given.exists() {
@@ -193,7 +193,7 @@ fn remove_folder(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Note in the data folder about an import whose original log may have been moved. It has what the log said.
+/// Note in the data directory about an import whose original log may have been moved. It has what the log said.
 struct Note<'a> {
     folder: &'a DataFolder,
     /// Size and time of the database. If they have changed, etcd has run again, and the note is worthless.
@@ -237,7 +237,7 @@ fn lock(database: &Path) -> Result<File, Error> {
     }
 }
 
-/// Makes the name of a file or folder durable.
+/// Makes the name of a file or directory durable.
 fn sync_folder_of(path: &Path) -> Result<(), Error> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
@@ -331,7 +331,7 @@ mod tests {
         wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() }
     }
 
-    /// Makes the folders that `etcdutl snapshot restore --wal-dir` makes for a member.
+    /// Makes the directories that `etcdutl snapshot restore --wal-dir` makes for a member.
     fn restore(data_dir: &Path, wal_dir: &Path, member_id: u64) -> DataFolder {
         let metadata = wal::Metadata { node_id: member_id, cluster_id: 7 };
         block_on(Wal::create(wal_dir, metadata, options()).unwrap().close()).unwrap();
@@ -346,7 +346,7 @@ mod tests {
         folder
     }
 
-    /// Imports the folder, and returns the id of the member that the new log belongs to.
+    /// Imports the directory, and returns the id of the member that the new log belongs to.
     fn imported(folder: &DataFolder, wal_dir: &Path) -> u64 {
         import(folder, wal_dir, &options()).unwrap();
         assert!(folder.store().exists() && !folder.etcd_database().exists());
@@ -454,7 +454,7 @@ mod tests {
             let (database, given) = (folder.etcd_database(), wal_dir.join(PUT_ASIDE));
             let (note, found) = (Note::of(&folder, &database).unwrap(), read_log(&wal_dir).unwrap());
             if step == 0 {
-                // An earlier version has renamed the folder, but not yet the new one.
+                // An earlier version has renamed the directory, but not yet the new one.
                 fs::rename(&wal_dir, with_suffix(&wal_dir, PUT_ASIDE)).unwrap();
                 fs::create_dir(with_suffix(&wal_dir, "importing")).unwrap();
             } else {
@@ -464,7 +464,7 @@ mod tests {
                 put_aside(&wal_dir, &given).unwrap();
             }
             if step == 2 {
-                // The folder gets its name when all segments are in it.
+                // The directory gets its name when all segments are in it.
                 fs::rename(&given, with_suffix(&given, "part")).unwrap();
             }
             if step > 3 {

@@ -16,14 +16,14 @@ use super::Error;
 #[derive(Clone, Copy)]
 pub struct Peers<'a> {
     pub dial: &'a Dial,
-    /// Longest time for an answer.
+    /// Longest time for a response.
     pub limit: Duration,
 }
 
-/// The answer of one member.
+/// The response of one member.
 pub struct Answer {
     pub url: Url,
-    /// 0 if the answer has no cluster id.
+    /// 0 if the response has no cluster id.
     pub cluster_id: u64,
     pub members: Vec<Listed>,
 }
@@ -59,7 +59,7 @@ impl<'a> Peers<'a> {
         Self { dial, limit: Timing::of(config).fetch }
     }
 
-    /// Asks all URLs for their members at the same time. Leaves out those that don't answer.
+    /// Asks all URLs for their members at the same time. Leaves out those that don't respond.
     pub async fn ask(self, urls: &[Url]) -> Vec<Answer> {
         let questions = urls.iter().map(|url| async move {
             let answer = fetch::get(self.dial, url.as_str(), "/members", self.limit).await?;
@@ -71,7 +71,7 @@ impl<'a> Peers<'a> {
         futures::future::join_all(questions).await.into_iter().flatten().collect()
     }
 
-    /// Asks all URLs for their members, and returns only the answers from one cluster.
+    /// Asks all URLs for their members, and returns only the responses from one cluster.
     pub async fn ask_cluster(self, cluster_id: u64, urls: &[Url]) -> Vec<Answer> {
         let mut answers = self.ask(urls).await;
         answers.retain(|answer| answer.cluster_id == cluster_id);
@@ -90,7 +90,7 @@ impl<'a> Peers<'a> {
         false
     }
 
-    /// Returns whether the member at `url` runs etcd, or `None` if it doesn't answer. Only etcd has the endpoint that probes its peer protocol.
+    /// Returns whether the member at `url` runs etcd, or `None` if it doesn't respond. Only etcd has the endpoint that probes its peer protocol.
     async fn is_etcd(self, url: &Url) -> Option<bool> {
         let answer = fetch::get(self.dial, url.as_str(), "/raft/probing", self.limit).await?;
         let probe = serde_json::from_slice::<serde_json::Value>(answer.body());
@@ -98,7 +98,7 @@ impl<'a> Peers<'a> {
     }
 
     /// Returns an error if one of the members that have given these answers runs etcd. Otherwise, returns the URLs of those that run Quorate.
-    /// A member that doesn't answer again is in neither group.
+    /// A member that doesn't respond again is in neither group.
     pub async fn refuse_etcd(self, answers: impl IntoIterator<Item = &Answer>) -> Result<Vec<Url>, Error> {
         let probes =
             answers.into_iter().map(|Answer { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });

@@ -82,7 +82,7 @@ fn read(file: &Path) -> io::Result<Option<Cluster>> {
     }
 }
 
-/// Records that this process is a proxy, and removes its member folder. That folder has no log, because the member never
+/// Records that this process is a proxy, and removes its member directory. That directory has no log, because the member never
 /// began.
 fn record(config: &Config, file: &Path, peer_urls: &[String]) -> io::Result<()> {
     let text = serde_json::to_vec(&Cluster { peer_urls: peer_urls.to_vec() }).map_err(io::Error::other)?;

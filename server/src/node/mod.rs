@@ -56,7 +56,7 @@ pub async fn run(
 ) -> Result<Ended, Error> {
     let security = Security::load(&config)?;
     bootstrap::refuse_beside_etcd(&config, &security.to_peers).await?;
-    // Binds the sockets before it creates the data folder. Scripts take an existing folder as a sign that the member has
+    // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the member has
     // run.
     let sockets = Sockets::bind(&config, &security).await?;
     let folder = DataFolder::open(&config.data_dir)?;
@@ -105,7 +105,7 @@ async fn run_opened(
     };
     let raft = match started {
         Err(error) if patience.needs_restart() => {
-            // Clients and other members must not wait for answers.
+            // Clients and other members must not wait for responses.
             drop(sockets);
             return Ok(wait_for_space(&error, disks, stop).await);
         }
@@ -207,7 +207,7 @@ async fn hand_over(raft: &consensus::Handle, limit: Duration) {
     }
 }
 
-/// Returns the time to wait for a client's answer to a ping.
+/// Returns the time to wait for a client's response to a ping.
 fn keepalive_timeout(config: &Config) -> Duration {
     config.grpc_keepalive_timeout.unwrap_or(Duration::from_secs(20))
 }

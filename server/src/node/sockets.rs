@@ -17,7 +17,7 @@ use super::{access, keepalive_timeout};
 const SILENCE: Duration = Duration::from_secs(4);
 
 /// All listening sockets. They are bound before anything is written, so that a port in use can't leave an incomplete
-/// data folder.
+/// data directory.
 #[derive(Default)]
 pub struct Sockets {
     pub peers: Vec<Listener>,
@@ -98,7 +98,7 @@ mod tests {
     use super::super::test_config;
     use super::*;
 
-    /// Without the answers, this rebuild would never end.
+    /// Without the responses, this rebuild would never end.
     #[tokio::test]
     async fn probes_and_clients_are_answered_during_a_long_rebuild() {
         let folder = tempfile::tempdir().unwrap();

@@ -18,7 +18,7 @@ use quorate_wal::{Wal, receipt};
 use super::Error;
 
 /// Makes the log continue after the store's last entry, if the log lacks this entry although no disk has lost anything. Returns an error if
-/// log and store don't fit together; it names `folder`, the member's data folder.
+/// log and store don't fit together; it names `folder`, the member's data directory.
 pub async fn ensure(wal: &Wal, store: &Store, folder: &Path) -> Result<(), Error> {
     let (purged, last, applied) = (wal.purged(), wal.last(), store.applied());
     if applied.index < purged.index {

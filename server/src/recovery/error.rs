@@ -20,20 +20,20 @@ pub enum Error {
     Wal(#[source] wal::Error),
     #[error(
         "the log of this member can't be used, because it is damaged or incomplete: remove the member from the cluster and add it again with an \
-         empty data folder. If it is the only member, restore a snapshot, or continue with what its store and its log still have by \
+         empty data directory. If it is the only member, restore a snapshot, or continue with what its store and its log still have by \
          --force-new-cluster"
     )]
     LogDamaged(#[source] wal::Error),
     #[error(
         "the store of this member can't be used; if its files are damaged, remove the member from the cluster and add it \
-         again with an empty data folder. For a single member, try `etcdutl repair`, or restore a snapshot"
+         again with an empty data directory. For a single member, try `etcdutl repair`, or restore a snapshot"
     )]
     Store(#[source] store::Error),
     #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]
     DiskFull(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error(
-        "{} belongs to a member that has run before, but {} contains no log: a part of the data folder is gone. Mount its volume or put the \
-         log back, or remove the member from the cluster and add it again with an empty data folder. If it is the only member, \
+        "{} belongs to a member that has run before, but {} contains no log: a part of the data directory is gone. Mount its volume or put the \
+         log back, or remove the member from the cluster and add it again with an empty data directory. If it is the only member, \
          --force-new-cluster continues with its store, which may lack the last writes",
         member.display(), wal.display()
     )]
@@ -63,7 +63,7 @@ pub enum Error {
     #[error("{lost} ({said})")]
     OthersLost { lost: consensus::CommittedLost, said: String },
     #[error(
-        "member {member_id:x} is running already, and {} is a copy of its data folder: add this one as a new member, with an empty folder{}",
+        "member {member_id:x} is running already, and {} is a copy of its data directory: add this one as a new member, with an empty directory{}",
         data_dir.display(),
         if at.is_empty() { String::new() } else { format!(". The other one answers at {}", at.join(", ")) }
     )]

@@ -5,7 +5,7 @@ use quorate_machine::background;
 use quorate_member::data_folder::DataFolder;
 use tokio::sync::watch;
 
-/// Records the other members' peer URLs in the data folder whenever they change.
+/// Records the other members' peer URLs in the data directory whenever they change.
 pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, folder: DataFolder) {
     loop {
         let members = changes.borrow_and_update().members.clone();

@@ -67,7 +67,7 @@ pub struct Supervisor<'a, H> {
     wal: Wal,
     store: Store,
     read_log: ReadLog,
-    /// Whether this or an earlier process may have asked for a replacement. Then a removal may be the answer.
+    /// Whether this or an earlier process may have asked for a replacement. Then a removal may be the response.
     has_asked: Cell<bool>,
 }
 

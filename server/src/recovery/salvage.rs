@@ -42,7 +42,7 @@ impl<H: Host> Recovery<'_, H> {
         peer_urls.extend(self.folder.peers().unwrap_or_default());
         if !Peers::new(self.config, self.dial).ask(&self.other_urls(&peer_urls)).await.is_empty() {
             return Err(Error::ForceRefused(
-                "the ids of this member are lost, and other members of its cluster run. Remove it, and add it again with an empty data folder",
+                "the ids of this member are lost, and other members of its cluster run. Remove it, and add it again with an empty data directory",
             ));
         }
         Ok(bootstrap::static_list::alone(self.config).map_err(bootstrap::Error::from)?)

@@ -313,7 +313,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_without_a_usable_log_continues_with_its_store_if_an_administrator_consents() {
-        let cases = [(true, "the log of this member can't be used"), (false, "a part of the data folder is gone")];
+        let cases = [(true, "the log of this member can't be used"), (false, "a part of the data directory is gone")];
         for (is_cut, reason) in cases {
             let damage = if is_cut { cut_all_segments } else { remove_log };
             let dir = tempfile::tempdir().unwrap();
@@ -509,7 +509,7 @@ mod tests {
             remove_log(&dir.path().join("member/wal"));
             std::fs::remove_file(dir.path().join("member/begun")).unwrap();
             let refused = try_start(&folder, dir.path(), flag).await.err().unwrap().to_string();
-            assert!(refused.contains("a part of the data folder is gone"), "{refused}");
+            assert!(refused.contains("a part of the data directory is gone"), "{refused}");
 
             let forced = match try_start(&folder, dir.path(), FORCE).await {
                 Ok(opened) => Some((opened.store.applied(), opened.identity.member_id)),

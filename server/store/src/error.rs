@@ -26,7 +26,7 @@ pub enum Error {
     /// The rows received from another member lack data that this store has applied.
     #[error("the received data contradicts the data that this member has applied")]
     OtherHistory,
-    /// The folder can't be used as requested. The text says what to do.
+    /// The directory can't be used as requested. The text says what to do.
     #[error("{0}")]
     Folder(String),
 }

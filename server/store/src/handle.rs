@@ -48,7 +48,7 @@ impl Store {
         Self::start(backend, options, Some(folder))
     }
 
-    /// Returns the disk with the store's folder. Copies of the store must be on it too.
+    /// Returns the disk with the store's directory. Copies of the store must be on it too.
     pub fn disk(&self) -> Arc<dyn Disk> {
         self.shared.options.engine.disk()
     }

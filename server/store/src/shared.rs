@@ -48,7 +48,7 @@ pub(super) struct Shared {
     pub finished: watch::Sender<i64>,
     pub options: Options,
     observer: OnceLock<Arc<dyn Observer>>,
-    /// The folder that contains the rows. `None` for a store in memory.
+    /// The directory that contains the rows. `None` for a store in memory.
     pub folder: Option<Mutex<Folder>>,
 }
 

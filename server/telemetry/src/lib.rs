@@ -42,7 +42,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 /// Prefix of the crates whose lines follow the configured level.
 const OWN_TARGETS: &str = "quorate";
 
-/// Prefix of openraft's lines. It warns at every heartbeat if a member doesn't answer, while `raft` logs this only once.
+/// Prefix of openraft's lines. It warns at every heartbeat if a member doesn't respond, while `raft` logs this only once.
 const REPEATING_TARGET: &str = "openraft";
 
 /// Modules in which openraft logs each call after its end, also during a normal stop. The callers get these errors too.

@@ -16,14 +16,14 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("{} holds no write-ahead log: start the member with its own data folder, or as a new member", .0.display())]
+    #[error("{} holds no write-ahead log: start the member with its own data directory, or as a new member", .0.display())]
     Missing(PathBuf),
-    #[error("{} already holds a write-ahead log: a new member needs an empty data folder", .0.display())]
+    #[error("{} already holds a write-ahead log: a new member needs an empty data directory", .0.display())]
     Exists(PathBuf),
     #[error("the log {} is in use by another process; stop that server, or give this one a log of its own by --wal-dir", .0.display())]
     InUse(PathBuf),
     #[error(
-        "{} is not the name of a log segment (16 hex digits, '-', 16 hex digits, '.wal'): move the file out of the folder, or rename \
+        "{} is not the name of a log segment (16 hex digits, '-', 16 hex digits, '.wal'): move the file out of the directory, or rename \
          it back if it is one",
         .0.display()
     )]
@@ -59,7 +59,7 @@ pub enum Error {
     StateWentBack { last: u64, found: u64 },
     /// Happens only if a leader sends entries that conflict with committed ones.
     #[error(
-        "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data folder: it may be the only \
+        "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data directory: it may be the only \
          complete copy. docs/recovery.md says how to make a new cluster of it",
         index + 1
     )]

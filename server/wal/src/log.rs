@@ -38,7 +38,7 @@ struct Owner {
 }
 
 impl Wal {
-    /// Returns whether the folder holds a log. False if the folder doesn't exist.
+    /// Returns whether the directory holds a log. False if the directory doesn't exist.
     pub fn exists(dir: &Path, options: &Options) -> Result<bool, Error> {
         create::exists(&*options.disk, dir)
     }
@@ -49,13 +49,13 @@ impl Wal {
     }
 
     /// Makes a new log of what can be read of a damaged, incomplete or missing one. It begins after `start`, the store's last entry. The
-    /// old segments stay in a folder beside it. Returns false if there is nothing to continue with. Returns [`Error::Purged`] if the log
+    /// old segments stay in a directory beside it. Returns false if there is nothing to continue with. Returns [`Error::Purged`] if the log
     /// begins later, so that entries would be missing.
     pub fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<bool, Error> {
         salvage::salvage(dir, owner, start, options)
     }
 
-    /// Returns whether [`salvage`](Self::salvage) has ever replaced the segments in this folder.
+    /// Returns whether [`salvage`](Self::salvage) has ever replaced the segments in this directory.
     pub fn was_salvaged(dir: &Path, options: &Options) -> bool {
         options.disk.exists(&dir.join(salvage::DAMAGED))
     }
@@ -70,7 +70,7 @@ impl Wal {
         salvage::owner(dir, options)
     }
 
-    /// Creates an empty log. The folder may exist, and may be a volume, but must have no log yet. After a crash, the log exists
+    /// Creates an empty log. The directory may exist, and may be a volume, but must have no log yet. After a crash, the log exists
     /// completely or not at all.
     pub fn create(dir: &Path, metadata: Metadata, options: Options) -> Result<Self, Error> {
         Self::create_with(dir, metadata, &[], options)

@@ -56,7 +56,7 @@ pub struct Arrived {
     pub database_sha256: String,
 }
 
-/// Compresses and encrypts a file, and uploads it as parts of the backup `id`, to the folder `attempt`.
+/// Compresses and encrypts a file, and uploads it as parts of the backup `id`, to the directory `attempt`.
 pub async fn up(store: &dyn ObjectStore, id: &str, attempt: &str, file: &Path, seal: &Seal) -> Result<Arrived, Error> {
     let file = File::open(file).map_err(Error::Read)?;
     let (writer, mut receiver) = seal::parts();

@@ -32,7 +32,7 @@ pub enum Error {
     List(#[source] store::Cause),
     #[error("backup {id} has a manifest that can't be read")]
     Manifest { id: String, source: manifest::Error },
-    #[error("the folder of backup {id} has the manifest of another backup, {other}")]
+    #[error("the directory of backup {id} has the manifest of another backup, {other}")]
     Foreign { id: String, other: String },
     #[error("backup {id} has format {format}, which needs a newer version of this program")]
     Newer { id: String, format: u32 },
@@ -103,7 +103,7 @@ pub struct Listed {
 pub struct Entry {
     pub manifest: Manifest,
     pub stored_bytes: u64,
-    /// Whether the backup's folder has at least as many bytes as its parts. `verify` checks their contents.
+    /// Whether the backup's directory has at least as many bytes as its parts. `verify` checks their contents.
     pub is_complete: bool,
     /// The manifest's time, or the store's if that is clearly earlier: a backup is taken before it is stored, so the
     /// machine's clock was ahead then.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backups/ID/manifest.json           written last, and never overwritten
-//! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own folder
+//! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own directory
 //! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
 //! ```
 //!
@@ -25,7 +25,7 @@ pub fn id(started: Timestamp, unique: &str) -> String {
     format!("{}-{unique}", started.strftime("%Y%m%dT%H%M%SZ"))
 }
 
-/// Parses an id from a flag. Refuses characters with which the id could refer to anything but one backup's folder.
+/// Parses an id from a flag. Refuses characters with which the id could refer to anything but one backup's directory.
 pub fn parse_id(text: &str) -> Result<String, String> {
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_' | b'.');
     let is_id = (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain) && !text.starts_with('.');
@@ -40,7 +40,7 @@ pub fn is_generated(id: &str) -> bool {
     })
 }
 
-/// Parses the name of a branch, which becomes part of a folder's name.
+/// Parses the name of a branch, which becomes part of a directory's name.
 pub fn parse_branch(text: &str) -> Result<String, String> {
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_');
     let is_name = (1..=BRANCH_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain);
@@ -51,12 +51,12 @@ pub fn manifest(id: &str) -> String {
     format!("{BACKUPS}/{id}/{MANIFEST}")
 }
 
-/// Returns the name of a part as manifests have it, relative to the backup's folder.
+/// Returns the name of a part as manifests have it, relative to the backup's directory.
 pub fn part(attempt: &str, number: usize) -> String {
     format!("{attempt}/{number:05}")
 }
 
-/// Returns the folder of a cluster's changes.
+/// Returns the directory of a cluster's changes.
 pub fn changes_of(cluster_id: &str, branch: Option<&str>) -> String {
     match branch {
         Some(branch) => format!("{CHANGES}/{cluster_id}.{branch}"),

@@ -1,4 +1,4 @@
-//! `quorate-backup` copies a cluster's data to an object store, and makes data folders from these copies.
+//! `quorate-backup` copies a cluster's data to an object store, and makes data directories from these copies.
 //!
 //! - [`program`]: parses the arguments, runs a command and returns the exit code. [`command`]: the commands and their
 //!   flags. [`report`]: the result, printed as JSON. [`progress`]: log lines during transfers.
@@ -7,9 +7,9 @@
 //! - [`manifest`]: describes a backup. It is written last, so a backup without one is incomplete. [`layout`]: names of
 //!   the objects.
 //! - [`catalogue`]: lists and deletes backups. [`retention`]: decides which ones to keep.
-//! - [`store`]: the object store or folder. [`seal`]: compression and encryption. [`carry`]: upload and download.
+//! - [`store`]: the object store or directory. [`seal`]: compression and encryption. [`carry`]: upload and download.
 //! - [`changes`]: what was written to a cluster after a backup. [`record`]: the recorder, which stores it.
-//! - [`restore`]: makes data folders. [`mirror`]: writes the changes of a running cluster to a copy of it.
+//! - [`restore`]: makes data directories. [`mirror`]: writes the changes of a running cluster to a copy of it.
 //! - [`etcd`]: connects to the members of a cluster.
 //!
 //! This crate is internal to Quorate's binaries.

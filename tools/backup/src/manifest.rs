@@ -24,7 +24,7 @@ pub const BYTES_MAX: u64 = 4 << 20;
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
     pub format: u32,
-    /// Name of the backup's folder, see [`crate::layout`].
+    /// Name of the backup's directory, see [`crate::layout`].
     pub id: String,
     /// In hexadecimal.
     pub cluster_id: String,
@@ -85,7 +85,7 @@ pub enum Encryption {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Part {
-    /// Name relative to the backup's folder.
+    /// Name relative to the backup's directory.
     pub name: String,
     pub bytes: u64,
     /// SHA-256 of the object, in hexadecimal.

@@ -52,9 +52,9 @@ enum Command {
     Delete(Delete),
     /// Writes a backup to a snapshot file for `etcdutl snapshot restore`
     Export(FromStore<Export>),
-    /// Makes a data folder from a backup
+    /// Makes a data directory from a backup
     Restore(FromStore<Restore>),
-    /// Makes a data folder from a running etcd cluster
+    /// Makes a data directory from a running etcd cluster
     Copy(FromMembers<Copy>),
     /// Records all changes of keys, so that any revision or time can be restored
     Record(Record),
@@ -79,7 +79,7 @@ struct FromMembers<C: Args> {
 }
 
 impl Arguments {
-    /// Returns whether the operator has made this call. It repeats calls whose result was lost, and expects its folder to
+    /// Returns whether the operator has made this call. It repeats calls whose result was lost, and expects its directory to
     /// be created. Released operators don't pass `--idempotent` and `--create-store`.
     fn is_operator(&self) -> bool {
         let has_its_id = match &self.command {
@@ -221,7 +221,7 @@ async fn run_copy(command: FromMembers<Copy>) -> Result<Value, Failure> {
 fn restored(result: Option<impl serde::Serialize>) -> Value {
     match result {
         Some(result) => json!({"restored": result}),
-        None => json!({"untouched": "the data folder already has a member, or its member has served before"}),
+        None => json!({"untouched": "the data directory already has a member, or its member has served before"}),
     }
 }
 

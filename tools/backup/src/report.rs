@@ -14,7 +14,7 @@ pub enum Reason {
     InvalidArguments,
     /// The store can't be reached or reports an error. Another attempt may succeed.
     StoreUnavailable,
-    /// The bucket, container or folder doesn't exist.
+    /// The bucket, container or directory doesn't exist.
     StoreMissing,
     /// The credentials are wrong, or don't allow the request.
     StoreDenied,
@@ -32,7 +32,7 @@ pub enum Reason {
     BackupExists,
     /// The store has matching backups of several clusters, and no flag chooses one.
     BackupAmbiguous,
-    /// The data folder already has a member.
+    /// The data directory already has a member.
     MemberExists,
     /// Recorded changes are missing, so the time or revision can't be restored.
     ChangesMissing,

@@ -40,7 +40,7 @@ pub struct Globals {
     #[arg(long, global = true, hide = true, default_value = "2s", value_name = "DURATION", value_parser = go::parse_duration)]
     pub keepalive_time: Duration,
 
-    /// Time to wait for the answer to a keep-alive ping before the connection is closed
+    /// Time to wait for the response to a keep-alive ping before the connection is closed
     #[arg(long, global = true, hide = true, default_value = "6s", value_name = "DURATION", value_parser = go::parse_duration)]
     pub keepalive_timeout: Duration,
 

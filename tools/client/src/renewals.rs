@@ -14,7 +14,7 @@ use super::{Client, Error};
 
 /// Pause before reconnecting, as in etcd's client.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// Shortest time for an endpoint to accept a connection and to answer, unless the lease ends before.
+/// Shortest time for an endpoint to accept a connection and to respond, unless the lease ends before.
 const LEAST_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Renews the lease whenever a third of its TTL has passed, until the lease has ended or `renewed` returns an error.

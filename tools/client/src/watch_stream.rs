@@ -92,7 +92,7 @@ impl WatchStream {
         self.watchers.insert(watch_id, Watcher { request, created: false, exec });
     }
 
-    /// Asks for the progress of all watches. [`WatchStream::next`] returns the answer.
+    /// Asks for the progress of all watches. [`WatchStream::next`] returns the response.
     pub fn request_progress(&mut self) {
         self.unsent.push(wrap(RequestUnion::ProgressRequest(WatchProgressRequest {})));
     }
@@ -151,7 +151,7 @@ impl WatchStream {
         // Requests for new watches are removed, because `creates` contains them.
         self.unsent.retain(|request| matches!(request.request_union, Some(RequestUnion::ProgressRequest(_))));
         self.unsent.splice(0..0, creates);
-        // The server answers the call only after the first request, so that is sent before waiting for the answer.
+        // The server answers the call only after the first request, so that is sent before waiting for the response.
         if !self.unsent.is_empty() {
             let first = self.unsent.remove(0);
             requests.try_send(first).map_err(|_| Status::internal("can't send the first request on the new stream"))?;

@@ -16,7 +16,7 @@ pub(crate) fn open(address: &str) -> io::Result<NamedTempFile> {
     if !["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| env::var_os(name).is_some_and(|value| !value.is_empty())) {
         return Err(io::ErrorKind::NotFound.into());
     }
-    // Ubuntu's browsers see the user's own files, but neither the folder for temporary files nor hidden ones.
+    // Ubuntu's browsers see the user's own files, but neither the directory for temporary files nor hidden ones.
     let file = match env::var_os("HOME").map(|home| lead(Path::new(&home), address)) {
         Some(Ok(file)) => file,
         _ => lead(&env::temp_dir(), address)?,

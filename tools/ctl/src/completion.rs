@@ -9,7 +9,7 @@ use quorate_client::output;
 /// To use it in the current session, run `source <(etcdctl completion bash)`, or the same with zsh.
 /// For fish, run `etcdctl completion fish | source`.
 /// For PowerShell, run `etcdctl completion powershell | Out-String | Invoke-Expression`.
-/// For all new sessions, write the script to the folder from which the shell loads completions, such as
+/// For all new sessions, write the script to the directory from which the shell loads completions, such as
 /// /etc/bash_completion.d/etcdctl.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Completion {

@@ -106,7 +106,7 @@ pub enum Command {
     /// Writes status, events, logs and objects to a text file for a bug report, without secrets.
     Report {
         name: String,
-        /// File to write. Defaults to NAME-report.txt in the current folder.
+        /// File to write. Defaults to NAME-report.txt in the current directory.
         #[arg(long)]
         file: Option<PathBuf>,
     },

@@ -101,14 +101,14 @@ impl Connection {
         let running = command.spawn().map_err(failed)?.wait_with_output();
         tokio::select! {
             ended = self.during(access, running) => ended.map_err(failed),
-            // Without this, Ctrl-C would leave the key in its folder.
+            // Without this, Ctrl-C would leave the key in its directory.
             _ = tokio::signal::ctrl_c() => Err(Error::Exit(130)),
         }
     }
 }
 
 fn unprepared(source: io::Error) -> Error {
-    Error::Preparation { what: "a folder for certificates and sockets".to_owned(), source }
+    Error::Preparation { what: "a directory for certificates and sockets".to_owned(), source }
 }
 
 /// Writes the client's certificate, its key and the authority of the members to files that only this user can read.

@@ -1,7 +1,7 @@
 //! Connects sockets on this machine with the client ports of members, through the API server.
 //!
 //! A socket's file is named after the cluster's Service, because clients expect a certificate for the name of the file. Only this user can
-//! open the folder.
+//! open the directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Opens a socket for the member in this pod. Returns `None` if the pod's command line has no address for clients. Creates the folder,
+    /// Opens a socket for the member in this pod. Returns `None` if the pod's command line has no address for clients. Creates the directory,
     /// whose name should be short: the path of a socket has 107 bytes at most.
     pub fn open(folder: &Path, host: &str, pod: &Pod) -> Result<Option<Self>, Error> {
         let Some((is_secured, port)) = member_url::of(pod).and_then(|url| parts(&url)) else { return Ok(None) };

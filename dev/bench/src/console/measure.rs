@@ -19,12 +19,12 @@ use crate::driver::pair::Pair;
 use crate::report::publish::publish;
 use crate::report::rows::{Row, table};
 
-/// Pages with all keys, and with a hundred of the folders that they are in.
+/// Pages with all keys, and with a hundred of the directories that they are in.
 const ALL: &str = "keys";
 const FOLDERS: &str = "keys?prefix=/tenants/";
-/// Number of keys in a folder.
+/// Number of keys in a directory.
 const KEYS_PER_FOLDER: usize = 1000;
-/// Number of consoles, or of watches, that run at once. One alone needs too little processor time to be measured.
+/// Number of consoles, or of watches, that run at once. One alone needs too little CPU time to be measured.
 const AT_ONCE: usize = 20;
 /// Time after which the watches have begun.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -99,7 +99,7 @@ async fn memory(cluster: &Cluster) -> Result<f64, Error> {
     Ok(Cost::of(console.process.pid())?.rss_bytes as f64 / MIB)
 }
 
-/// Returns the processor time in microseconds that all members need per second for one watch of all keys.
+/// Returns the CPU time in microseconds that all members need per second for one watch of all keys.
 async fn watches(cluster: &mut Cluster, puts: u32) -> Result<f64, Error> {
     let before = busy(cluster, puts).await?;
     let watches: Vec<Process> =
@@ -124,7 +124,7 @@ async fn consoles(cluster: &mut Cluster, is_visible: bool) -> Result<f64, Error>
     Ok(1000.0 * (with_ms - before_ms) / AT_ONCE as f64)
 }
 
-/// Returns the processor time in microseconds that all members use per second while a client puts.
+/// Returns the CPU time in microseconds that all members use per second while a client puts.
 async fn busy(cluster: &mut Cluster, puts: u32) -> Result<f64, Error> {
     let client = cluster.client().await?;
     let before = figures::costs(cluster)?;

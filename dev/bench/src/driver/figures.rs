@@ -17,7 +17,7 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(1800);
 const MIB: f64 = (1 << 20) as f64;
 /// Time before a measurement at rest, in which the cluster finishes work that earlier steps have caused.
 const SETTLING: Duration = Duration::from_secs(5);
-/// Duration of a measurement at rest. The kernel counts processor time in steps of 10 ms.
+/// Duration of a measurement at rest. The kernel counts CPU time in steps of 10 ms.
 const REST: Duration = Duration::from_secs(20);
 
 /// Returns the sum of all members' costs.
@@ -40,7 +40,7 @@ pub fn resident_mib(cluster: &mut Cluster) -> Result<f64, Error> {
     Ok(largest as f64 / MIB)
 }
 
-/// Returns the processor time in milliseconds that all members use per second while no client calls.
+/// Returns the CPU time in milliseconds that all members use per second while no client calls.
 pub async fn at_rest(cluster: &mut Cluster) -> Result<f64, Error> {
     tokio::time::sleep(SETTLING).await;
     let before = costs(cluster)?;
@@ -49,14 +49,14 @@ pub async fn at_rest(cluster: &mut Cluster) -> Result<f64, Error> {
     Ok(1000.0 * used / REST.as_secs_f64())
 }
 
-/// Returns the size of a member's data folder in MiB.
+/// Returns the size of a member's data directory in MiB.
 pub fn folder_mib(cluster: &Cluster) -> Result<f64, Error> {
     let folder = cluster.members().iter().map(|member| member.data_dir()).next().unwrap_or_default();
     let bytes = allocated_bytes(&folder).map_err(Error::io(format!("measuring {}", folder.display())))?;
     Ok(bytes as f64 / MIB)
 }
 
-/// Returns the space that the folder uses on disk. It isn't the sum of the lengths, because files are preallocated and
+/// Returns the space that the directory uses on disk. It isn't the sum of the lengths, because files are preallocated and
 /// have holes.
 fn allocated_bytes(folder: &Path) -> std::io::Result<u64> {
     use std::os::unix::fs::MetadataExt;

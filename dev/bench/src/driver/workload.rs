@@ -66,7 +66,7 @@ pub const PUTS_AND_RANGES: [Workload; 5] = [
     },
 ];
 
-/// Watchers of one key. The generator measures the time from the answer to a put until each watcher has its event. The
+/// Watchers of one key. The generator measures the time from the response to a put until each watcher has its event. The
 /// rate is fixed, so that both servers do the same work.
 pub const FAN_OUT: [Workload; 1] = [Workload {
     name: "10 puts/s for 10,000 watchers on 200 streams",

@@ -11,7 +11,7 @@ use crate::{build, sources};
 /// Builds the simulator with other `texts` for some files, which are named relative to the checkout. Returns the program's path.
 pub fn build(place: &Place, texts: &BTreeMap<PathBuf, String>) -> Result<PathBuf, Failure> {
     let folder = place.cache.join("mutants");
-    // The usual target folder belongs to the checkout: cargo takes the crates of a copy for those of the checkout.
+    // The usual target directory belongs to the checkout: cargo takes the crates of a copy for those of the checkout.
     let copy = Place { checkout: folder.join("source"), cache: place.cache.clone(), target: folder.join("target") };
     update(&place.checkout, &copy.checkout, texts)?;
     let arguments = ["build", "--workspace", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];

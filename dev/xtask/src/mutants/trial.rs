@@ -44,7 +44,7 @@ pub fn run(program: &Path, names: &[String], limit: Duration) -> Result<(), Fail
     if found == names.len() { Ok(()) } else { Err(Failure("the simulator has missed a mutant".into())) }
 }
 
-/// Simulates seeds with a mutant on all processors until one of them finds it. `simulate` returns what a seed finds.
+/// Simulates seeds with a mutant on all CPUs until one of them finds it. `simulate` returns what a seed finds.
 fn search(
     simulate: impl Fn(&str, u64) -> io::Result<Option<String>> + Sync,
     mutant: &str,
@@ -59,7 +59,7 @@ fn search(
             };
             // A seed that finds something in the product itself says nothing about the mutant.
             if simulate("", seed)?.is_none() {
-                // Another processor may have found the mutant at the same time.
+                // Another CPU may have found the mutant at the same time.
                 let _ = found.set(Detection { seed, finding });
             }
         }

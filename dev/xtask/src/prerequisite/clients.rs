@@ -1,6 +1,6 @@
 //! Builds small programs that use a cluster through the client libraries of other languages.
 //!
-//! Each language has a folder in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a build is cached in a folder named by
+//! Each language has a directory in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a build is cached in a directory named by
 //! the hash of its sources, and `bin/clients/` links to it. If a toolchain is missing, its test is skipped.
 
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use crate::place::Place;
 use crate::prerequisite::tools;
 use crate::run::{self, Failure};
 
-/// A language with a test program. `name` is also the name of its folder in `e2e/clients/`.
+/// A language with a test program. `name` is also the name of its directory in `e2e/clients/`.
 struct Language {
     name: &'static str,
     /// Commands that all succeed if the language's toolchain is installed.
     toolchain: &'static [&'static [&'static str]],
-    /// Builds the program. The first path is the folder of the sources, the second one receives the result.
+    /// Builds the program. The first path is the directory of the sources, the second one receives the result.
     build: fn(&Place, &Path, &Path) -> Result<(), Failure>,
 }
 
@@ -59,7 +59,7 @@ pub fn complete(folder: PathBuf, make: impl FnOnce(&Path) -> Result<(), Failure>
     if complete.is_file() {
         return Ok(folder);
     }
-    // Built at its final path, not in another folder that is renamed: a Python environment contains its own path.
+    // Built at its final path, not in another directory that is renamed: a Python environment contains its own path.
     let _ = std::fs::remove_dir_all(&folder);
     std::fs::create_dir_all(&folder).map_err(Failure::io(format!("making {}", folder.display())))?;
     make(&folder)?;
@@ -78,7 +78,7 @@ fn python(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
     copy(sources, folder, &["client.py"])
 }
 
-/// Creates a Python environment in `environment/` of the folder, with the packages that `requirements.txt` of the sources pins.
+/// Creates a Python environment in `environment/` of the directory, with the packages that `requirements.txt` of the sources pins.
 pub fn environment(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
     let mut environment = run::command(place, "python3", &["-m", "venv"]);
     environment.arg(folder.join("environment"));
@@ -94,7 +94,7 @@ fn javascript(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failur
     packages(place, sources, folder)
 }
 
-/// Installs the packages of npm that `package-lock.json` of the sources pins in `node_modules/` of the folder.
+/// Installs the packages of npm that `package-lock.json` of the sources pins in `node_modules/` of the directory.
 pub fn packages(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
     copy(sources, folder, &["package.json", "package-lock.json"])?;
     let mut command = run::command(place, "npm", &["ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);

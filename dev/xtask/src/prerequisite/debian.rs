@@ -1,11 +1,11 @@
-//! Makes the root folder of a Debian, in which tests install our package.
+//! Makes the root directory of a Debian, in which tests install our package.
 
 use crate::place::Place;
 use crate::prerequisite::{clients, earlier};
 use crate::release;
 use crate::run::{self, Failure};
 
-/// Downloads Debian unless the cache has it, and links the folder in `bin/tools/`.
+/// Downloads Debian unless the cache has it, and links the directory in `bin/tools/`.
 pub fn build(place: &Place) -> Result<(), Failure> {
     let folder = clients::complete(place.cache.join("tools/debian-bookworm"), |folder| {
         // The tests install our package without a network, so everything that it depends on is here.

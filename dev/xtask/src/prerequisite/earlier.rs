@@ -13,7 +13,7 @@ use crate::run::{self, Failure};
 struct Release {
     commit: &'static str,
     programs: &'static [&'static str],
-    /// Name of the link to its folder in `bin/`.
+    /// Name of the link to its directory in `bin/`.
     link: &'static str,
 }
 
@@ -66,12 +66,12 @@ pub fn images(place: &Place) -> Result<(), Failure> {
     archives.into_iter().try_for_each(|file| run::link(&built.join(file), &place.images(), file))
 }
 
-/// Builds the first release's programs unless the cache has them. Links their folder as `bin/earlier`, and returns it.
+/// Builds the first release's programs unless the cache has them. Links their directory as `bin/earlier`, and returns it.
 pub fn programs(place: &Place) -> Result<PathBuf, Failure> {
     FIRST.provide(place)
 }
 
-/// Builds the previous release's programs unless the cache has them, and links their folder as `bin/previous`. A checkout without history
+/// Builds the previous release's programs unless the cache has them, and links their directory as `bin/previous`. A checkout without history
 /// does without them.
 pub fn previous(place: &Place) -> Result<(), Failure> {
     if is_available(place) {
@@ -88,7 +88,7 @@ pub fn is_available(place: &Place) -> bool {
 
 impl Release {
     fn provide(&self, place: &Place) -> Result<PathBuf, Failure> {
-        // The name has all programs, so that a cached folder with other programs isn't used.
+        // The name has all programs, so that a cached directory with other programs isn't used.
         let folder = self.cache(place).join(self.programs.join("+"));
         let folder = clients::complete(folder, |folder| self.make(place, folder))?;
         run::link(&folder, &place.bin(), self.link)?;

@@ -1,7 +1,7 @@
 //! Builds archives of the container images for the tests' Kubernetes, which has no registry: our own images and those
 //! of foreign tools.
 //!
-//! An archive is cached in a folder named by the hash of everything that affects the image, and `bin/images/` links to
+//! An archive is cached in a directory named by the hash of everything that affects the image, and `bin/images/` links to
 //! it.
 
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ struct Group {
     /// Binaries that go into the images, and their directory.
     binaries: &'static [&'static str],
     directory: fn(&Place) -> PathBuf,
-    /// Fills an empty folder with the files that the Dockerfile copies.
+    /// Fills an empty directory with the files that the Dockerfile copies.
     lay_out: fn(&Place, &Path) -> Result<(), Failure>,
 }
 
@@ -69,7 +69,7 @@ pub fn build(place: &Place) -> Result<(), Failure> {
 fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
     let folder = place.cache.join("images").join(format!("{}-{}", group.name, key(place, group)?));
     if !folder.is_dir() {
-        // Built in another folder and then renamed, so that a folder with the final name is always complete.
+        // Built in another directory and then renamed, so that a directory with the final name is always complete.
         let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
         let context = unfinished.join("context");
         std::fs::create_dir_all(&context).map_err(Failure::io(format!("making {}", context.display())))?;
@@ -88,7 +88,7 @@ fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
     Ok(folder)
 }
 
-/// Builds one target of a Dockerfile from the folder `context` in `unfinished`. Writes it to `IMAGE.tar` there, which containerd can import.
+/// Builds one target of a Dockerfile from the directory `context` in `unfinished`. Writes it to `IMAGE.tar` there, which containerd can import.
 pub fn archive(place: &Place, dockerfile: &Path, target: &str, image: &str, unfinished: &Path) -> Result<(), Failure> {
     let buildah = || {
         // The build has its own storage: it leaves nothing in the system's storage, and parallel builds don't wait for

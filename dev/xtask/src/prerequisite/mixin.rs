@@ -28,13 +28,13 @@ pub fn build(place: &Place) -> Result<(), Failure> {
     run::link(&promtool(place)?, &place.tools(), "promtool")
 }
 
-/// Returns the folder of etcd's module, in the version that `e2e/tools/etcd-tools` pins.
+/// Returns the directory of etcd's module, in the version that `e2e/tools/etcd-tools` pins.
 fn module(place: &Place) -> Result<PathBuf, Failure> {
     let mut command = run::command(place, "go", &["mod", "download", "-json", "go.etcd.io/etcd/v3"]);
     command.current_dir(place.checkout.join("e2e/tools/etcd-tools"));
     let told = run::output(command)?;
     let folder = told.lines().find_map(|line| line.trim().strip_prefix(r#""Dir": ""#)?.strip_suffix("\","));
-    folder.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no folder for etcd's module: {told}")))
+    folder.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no directory for etcd's module: {told}")))
 }
 
 /// Returns the path of the promtool in `PATH`. If there is no such program, returns the one in the cache, which is extracted if missing.
@@ -55,7 +55,7 @@ fn promtool(place: &Place) -> Result<PathBuf, Failure> {
     Ok(file)
 }
 
-/// Downloads Debian's package `prometheus` and extracts it into a new folder inside `folder`. Returns the new folder.
+/// Downloads Debian's package `prometheus` and extracts it into a new directory inside `folder`. Returns the new directory.
 fn unpack(place: &Place, folder: &Path) -> Result<PathBuf, Failure> {
     let unpacked = folder.join(format!("{}.unfinished", std::process::id()));
     std::fs::create_dir_all(&unpacked).map_err(Failure::io(format!("making {}", unpacked.display())))?;

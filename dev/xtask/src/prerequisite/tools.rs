@@ -99,7 +99,7 @@ fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
     if folder.is_dir() {
         return Ok(folder);
     }
-    // Built in another folder and then renamed, so that a folder with the final name is always complete.
+    // Built in another directory and then renamed, so that a directory with the final name is always complete.
     let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
     std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("making {}", unfinished.display())))?;
     for (name, package) in group.tools {

@@ -4,7 +4,7 @@ use super::{Release, parcel};
 use crate::place::Place;
 use crate::run::Failure;
 
-/// Charts in the folder `charts`. Their images have the version of the release as tag, like those in the image layout.
+/// Charts in the directory `charts`. Their images have the version of the release as tag, like those in the image layout.
 pub(super) const CHARTS: [&str; 2] = ["quorate-operator", "etcd-cluster"];
 
 pub(super) fn pack(place: &Place, release: &Release) -> Result<(), Failure> {

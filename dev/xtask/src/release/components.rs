@@ -23,7 +23,7 @@ pub(super) struct Component {
     licence: String,
     /// Address in the format of <https://github.com/package-url/purl-spec>.
     url: String,
-    /// Folder of the source, if it has licences.
+    /// Directory of the source, if it has licences.
     source: Option<PathBuf>,
 }
 
@@ -127,7 +127,7 @@ pub(super) fn bill(release: &Release, components: &[Component]) -> String {
 pub(super) fn licences(components: &[Component]) -> Result<String, Failure> {
     let mut titles: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for component in components {
-        // Crates with this ending contain the source of a foreign library in a folder of its own.
+        // Crates with this ending contain the source of a foreign library in a directory of its own.
         let depth = usize::from(component.name.ends_with("-sys"));
         let mut texts = component.source.as_deref().map_or(Ok(Vec::new()), |source| read_texts(source, depth))?;
         if texts.is_empty() {
@@ -142,7 +142,7 @@ pub(super) fn licences(components: &[Component]) -> Result<String, Failure> {
     Ok(parts.collect::<Vec<_>>().join("\n----------------------------------------\n\n"))
 }
 
-/// Returns the licences in a folder, and in folders up to `depth` levels below.
+/// Returns the licences in a directory, and in directories up to `depth` levels below.
 fn read_texts(folder: &Path, depth: usize) -> Result<Vec<String>, Failure> {
     let mut texts = Vec::new();
     for name in files::names(folder)? {

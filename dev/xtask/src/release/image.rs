@@ -1,4 +1,4 @@
-//! Makes the container images from the Dockerfile, for all processors, in one OCI image layout.
+//! Makes the container images from the Dockerfile, for all CPUs, in one OCI image layout.
 
 use std::path::Path;
 use std::process::Command;
@@ -26,7 +26,7 @@ pub(super) fn images(release: &Release) -> [(&'static str, Vec<String>); 2] {
     ]
 }
 
-/// Writes an archive of the layout. `work` has a folder of programs for each processor.
+/// Writes an archive of the layout. `work` has a directory of programs for each CPU.
 pub(super) fn layout(place: &Place, release: &Release, processors: &[Processor], work: &Path) -> Result<(), Failure> {
     let layout = work.join("layout");
     for processor in processors {
@@ -62,7 +62,7 @@ fn buildah(place: &Place, work: &Path) -> Command {
     command
 }
 
-/// Returns the command that builds the image of one processor, and adds it to the list with the name of the target.
+/// Returns the command that builds the image of one CPU, and adds it to the list with the name of the target.
 fn build(place: &Place, release: &Release, processor: Processor, target: &str, work: &Path) -> Command {
     let context = work.join(processor.name());
     let mut build = buildah(place, work);

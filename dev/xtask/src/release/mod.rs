@@ -31,7 +31,7 @@ struct Release {
     commit: String,
     /// Time of the commit, in seconds since 1970.
     time: String,
-    /// Folder for the finished files.
+    /// Directory for the finished files.
     folder: PathBuf,
 }
 
@@ -93,8 +93,8 @@ pub fn package(place: &Place, programs: &Path, version: &str, folder: &Path) -> 
     debian::package(place, &release, Processor::HERE, programs, &licences)
 }
 
-/// Builds all programs for the processor, and returns a folder with copies that have no line tables. The linker's id is removed too: it is a
-/// hash over the line tables, which name the folder of the checkout.
+/// Builds all programs for the CPU, and returns a directory with copies that have no line tables. The linker's id is removed too: it is a
+/// hash over the line tables, which name the directory of the checkout.
 fn compile(place: &Place, release: &Release, build: Build, work: &Path) -> Result<PathBuf, Failure> {
     let processor = build.processor();
     let folder = work.join(processor.name());
@@ -113,7 +113,7 @@ fn compile(place: &Place, release: &Release, build: Build, work: &Path) -> Resul
     Ok(folder)
 }
 
-/// Writes the checksums of all files in the folder, in the format of `sha256sum --check`.
+/// Writes the checksums of all files in the directory, in the format of `sha256sum --check`.
 fn sums(folder: &Path) -> Result<(), Failure> {
     let mut text = String::new();
     for name in files::names(folder)? {

@@ -9,7 +9,7 @@ use crate::place::Place;
 use crate::processor::Processor;
 use crate::run::{self, Failure};
 
-/// Makes the archive of the server and its tools. As in etcd's archives, they are in one folder with the archive's name.
+/// Makes the archive of the server and its tools. As in etcd's archives, they are in one directory with the archive's name.
 pub(super) fn server(
     place: &Place,
     release: &Release,
@@ -48,7 +48,7 @@ pub(super) fn plugin(
     pack(place, release, &programs.join("parcel"), &stem, &release.folder.join(format!("{stem}.tar.gz")))
 }
 
-/// Packs the folder `name` in `parent` into a compressed archive.
+/// Packs the directory `name` in `parent` into a compressed archive.
 pub(super) fn pack(place: &Place, release: &Release, parent: &Path, name: &str, file: &Path) -> Result<(), Failure> {
     let mut tar = tar(place, release, parent, file);
     tar.arg("--use-compress-program=gzip --no-name --best").arg(name);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::File;
 
-/// Folder whose tests name pages that don't exist.
+/// Directory whose tests name pages that don't exist.
 const MADE_UP: &str = "dev/xtask/";
 
 pub(super) fn check(files: &[File], breaches: &mut Vec<String>) {

@@ -8,7 +8,7 @@ const LINES_LIMIT: usize = 700;
 /// Markers of unfinished work. Each is written in two halves, so that this file doesn't contain it.
 const UNFINISHED: [(&str, &str); 5] =
     [("to", "do!("), ("unimple", "mented!("), ("TO", "DO"), ("FIX", "ME"), ("#[ig", "nore]")];
-/// Folders that exist only on one person's machine, such as home folders. Each is written in two halves, so that this
+/// Directories that exist only on one person's machine, such as home directories. Each is written in two halves, so that this
 /// file doesn't contain it.
 const MACHINE_PATHS: [(&str, &str); 4] = [("/ro", "ot/"), ("/ho", "me/"), ("/Us", "ers/"), ("/wo", "rk/")];
 

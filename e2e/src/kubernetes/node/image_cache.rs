@@ -1,4 +1,4 @@
-//! Copies of containerd's folder with imported images. An import takes almost half of the processor time of a Kubernetes' start, so only
+//! Copies of containerd's directory with imported images. An import takes almost half of the CPU time of a Kubernetes' start, so only
 //! the first node with the same images imports them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,9 +21,9 @@ copy() {
   (cd "$1"; for database in */*.db; do cp --remove-destination "$database" "$2/$database"; done)
 }
 "#;
-/// Copies the version `$2` of the entry to the folder `$3`, if it exists.
+/// Copies the version `$2` of the entry to the directory `$3`, if it exists.
 const RESTORE: &str = r#"if [ -d "$1/$2" ]; then copy "$1/$2" "$3"; echo restored; fi"#;
-/// Makes the folder `$3` the only version of the entry, so that the cache doesn't grow with each build.
+/// Makes the directory `$3` the only version of the entry, so that the cache doesn't grow with each build.
 const SAVE: &str = r#"if [ ! -d "$1/$2" ]; then rm -rf "${1:?}"/*; copy "$3" "$1/new"; mv "$1/new" "$1/$2"; fi"#;
 
 /// The cache's entry for a list of images.
@@ -48,12 +48,12 @@ impl Entry {
         })
     }
 
-    /// Creates containerd's folder `root` with the images. Returns false if the cache lacks them.
+    /// Creates containerd's directory `root` with the images. Returns false if the cache lacks them.
     pub(crate) fn restore(&self, root: &Path) -> Result<bool, Error> {
         Ok(self.run(RESTORE, root)?.contains("restored"))
     }
 
-    /// Stores containerd's folder `root`. containerd must not be running.
+    /// Stores containerd's directory `root`. containerd must not be running.
     pub(crate) fn save(&self, root: &Path) -> Result<(), Error> {
         self.run(SAVE, root).map(drop)
     }

@@ -23,7 +23,7 @@ use crate::wait::{self, Look};
 
 const CONTAINERD_LIMIT: Duration = Duration::from_secs(30);
 
-/// Shell script that prepares the machine. It gives the machine its own disk for containers and volumes, its own folder for logs, and a
+/// Shell script that prepares the machine. It gives the machine its own disk for containers and volumes, its own directory for logs, and a
 /// `/run` that is empty after each start.
 const PREPARATION: &str = r#"
 ip link set lo up
@@ -39,7 +39,7 @@ done
 "#;
 
 /// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the prefix `inet6:`, but
-/// leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The script is in the first folder of `PATH`, the
+/// leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The script is in the first directory of `PATH`, the
 /// real program in another one.
 const RESTORE: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
@@ -60,9 +60,9 @@ pub struct Node {
     /// Number of nodes in this Kubernetes.
     count: usize,
     stack: Stack,
-    /// Folder with the node's disk and configuration files.
+    /// Directory with the node's disk and configuration files.
     folder: PathBuf,
-    /// Folder with `kubelet.log` and other logs. Its subfolder `pods/` has the logs of the containers.
+    /// Directory with `kubelet.log` and other logs. Its subdirectory `pods/` has the logs of the containers.
     logs: PathBuf,
     groups: String,
     machine: Option<Machine>,
@@ -85,7 +85,7 @@ impl Node {
         logs: &Path,
     ) -> Result<Node, Error> {
         let name = name(number);
-        // Control groups are shared with other tests on this machine. The folder's name is unique.
+        // Control groups are shared with other tests on this machine. The directory's name is unique.
         let unique = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let node = Node {
             number,
@@ -112,12 +112,12 @@ impl Node {
         name(self.number)
     }
 
-    /// Returns the folder that is `/var/lib` on the node.
+    /// Returns the directory that is `/var/lib` on the node.
     fn disk(&self) -> PathBuf {
         self.folder.join("disk")
     }
 
-    /// Returns the folder with the node's volumes, as a path outside the node.
+    /// Returns the directory with the node's volumes, as a path outside the node.
     pub fn volumes(&self) -> PathBuf {
         let inside = volumes::FOLDER.trim_start_matches("/var/lib/");
         self.disk().join(inside)
@@ -149,7 +149,7 @@ impl Node {
         command.arg("--config").arg(self.folder.join("containerd.toml"));
         let name = format!("containerd of {}", self.name());
         let mut containerd = Process::start(&name, command, &self.logs.join("containerd.log"))?;
-        // The socket is visible only in the machine's mounts, which can be reached through the holder's folder in `/proc`.
+        // The socket is visible only in the machine's mounts, which can be reached through the holder's directory in `/proc`.
         let socket = format!("/proc/{}/root{}", sandbox.pid().as_raw_nonzero(), settings::CONTAINERD_SOCKET);
         wait::until(&format!("the socket of {name}"), CONTAINERD_LIMIT, async || {
             containerd.must_run()?;

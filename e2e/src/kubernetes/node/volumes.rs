@@ -1,6 +1,6 @@
 //! A minimal provisioner of local volumes.
 //!
-//! A volume is a folder on the node that the scheduler has chosen for the first pod, and it stays on that node. The folder belongs to root,
+//! A volume is a directory on the node that the scheduler has chosen for the first pod, and it stays on that node. The directory belongs to root,
 //! like a new disk. The volume is deleted with its claim, unless its policy is to retain it. If the claim grows, only the recorded capacity
 //! changes.
 
@@ -18,7 +18,7 @@ use crate::kubernetes::api::Api;
 /// Name of the storage class. It is also the default class for claims that name no class.
 pub(crate) const CLASS: &str = "local";
 const PROVISIONER: &str = "quorate.test/local";
-/// Folder of the volumes in the mounts of a node. [`crate::kubernetes::node`] has the path outside the node.
+/// Directory of the volumes in the mounts of a node. [`crate::kubernetes::node`] has the path outside the node.
 pub(crate) const FOLDER: &str = "/var/lib/volumes";
 /// Time between two reads of the claims.
 const STEP: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ pub(crate) struct Provisioner {
 }
 
 impl Provisioner {
-    /// Starts the provisioner. `nodes` has the name of each node and the folder of its volumes.
+    /// Starts the provisioner. `nodes` has the name of each node and the directory of its volumes.
     pub(crate) async fn start(api: Api, nodes: Vec<(String, PathBuf)>, log: PathBuf) -> Result<Provisioner, Error> {
         let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
             "metadata": {"name": CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},

@@ -26,7 +26,7 @@ const CALLS: &[&[&str]] = &[
     &["auth", "status"],
 ];
 
-/// Returns the answer to each call: `ok` or the error.
+/// Returns the response to each call: `ok` or the error.
 async fn answers(flavour: Flavour) -> Vec<String> {
     let mut secured = Secured::prepare(flavour, 1, &[]).unwrap();
     secured.start().await.unwrap();

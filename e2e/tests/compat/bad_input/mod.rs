@@ -45,7 +45,7 @@ const LIBRARYS_WORDS: [&str; 10] = [
 /// calls.
 const MOST_RESIDENT_BYTES: u64 = 256 << 20;
 
-/// Sends calls to a server and records its answers.
+/// Sends calls to a server and records its responses.
 struct Report {
     flavour: Flavour,
     endpoint: String,
@@ -73,7 +73,7 @@ impl Report {
         if self.token.is_empty() { Vec::new() } else { vec![("token", self.token.as_bytes())] }
     }
 
-    /// Records an answer. A refused call must not have changed the server's state.
+    /// Records a response. A refused call must not have changed the server's state.
     async fn add(&mut self, method: &str, name: &str, answer: String, before: State) {
         let name = format!("{method}: {name}");
         if answer != "ok" {
@@ -129,7 +129,7 @@ fn line<T>(answer: Result<T, Status>) -> String {
     }
 }
 
-/// Starts a server, makes the calls of a table, and returns the answers.
+/// Starts a server, makes the calls of a table, and returns the responses.
 async fn answers(flavour: Flavour, table: &impl AsyncFn(&mut Report)) -> Vec<(String, String)> {
     let mut server = Cluster::builder(flavour, 1).flag("--bcrypt-cost=4").start().await.unwrap();
     let endpoint = server.endpoints().remove(0);
@@ -150,7 +150,7 @@ fn is_same(expected: &str, got: &str) -> bool {
     expected == got || is_worded && code(expected) == code(got)
 }
 
-/// Checks that both servers give the same answers to the calls of a table, and that at least `refused` answers are
+/// Checks that both servers give the same responses to the calls of a table, and that at least `refused` answers are
 /// errors.
 async fn agree(refused: usize, table: impl AsyncFn(&mut Report)) {
     let expected = answers(Flavour::Upstream, &table).await;

@@ -51,7 +51,7 @@ fn watches() -> Vec<(&'static str, Vec<Option<RequestUnion>>)> {
     ]
 }
 
-/// Sends the requests and returns the answers in order.
+/// Sends the requests and returns the responses in order.
 async fn watched(endpoint: &str, requests: Vec<Option<RequestUnion>>) -> Result<Vec<String>, Status> {
     let last = create(pb::WatchCreateRequest { key: "last".into(), watch_id: LAST, ..Default::default() });
     let requests = requests.into_iter().chain([last]).map(|request_union| pb::WatchRequest { request_union });

@@ -11,7 +11,7 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tonic::{Code, Status};
 
-/// Time limit for an answer.
+/// Time limit for a response.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// A request's header. Its value can be any bytes.
@@ -33,7 +33,7 @@ impl Wire {
         Self { client, endpoint: endpoint.to_owned() }
     }
 
-    /// Makes a call. Returns the framed messages of the answer, or the error. `method` is a name such as
+    /// Makes a call. Returns the framed messages of the response, or the error. `method` is a name such as
     /// `etcdserverpb.KV/Range`.
     pub async fn call(&self, method: &str, headers: &[Header<'_>], body: Vec<u8>) -> Result<Bytes, Status> {
         let mut request = Request::post(format!("http://{}/{method}", self.endpoint))
@@ -57,7 +57,7 @@ impl Wire {
         tokio::time::timeout(LIMIT, answer).await.unwrap_or_else(|_| Err(Status::aborted("no answer")))
     }
 
-    /// Makes a call whose answer has exactly one message, and returns it.
+    /// Makes a call whose response has exactly one message, and returns it.
     pub async fn ask<T: Message + Default>(&self, method: &str, headers: &[Header<'_>], message: &impl Message) -> T {
         let answer = self.call(method, headers, framed(message)).await.unwrap();
         T::decode(answer.slice(5..)).unwrap()

@@ -1,4 +1,4 @@
-//! Upstream's `etcd-dump-logs` reads the data folder of a stopped member.
+//! Upstream's `etcd-dump-logs` reads the data directory of a stopped member.
 
 use quorate_e2e::binaries::{Flavour, tool};
 use quorate_e2e::client::ctl::Ctl;

@@ -1,4 +1,4 @@
-//! Uses our etcdutl with data folders of upstream's server, and compares its messages with upstream's.
+//! Uses our etcdutl with data directories of upstream's server, and compares its messages with upstream's.
 
 use std::fs;
 

@@ -158,7 +158,7 @@ impl Session {
         let waiting = self.run("lock d echo after");
         self.keys("d", 2).await;
         fs::write(&flag, "").unwrap();
-        // The folder's name is different in each session, so it isn't recorded.
+        // The directory's name is different in each session, so it isn't recorded.
         self.end(Running { line: "lock d (until told)".to_owned(), ..busy }).await;
         self.end(waiting).await;
         self.keys("d", 0).await;

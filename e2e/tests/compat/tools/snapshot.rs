@@ -52,7 +52,7 @@ async fn save(cluster: &Cluster, client: Flavour, file: &Path) {
     ctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
 }
 
-/// Restores the snapshot to the data folder of a prepared member, and starts the member.
+/// Restores the snapshot to the data directory of a prepared member, and starts the member.
 async fn restore(server: Flavour, utl: Flavour, file: &Path, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::builder(server, 1).prepare().unwrap();
     let peer_url = cluster.member(0).peer_url();

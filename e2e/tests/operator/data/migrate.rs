@@ -16,7 +16,7 @@ use crate::support::etcdctl::etcdctl;
 
 const KEYS: usize = 100_000;
 const KEYS_PER_TRANSACTION: usize = 100;
-/// Pause between two writes. Without it, six members would take the processors from Kubernetes.
+/// Pause between two writes. Without it, six members would take the CPUs from Kubernetes.
 const PAUSE: Duration = Duration::from_millis(10);
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 

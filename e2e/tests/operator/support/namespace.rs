@@ -1,4 +1,4 @@
-//! A namespace with the objects of one scenario. Scenarios share a Kubernetes, because its start takes much processor time.
+//! A namespace with the objects of one scenario. Scenarios share a Kubernetes, because its start takes much CPU time.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
@@ -210,7 +210,7 @@ impl<'a> Namespace<'a> {
         self.until("the quota", "resourcequotas/quota", |quota| quota["status"]["used"].is_object()).await;
     }
 
-    /// Repeats a dry run of the creation of an object until `is_wanted` accepts the status code and the answer.
+    /// Repeats a dry run of the creation of an object until `is_wanted` accepts the status code and the response.
     pub async fn until_dry_run(&self, plural: &str, object: &Value, is_wanted: impl Fn(u16, &Value) -> bool) {
         let path = self.path(&format!("{plural}?dryRun=All"));
         wait::until(&format!("an effect on new {plural}"), LIMIT, async || {

@@ -26,7 +26,7 @@ impl Writer {
         drop(self.traffic.stop().await.unwrap());
     }
 
-    /// Stops the clients and checks their history. Fails if an acknowledged write is missing or an answer was wrong.
+    /// Stops the clients and checks their history. Fails if an acknowledged write is missing or a response was wrong.
     pub async fn verdict(self, site: &Operated) -> Verdict {
         let operations = self.traffic.stop().await.unwrap();
         let dial = site.dial("sample").await.unwrap();

@@ -1,4 +1,4 @@
-//! Runs `quorate-backup` as people and the operator do, with a folder as its store.
+//! Runs `quorate-backup` as people and the operator do, with a directory as its store.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// An empty store in a temporary folder, and the tool.
+/// An empty store in a temporary directory, and the tool.
 struct Site {
     folder: TempDir,
     program: Ctl,
@@ -40,7 +40,7 @@ impl Site {
         self.folder.path().join(name)
     }
 
-    /// Splits a command line, and adds the store. `@` stands for the temporary folder.
+    /// Splits a command line, and adds the store. `@` stands for the temporary directory.
     fn words(&self, line: &str) -> Vec<String> {
         let store = if line.starts_with("copy") { "" } else { "--store=file://@/store" };
         let line = format!("{line} {store}").replace('@', self.folder.path().to_str().unwrap());
@@ -93,7 +93,7 @@ async fn of(cluster: &Cluster) -> String {
     format!("--cluster-id={id:x} --endpoints={}", urls.join(","))
 }
 
-/// Returns the flags for the data folder of a cluster's only member.
+/// Returns the flags for the data directory of a cluster's only member.
 fn into(cluster: &Cluster) -> String {
     let member = &cluster.members()[0];
     let (folder, name, url, all) = (member.data_dir(), member.name(), member.peer_url(), cluster.initial_cluster());

@@ -31,7 +31,7 @@ const LOCK_SUM: &str = "b156tXDDyAwzmV+oC2aoDSpBkIjF+Y/NsfMEiz6jz4Q=";
 const ACCOUNT: &str = "devstoreaccount1";
 const ACCOUNT_KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// Sends a signed request, which must succeed, and returns the body of the answer.
+/// Sends a signed request, which must succeed, and returns the body of the response.
 async fn send(request: HttpRequest) -> String {
     let (parts, body) = request.into_parts();
     let body = Full::new(body.as_bytes().cloned().unwrap_or_default());
@@ -52,14 +52,14 @@ fn request(method: Method, url: String, headers: &[(&str, &str)], body: &str) ->
 
 /// A running server that emulates the storage of a cloud.
 struct Server {
-    // Declared first, so that the process ends before its folder is removed.
+    // Declared first, so that the process ends before its directory is removed.
     process: Process,
     port: Port,
     folder: TempDir,
 }
 
 impl Server {
-    /// Starts a command that `make` creates for this port and folder, and waits until the server takes connections.
+    /// Starts a command that `make` creates for this port and directory, and waits until the server takes connections.
     async fn start(name: &str, make: impl FnOnce(&Port, &TempDir) -> Command) -> Server {
         let (port, folder) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
         let log = folder.path().join("server.log");

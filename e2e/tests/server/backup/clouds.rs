@@ -88,7 +88,7 @@ async fn accept(listener: TcpListener, tls: TlsAcceptor, requests: Arc<Mutex<Vec
 }
 
 impl Cloud {
-    /// Starts the server. Its certificate authority is `ca.crt` in the folder.
+    /// Starts the server. Its certificate authority is `ca.crt` in the directory.
     async fn start(folder: &Path) -> Cloud {
         let signed = Authority::new(folder, "ca").unwrap().sign("cloud", &Wanted::local("cloud")).unwrap();
         let chain = vec![CertificateDer::from_pem_file(&signed.cert).unwrap()];

@@ -21,12 +21,12 @@ use tokio::net::{TcpListener, TcpStream};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A discovery service and its folder.
+/// A discovery service and its directory.
 struct Service {
     process: Option<Process>,
     port: Port,
     arguments: Vec<String>,
-    // Declared last, so that the process ends before its folder is removed.
+    // Declared last, so that the process ends before its directory is removed.
     folder: TempDir,
 }
 
@@ -331,7 +331,7 @@ async fn the_service_forgets_a_token_and_has_room_for_another() {
     service.url(1).await;
 }
 
-/// Starts a server that always sends the same answer, and returns a URL for it.
+/// Starts a server that always sends the same response, and returns a URL for it.
 async fn saying(answer: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -341,7 +341,7 @@ async fn saying(answer: &'static str) -> String {
                 let mut request = [0; 4096];
                 let _ = client.read(&mut request).await;
                 let _ = client.write_all(answer.as_bytes()).await;
-                // An answer without `Content-Length` never ends.
+                // A response without `Content-Length` never ends.
                 while !answer.contains("Content-Length") && client.write_all(&[b' '; 65536]).await.is_ok() {}
             });
         }
@@ -367,7 +367,7 @@ async fn answers_that_do_not_come_from_a_discovery_service_are_recognised() {
         assert!(log.contains(text), "{text}: {log}");
         assert!(!Path::new(&cluster.members()[0].data_dir().join("member/wal")).exists());
     }
-    // If the service doesn't answer, the member waits and logs the error.
+    // If the service doesn't respond, the member waits and logs the error.
     let port = Port::reserve().unwrap();
     let mut cluster = members(1, &format!("http://{}/token", port.address()), &[]);
     cluster.member(0).start("").unwrap();

@@ -69,7 +69,7 @@ async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
 #[tokio::test]
 async fn one_profile_is_taken_at_a_time_and_ends_when_its_client_disconnects() {
     let (_cluster, address) = member("--enable-pprof").await;
-    // Either request may arrive first. The answer to the other one comes long before the end of the profile, and ends both connections.
+    // Either request may arrive first. The response to the other one comes long before the end of the profile, and ends both connections.
     let long = || ask(address, "GET", "/debug/pprof/profile?seconds=60", "");
     let (code, body) = tokio::select! {
         answer = long() => answer,

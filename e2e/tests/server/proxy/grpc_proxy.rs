@@ -218,7 +218,7 @@ async fn a_watch_misses_nothing_and_repeats_nothing_when_members_are_killed() {
                 cluster.member(killed).kill().unwrap();
             }
             let value = written.to_string();
-            // If a write has no answer, it is repeated. The watch may then show its value twice, but must not miss it.
+            // If a write has no response, it is repeated. The watch may then show its value twice, but must not miss it.
             wait::until("a write", LIMIT, async || {
                 let found = client.put("key", value.as_str(), None).await;
                 Ok(found.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))

@@ -33,7 +33,7 @@ async fn snapshot(value: &str, file: &Path) {
     ctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
 }
 
-/// Returns a cluster that isn't started yet. The data folders of its members differ in the value of one key, which the log can't repair.
+/// Returns a cluster that isn't started yet. The data directories of its members differ in the value of one key, which the log can't repair.
 async fn differing(values: [&str; 3], flags: &[&str]) -> Cluster {
     let builder = flags.iter().fold(Cluster::builder(Flavour::under_test(), 3), |builder, flag| builder.flag(*flag));
     let cluster = builder.prepare().unwrap();
@@ -222,7 +222,7 @@ async fn a_member_that_writes_different_rows_for_an_entry_is_found_at_once() {
     // The members have been restored from snapshots, so they take over the leader's sum with its first heartbeat. Only differences after
     // that are found, so the transaction is repeated.
     wait::until("different sums", LIMIT, async || {
-        // The member with different data may be the leader. When it ends, the transaction gets no answer.
+        // The member with different data may be the leader. When it ends, the transaction gets no response.
         let _ = client.txn(depends.clone().and_then(written("a")).or_else(written("b"))).await;
         let log = cluster.member(2).running()?.log();
         let is_found = log.contains("found data inconsistency with peers");

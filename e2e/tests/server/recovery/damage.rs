@@ -1,4 +1,4 @@
-//! Data folders that have lost a part, or that belong to another cluster. A member must never continue with less data than it has
+//! Data directories that have lost a part, or that belong to another cluster. A member must never continue with less data than it has
 //! acknowledged. If the others have the missing data, it returns as a new member. If it is alone, it refuses to start.
 
 use std::collections::BTreeSet;
@@ -39,14 +39,14 @@ pub async fn refusal_of(member: &mut Member) -> String {
     member.running().unwrap().log()
 }
 
-/// Replaces the folder `to` with a copy of `from`.
+/// Replaces the directory `to` with a copy of `from`.
 pub fn copy(from: &Path, to: &Path) {
     let _ = std::fs::remove_dir_all(to);
     let status = std::process::Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
     assert!(status.success());
 }
 
-/// Copies a member's data folder between two of its runs, as backups do.
+/// Copies a member's data directory between two of its runs, as backups do.
 pub async fn copy_between_runs(cluster: &mut Cluster, at: usize) -> PathBuf {
     cluster.member(at).terminate().await.unwrap();
     let older = cluster.folder().join("older");
@@ -56,7 +56,7 @@ pub async fn copy_between_runs(cluster: &mut Cluster, at: usize) -> PathBuf {
     older
 }
 
-/// Replaces a member's data folder with the older copy.
+/// Replaces a member's data directory with the older copy.
 pub fn put_back(older: &Path, folder: &Path) {
     let _ = std::fs::remove_dir_all(folder);
     std::fs::rename(older, folder).unwrap();
@@ -81,7 +81,7 @@ async fn a_store_without_its_log_is_refused() {
         std::fs::remove_dir_all(cluster.members()[0].data_dir().join("member/wal")).unwrap();
         cluster.launch(0).unwrap();
         let said = refusal(&mut cluster, 0).await;
-        refusals::check(&said, "a part of the data folder is gone");
+        refusals::check(&said, "a part of the data directory is gone");
         assert!(said.contains("member/wal"), "{said}");
         if was_stopped {
             assert_eq!(forced(&mut cluster).await, 10);
@@ -310,7 +310,7 @@ fn flip_largest_table(cluster: &Cluster, at: usize) {
     std::fs::write(largest, content).unwrap();
 }
 
-/// The restored folder has a term and a log from before the member was the leader.
+/// The restored directory has a term and a log from before the member was the leader.
 #[tokio::test]
 async fn a_member_that_has_forgotten_that_it_led_does_not_vote() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();

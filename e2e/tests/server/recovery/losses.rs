@@ -1,7 +1,7 @@
-//! Damages the data folder of one member at random while clients write to the cluster. No answer may be wrong, no acknowledged write may be
+//! Damages the data directory of one member at random while clients write to the cluster. No response may be wrong, no acknowledged write may be
 //! missing, and the member must recover without manual steps.
 //!
-//! `QUORATE_E2E_LOSSES=500` sets the number of damaged folders. The default is small: it finds no rare faults, but shows that nothing
+//! `QUORATE_E2E_LOSSES=500` sets the number of damaged directories. The default is small: it finds no rare faults, but shows that nothing
 //! common is broken. `QUORATE_E2E_SEED=7` repeats the random choices of a run.
 
 use std::fs::{self, OpenOptions};
@@ -102,12 +102,12 @@ fn used(path: &Path) -> u64 {
     fs::read(path).unwrap().iter().rposition(|byte| *byte != 0).map_or(1, |last| last as u64 + 1)
 }
 
-/// Damages a data folder whose member isn't running, and returns a description of the damage.
+/// Damages a data directory whose member isn't running, and returns a description of the damage.
 fn damage(folder: &Path, older: Option<&Path>, random: &mut StdRng) -> String {
     let kind = random.random_range(0..if older.is_some() { 5 } else { 4 });
     if let (4, Some(older)) = (kind, older) {
         put_back(older, folder);
-        return "an older copy of the folder".to_owned();
+        return "an older copy of the directory".to_owned();
     }
     let path = files(folder).choose(random).unwrap().clone();
     let name = path.strip_prefix(folder).unwrap().display().to_string();

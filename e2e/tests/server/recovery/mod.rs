@@ -50,7 +50,7 @@ impl Values {
             .set("NAME", member.name())
             .set("PEER_URL", member.peer_url())
             .set("CLIENT_URL", member.client_url())
-            .set("FOLDER", folder.display().to_string())
+            .set("DIR", folder.display().to_string())
     }
 
     fn shell(&self, script: &str) -> Command {
@@ -132,7 +132,7 @@ async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
     }
 }
 
-/// Adds member `at` with an empty folder. First removes the lost member with this id, if there is one.
+/// Adds member `at` with an empty directory. First removes the lost member with this id, if there is one.
 async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
     let blocks = commands("One member is gone, the others have their quorum");
     let [change, start] = blocks.as_slice() else { panic!("{blocks:?}") };
@@ -160,9 +160,9 @@ async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<Strin
     member
 }
 
-/// Starts the only member of a new cluster on a folder.
+/// Starts the only member of a new cluster on a directory.
 async fn force(cluster: &Cluster, member: &Member, folder: &Path) -> Process {
-    let blocks = commands("The quorum is gone for good, one data folder is left");
+    let blocks = commands("The quorum is gone for good, one data directory is left");
     let [start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let log = cluster.folder().join(format!("{}-forced.log", member.name()));
     let mut process = Values::of_member(member, folder).serve(start, &log);

@@ -134,7 +134,7 @@ async fn a_member_that_cannot_have_its_folder_says_so() {
     check(&start("second", &held).await, "is in use by another process");
     let file = cluster.folder().join("file");
     fs::write(&file, "").unwrap();
-    check(&start("third", &file.join("data")).await, "cannot create the data folder");
+    check(&start("third", &file.join("data")).await, "cannot create the data directory");
 
     let readable = Volume::for_reading(&held, cluster.folder()).await.unwrap();
     check(&start("fourth", &readable.path()).await, "is not writable by this user");

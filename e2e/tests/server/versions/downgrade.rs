@@ -25,7 +25,7 @@ async fn ask(method: Method, url: &str) -> (u16, String) {
 }
 
 /// Returns a line for each member. It has the versions of the server, the cluster and the storage, whether a downgrade
-/// is in progress, its target version, and the answer of `/downgrade/enabled`.
+/// is in progress, its target version, and the response of `/downgrade/enabled`.
 async fn told(cluster: &Cluster, ctl: &Ctl) -> Vec<String> {
     let printed = ctl.run(&["endpoint", "status", "-w", "json"]).await.unwrap().success().unwrap();
     let statuses: Value = serde_json::from_str(&printed).unwrap();

@@ -126,7 +126,7 @@ async fn backups_are_restored_with_the_changes_after_them() {
     }
 }
 
-/// Restores the data folder of the only member at the revision of the sample's keys.
+/// Restores the data directory of the only member at the revision of the sample's keys.
 fn restore_backup(cluster: &Cluster, sample: &Path, flags: &[String]) {
     let revision = read(&sample.join("keys.json"))["header"]["revision"].to_string();
     let member = &cluster.members()[0];

@@ -10,7 +10,7 @@ use super::address::Address;
 /// Interval of keep-alive pings. As in Go's gRPC, clients can't ask for a shorter one: members close connections that ping more
 /// often than every 5 s.
 pub const PING: Duration = Duration::from_secs(10);
-/// Time to wait for the answer to a ping before the connection is closed.
+/// Time to wait for the response to a ping before the connection is closed.
 const PING_ANSWER: Duration = Duration::from_secs(10);
 
 /// Returns the endpoint for a member. Callers set the time limit for connecting, and connect with

@@ -8,7 +8,7 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 /// Idle time before the first question, and time between two questions; Go's value. The connection ends after nine questions
-/// without an answer, unless the system is configured otherwise.
+/// without a response, unless the system is configured otherwise.
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Time after which a connection to a server ends if the server acknowledges nothing.
 const SILENCE_MS: u32 = 30_000;

@@ -51,7 +51,7 @@ pub struct Settings {
     /// More flags, each as `--flag=value`. Flags that the operator sets itself are refused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(regex(pattern = r"^--[a-z0-9-]+(=.*)?$"), length(max = 512)))]
-    #[x_kube(validation = Rule::new(OWNED_FLAGS).message("etcd.extraArgs: the operator sets names, folders, URLs, certificates, and how members find each other (use the typed fields), and refuses flags that keep a member from serving or its data from the disk"))]
+    #[x_kube(validation = Rule::new(OWNED_FLAGS).message("etcd.extraArgs: the operator sets names, directories, URLs, certificates, and how members find each other (use the typed fields), and refuses flags that keep a member from serving or its data from the disk"))]
     pub extra_args: Vec<String>,
 
     /// More environment variables. Names that begin with `ETCD_` are refused, because etcd reads them as flags.

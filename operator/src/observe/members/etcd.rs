@@ -32,7 +32,7 @@ pub struct View {
     pub rows: Vec<Row>,
     /// Status of each member that answered, by member id.
     pub answers: BTreeMap<u64, Answer>,
-    /// Ids of members whose pods are being deleted, or are gone. They may answer for a few more seconds, but don't count as ready.
+    /// Ids of members whose pods are being deleted, or are gone. They may respond for a few more seconds, but don't count as ready.
     pub leaving: BTreeSet<u64>,
 }
 
@@ -106,7 +106,7 @@ impl Alarm {
 }
 
 impl View {
-    /// Returns the id of the leader, or 0 if the leader itself didn't answer.
+    /// Returns the id of the leader, or 0 if the leader itself didn't respond.
     pub fn leader(&self) -> u64 {
         self.answers.iter().find(|(id, answer)| **id == answer.leader).map_or(0, |(id, _)| *id)
     }

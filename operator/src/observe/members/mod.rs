@@ -1,4 +1,4 @@
-//! Reads the state of a cluster from its members: [`ask`] makes the calls, [`etcd`] has the answers, [`auth`] the users and roles.
+//! Reads the state of a cluster from its members: [`ask`] makes the calls, [`etcd`] has the responses, [`auth`] the users and roles.
 
 pub mod ask;
 pub mod auth;

@@ -23,7 +23,7 @@ use super::member::Member;
 use super::unreadable;
 use crate::status;
 
-/// Pauses before the next attempt, if the leader is unknown or doesn't answer.
+/// Pauses before the next attempt, if the leader is unknown or doesn't respond.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 pub struct Service {
@@ -41,12 +41,12 @@ fn keys_of(store: &Store, lease: i64) -> Vec<Bytes> {
     store.lease(lease).map(|lease| lease.keys).unwrap_or_default()
 }
 
-/// Question about a lease that only the leader can answer.
+/// Question about a lease that only the leader can respond.
 #[derive(Clone, Copy)]
 enum Question {
-    /// Renews the lease. The answer is its full time in seconds, or 0 if the lease doesn't exist.
+    /// Renews the lease. The response is its full time in seconds, or 0 if the lease doesn't exist.
     Renew(i64),
-    /// Asks for the remaining time. The answer is in whole seconds, or -1 if the lease doesn't exist.
+    /// Asks for the remaining time. The response is in whole seconds, or -1 if the lease doesn't exist.
     Remaining(i64),
 }
 

@@ -40,7 +40,7 @@ pub struct Limits {
     pub quota_bytes: Option<u64>,
     /// Shortest lease in seconds. Leases that a client requests with less time get this one.
     pub min_lease_ttl_s: i64,
-    /// Reads are logged if they take longer from arrival to answer.
+    /// Reads are logged if they take longer from arrival to respond.
     pub slow_read: Duration,
     /// Unary calls are logged if they take longer.
     pub slow_call: Duration,

@@ -1,6 +1,6 @@
 //! Delayed close of connections whose clients are still sending.
 //!
-//! If a socket is closed while it has unread bytes, the kernel resets the connection, and the client may lose an answer that it
+//! If a socket is closed while it has unread bytes, the kernel resets the connection, and the client may lose a response that it
 //! hasn't read yet. The server therefore first closes only its sending direction. It then reads and discards input until the
 //! client closes the connection, too, or a time limit has passed.
 
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// Time that a client gets to read the answer and close the connection.
+/// Time that a client gets to read the response and close the connection.
 const MOST_TIME: Duration = Duration::from_millis(500);
 /// Size of the buffer for discarded input.
 const PIECE_BYTES: usize = 8 << 10;

@@ -38,7 +38,7 @@ pub struct Options {
     pub max_concurrent_streams: u32,
     /// Idle time after which the server sends an HTTP/2 ping; `None` disables pings.
     pub keepalive_interval: Option<Duration>,
-    /// Time to wait for the answer to a ping before the connection is closed.
+    /// Time to wait for the response to a ping before the connection is closed.
     pub keepalive_timeout: Duration,
     pub reuse_port: bool,
     /// Time that running calls get to finish when the server stops.

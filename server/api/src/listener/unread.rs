@@ -1,6 +1,6 @@
 //! Request bodies that are answered before they are completely read.
 //!
-//! If such a body is dropped, HTTP/2 resets the stream, and clients such as curl then lose the answer that was already sent.
+//! If such a body is dropped, HTTP/2 resets the stream, and clients such as curl then lose the response that was already sent.
 //! The rest of the body is therefore read and discarded, within limits.
 
 use std::pin::Pin;

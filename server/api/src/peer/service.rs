@@ -113,7 +113,7 @@ impl Peer for Service {
         request: Request<peer::MemberChange>,
     ) -> Result<Response<peer::MemberChanged>, Status> {
         let from = identity::check(request.metadata(), self.raft.identity())?;
-        // A member repeats the request for its own replacement if the answer was lost. By then, it may be removed.
+        // A member repeats the request for its own replacement if the response was lost. By then, it may be removed.
         if !matches!(&request.get_ref().change, Some(Change::Replace(replacement)) if replacement.former_id == from) {
             self.admit(request.metadata())?;
         }

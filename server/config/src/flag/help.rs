@@ -112,7 +112,7 @@ fn platform() -> String {
     format!("{}/{}", std::env::consts::OS, go_arch())
 }
 
-/// Returns Go's name of the processor's architecture.
+/// Returns Go's name of the CPU's architecture.
 pub fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -155,8 +155,8 @@ use Kind::{Bool, Choice, Duration, Gates, Int, List, Text, Uint, Uint32, Urls, U
 #[rustfmt::skip]
 pub static FLAGS: &[Flag] = &[
     flag(Member, "name", Text, "default", Used, "Name of this member, unique in the cluster."),
-    flag(Member, "data-dir", Text, "", Used, "Folder of the member's data; empty means <name>.etcd."),
-    flag(Member, "wal-dir", Text, "", Used, "Folder of the write-ahead log; empty keeps it in the data folder."),
+    flag(Member, "data-dir", Text, "", Used, "Directory of the member's data; empty means <name>.etcd."),
+    flag(Member, "wal-dir", Text, "", Used, "Directory of the write-ahead log; empty keeps it in the data directory."),
     flag(Member, "snapshot-count", Uint, "10000", Used, "Number of applied entries after which a raft snapshot is taken."),
     flag(Member, "heartbeat-interval", Uint, "100", Used, "Milliseconds between two heartbeats of the leader."),
     flag(Member, "election-timeout", Uint, "1000", Used, "Milliseconds without a leader until an election starts; at least 5 heartbeats, at most 50000."),

@@ -170,7 +170,7 @@ fn is_plain_key(key: &str) -> bool {
         && !key.ends_with("-crl-file")
 }
 
-/// Quotes that word processors and web pages put around texts. For YAML they are a part of the text.
+/// Quotes that word CPUs and web pages put around texts. For YAML they are a part of the text.
 const TYPOGRAPHIC_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}'];
 
 /// Converts a value to that of a flag. Returns `None` for an empty one, which counts as not set. The error says what to write.

@@ -1,6 +1,6 @@
 //! Starts an election when [`Candidacy`] says so, and stops following a leader whose process has ended.
 //!
-//! A silent leader may have a slow disk or a busy processor, so followers wait a whole election timeout. But if the leader's peer port
+//! A silent leader may have a slow disk or a busy CPU, so followers wait a whole election timeout. But if the leader's peer port
 //! refuses connections, its process has ended and can't lead any more. Each follower that detects this stops following the leader, and can
 //! vote for a successor at once. A follower may be wrong, because only its own connection to the leader is blocked. This does no harm: the
 //! other members still follow the leader and refuse their votes.
@@ -172,7 +172,7 @@ impl Core {
         heard > self.other_logs.borrow().begun()
     }
 
-    /// Returns whether all of the member's addresses refuse connections. If an address doesn't answer, the member may still run.
+    /// Returns whether all of the member's addresses refuse connections. If an address doesn't respond, the member may still run.
     async fn has_ended(&self, member: u64, patience: Duration) -> bool {
         let urls = self.transport.urls(member);
         for url in &urls {

@@ -41,7 +41,7 @@ impl Contact {
 
     pub fn is_alive(&self, leader: u64) -> bool {
         if leader != self.own {
-            // Heartbeats are late when processors are busy, so this allows a little more time than passes before an
+            // Heartbeats are late when CPUs are busy, so this allows a little more time than passes before an
             // election.
             return self.heard.lock().elapsed() < self.election * 3 / 2;
         }

@@ -1,6 +1,6 @@
 //! The leader's heartbeat timer.
 //!
-//! openraft has one setting for the time between two heartbeats and for the time limit of an answer. A round trip may be longer than
+//! openraft has one setting for the time between two heartbeats and for the time limit of a response. A round trip may be longer than
 //! `--heartbeat-interval`, so openraft's setting is the time limit, and this timer replaces openraft's.
 
 use std::sync::Arc;

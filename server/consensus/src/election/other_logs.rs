@@ -1,6 +1,6 @@
 //! Decides how long a member that has just started waits before it lets a member lead, itself included. Uses no tasks or messages.
 //!
-//! A member can't notice that its data folder was replaced by an older copy. If all members restart, such a member and one that lags could elect
+//! A member can't notice that its data directory was replaced by an older copy. If all members restart, such a member and one that lags could elect
 //! a leader without writes that were acknowledged, although a third member still has them. So a member that has just started first asks the other
 //! voters where their logs end. Until the voter with the newest log has had time to win an election, members with older logs get no vote.
 //!

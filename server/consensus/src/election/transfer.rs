@@ -64,7 +64,7 @@ impl Core {
 
     /// Ends this member's term after a failed transfer. Returns false if another member has begun an election meanwhile.
     ///
-    /// Only a newer term makes openraft's leader step down, so this member votes for the target in the next one. The answer isn't sent: the
+    /// Only a newer term makes openraft's leader step down, so this member votes for the target in the next one. The response isn't sent: the
     /// target gets the vote only by asking for it, with a log that is long enough.
     pub async fn resign(&self, handover: Handover) -> Result<bool, Error> {
         let (Handover { vote, target, .. }, term) = (handover, handover.term());

@@ -42,7 +42,7 @@ pub struct Reports {
     ahead: HashSet<u64>,
 }
 
-/// What a leader learns from the answer to a heartbeat and didn't know before.
+/// What a leader learns from the response to a heartbeat and didn't know before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Difference {
     /// The member has applied entries that this leader lacks. So most members have lost committed entries.
@@ -83,13 +83,13 @@ impl Reports {
         full > 0 && (self.voters.len() - full) * 2 <= self.voters.len()
     }
 
-    /// Processes a follower's answer. `last` is the last entry in this leader's log.
+    /// Processes a follower's response. `last` is the last entry in this leader's log.
     pub fn hear(&mut self, from: u64, answer: &peer::BeatAnswer, last: u64) -> Difference {
         self.note_full(from, answer.disk_is_full);
         // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries that were committed
         // before its term.
         let is_ahead = answer.applied > last && self.ahead.insert(from);
-        // Ignores an answer to an earlier question.
+        // Ignores a response to an earlier question.
         let differs = if let (Some(theirs), Some((_, own))) = (answer.sum.as_ref().map(from_wire), self.asked)
             && (theirs.index, theirs.lineage) == (own.index, own.lineage)
         {
@@ -152,7 +152,7 @@ impl Beats {
         }
     }
 
-    /// Returns this follower's answer to its leader's heartbeat.
+    /// Returns this follower's response to its leader's heartbeat.
     pub fn answer(&self, call: &peer::Beat) -> peer::BeatAnswer {
         let own = call.sum.as_ref().and_then(|sum| self.store.sum_beside(from_wire(sum)));
         let mut said = self.said.lock();
@@ -231,7 +231,7 @@ mod tests {
         writer.apply(vec![apply::Entry { position: Position::new(1, index), payload }]).unwrap();
     }
 
-    /// Sends one heartbeat and processes its answer.
+    /// Sends one heartbeat and processes its response.
     fn beat(leader: &Beats, follower: &Beats) {
         leader.hear(follower.own_id, &follower.answer(&leader.call(follower.own_id)));
     }

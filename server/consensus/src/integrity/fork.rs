@@ -1,7 +1,7 @@
 //! Detects that two logs have different entries at the same position.
 //!
 //! Raft takes two entries with the same term and index for equal, and all entries before them too. That is wrong if a member has forgotten its
-//! vote, because its folder was replaced by an older copy: it can then help to elect a second leader of the same term. If both leaders have
+//! vote, because its directory was replaced by an older copy: it can then help to elect a second leader of the same term. If both leaders have
 //! committed writes, the history has forked. A member that continued with the other log would mix the two.
 //!
 //! So a leader sends the checksum of an entry that the follower may have already, and the follower compares it before Raft sees the request.

@@ -62,7 +62,7 @@ pub fn changed(own: Identity, before: &[Member], now: &[Member]) {
     }
 }
 
-/// Logs a refusal by `--strict-reconfig-check`, or that a learner has not caught up. Clients learn the other reasons only from the answer.
+/// Logs a refusal by `--strict-reconfig-check`, or that a learner has not caught up. Clients learn the other reasons only from the response.
 pub fn refused(own: Identity, change: &Change, refusal: Refusal) {
     let (request, added, removed) = match change {
         Change::Add { id, peer_urls, .. } => ("add", Some(format!("{id:x} {peer_urls:?}")), None),

@@ -110,14 +110,14 @@ impl Core {
         let Some(cluster_id) = self.transport.cluster_of_most(&others) else { return false };
         tracing::warn!(
             "waiting for the other members: those at their addresses belong to cluster {cluster_id:x}, and this member to cluster {:x}. \
-             If the whole cluster is being restored, this ends when the others are restored too. Otherwise, this data folder is of another \
+             If the whole cluster is being restored, this ends when the others are restored too. Otherwise, this data directory is of another \
              cluster, or this member first started with another --initial-cluster or --initial-cluster-token",
             self.identity.cluster_id
         );
         true
     }
 
-    /// Logs which members don't answer, if there is no quorum without them. Returns whether it did. Allows some time for members that start
+    /// Logs which members don't respond, if there is no quorum without them. Returns whether it did. Allows some time for members that start
     /// together with this one.
     fn log_silent(&self, silent: &[u64]) -> bool {
         let membership = self.membership();
@@ -136,7 +136,7 @@ impl Core {
         true
     }
 
-    /// Finds out whether the other members have removed this one. Returns the members that were asked and don't answer.
+    /// Finds out whether the other members have removed this one. Returns the members that were asked and don't respond.
     async fn notice_own_removal(&self, removal: &mut Removal, first_urls: &[String]) -> Vec<u64> {
         match removal.decide(self.removal_view(), Instant::now()) {
             removal::Action::Leave => self.integrity.note_removal(),

@@ -75,7 +75,7 @@ pub enum Refusal {
     TooManyLearners,
     #[error("the last voting member can't be removed")]
     LastVoter,
-    /// Another process runs as this member. One of them has a copy of the other's data folder.
+    /// Another process runs as this member. One of them has a copy of the other's data directory.
     #[error("the member is running")]
     Running,
     /// The process that asks may have a copy of the member's data directory.
@@ -236,7 +236,7 @@ impl Change {
         }
     }
 
-    /// Returns whether the change was made already. A member asks for its replacement again if the answer was lost.
+    /// Returns whether the change was made already. A member asks for its replacement again if the response was lost.
     fn is_done(&self, membership: &StoredMembership) -> bool {
         let has = |wanted: u64| membership.nodes().any(|(id, _)| *id == wanted);
         matches!(self, Change::Replace(Replacement { former_id, id, .. }) if has(*id) && !has(*former_id))
@@ -493,7 +493,7 @@ impl Members {
             }
             Change::Remove(_) | Change::Update { .. } => {}
         }
-        // Comes last, so that the answers are as fresh as possible.
+        // Comes last, so that the responses are as fresh as possible.
         if self.rules.strict || matches!(change, Change::Replace(_)) {
             facts.keeps_quorum = self.keeps_quorum(change, membership).await;
         }

@@ -30,7 +30,7 @@ pub enum Refused {
 /// Error with the index of the last entry that this member knows to be committed and the others lack.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data folder: it may be the only \
+    "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data directory: it may be the only \
      complete copy. docs/recovery.md says how to make a new cluster of it"
 )]
 pub struct CommittedLost(pub u64);

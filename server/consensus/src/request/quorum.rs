@@ -1,4 +1,4 @@
-//! Asks the voters whether they still follow this leader. Linearizable reads, lease renewals and membership changes depend on the answer.
+//! Asks the voters whether they still follow this leader. Linearizable reads, lease renewals and membership changes depend on the response.
 //!
 //! openraft has one heartbeat in flight for each member. A question that waited for it would take two round trips instead of one, so
 //! questions are calls of their own.
@@ -52,7 +52,7 @@ impl Core {
         let (position, state) =
             tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(look));
         let position = match position {
-            // Only the answers to openraft's own heartbeats renew the lease.
+            // Only the responses to openraft's own heartbeats renew the lease.
             Err(Error::Timeout) => return self.read_position(ReadPolicy::ReadIndex).await,
             position => position?,
         };

@@ -65,7 +65,7 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
                     Err(Error::DiskFull) => || Err(Error::DiskFull),
                     Err(Error::Stopped) => return,
                     Err(error) => {
-                        // An earlier error is an answer, for example that another member leads.
+                        // An earlier error is a response, for example that another member leads.
                         if begun.elapsed() >= RETRY {
                             is_slow = true;
                             tracing::warn!(

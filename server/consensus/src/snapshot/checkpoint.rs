@@ -1,7 +1,7 @@
 //! Raft snapshots. They are RocksDB checkpoints, made when a follower needs one.
 //!
 //! Snapshots have two purposes. Before the log is purged, the store must be durable. For this, a flush of the store is
-//! enough, and no files are copied. To bring a follower up to date, a folder of files is needed. For this, a checkpoint
+//! enough, and no files are copied. To bring a follower up to date, a directory of files is needed. For this, a checkpoint
 //! (hard links) is made, and removed when it was sent.
 
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use crate::types::{self, TypeConfig};
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Folder>;
 
-/// The files of a snapshot. Dropping the last clone removes the folder.
+/// The files of a snapshot. Dropping the last clone removes the directory.
 #[derive(Clone, Debug)]
 pub struct Folder(Option<Arc<Owned>>);
 
@@ -49,7 +49,7 @@ impl Folder {
     /// Reads and checks a whole received snapshot, so that it can be installed.
     pub async fn prepare(&self, store: Store) -> Result<(), store::Error> {
         let owned =
-            self.0.clone().ok_or_else(|| store::Error::Folder("the received snapshot has no folder".to_owned()))?;
+            self.0.clone().ok_or_else(|| store::Error::Folder("the received snapshot has no directory".to_owned()))?;
         let prepare = move || {
             let prepared = store.prepare(&owned.path)?;
             *owned.prepared.lock() = Some(prepared);
@@ -62,7 +62,7 @@ impl Folder {
         self.0.as_ref()?.prepared.lock().take()
     }
 
-    /// Returns the disk and the folder with the files. `None` without files.
+    /// Returns the disk and the directory with the files. `None` without files.
     pub fn place(&self) -> Option<(Arc<dyn Disk>, PathBuf)> {
         self.0.as_ref().map(|owned| (owned.disk.clone(), owned.path.clone()))
     }
@@ -90,16 +90,16 @@ impl Drop for Owned {
     }
 }
 
-/// Removes a folder. If this fails, the next start removes it.
+/// Removes a directory. If this fails, the next start removes it.
 fn remove(disk: &dyn Disk, folder: &Path) {
     if let Err(error) = disk.remove_dir_all(folder) {
-        tracing::warn!(path = %folder.display(), %error, "failed to remove a snapshot folder");
+        tracing::warn!(path = %folder.display(), %error, "failed to remove a snapshot directory");
     }
 }
 
 pub struct Builder {
     store: Store,
-    /// Folder for snapshots to send. It must be on the store's file system, so that hard links work.
+    /// Directory for snapshots to send. It must be on the store's file system, so that hard links work.
     dir: PathBuf,
     newest: Arc<Mutex<Option<SnapshotMeta>>>,
 }
@@ -109,7 +109,7 @@ impl Builder {
         Self { store, dir, newest }
     }
 
-    /// Creates a folder of files to send to a follower.
+    /// Creates a directory of files to send to a follower.
     pub(crate) async fn checkpoint(&self) -> io::Result<Snapshot> {
         let store = self.store.clone();
         let folder = checkpoint_folder(&self.dir);
@@ -157,7 +157,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     threads::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// Returns a path that this process hasn't used. Each start removes the folders of earlier processes.
+/// Returns a path that this process hasn't used. Each start removes the directories of earlier processes.
 fn checkpoint_folder(dir: &Path) -> PathBuf {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);

@@ -1,6 +1,6 @@
-//! Receives a snapshot. All of its files are complete, checked and synced in their own folder before anything is installed.
+//! Receives a snapshot. All of its files are complete, checked and synced in their own directory before anything is installed.
 //!
-//! If a transfer is interrupted, its complete tables stay in a folder beside the store, and the next transfer from the same source
+//! If a transfer is interrupted, its complete tables stay in a directory beside the store, and the next transfer from the same source
 //! reuses them. RocksDB never changes a table, so its name and source identify its content.
 
 use std::collections::BTreeSet;
@@ -25,9 +25,9 @@ use super::checkpoint::{Folder, Snapshot, SnapshotMeta, blocking};
 use crate::transport::wire;
 use crate::types::{StoredMembership, Vote};
 
-/// Prefix of the folders of transfers under way.
+/// Prefix of the directories of transfers under way.
 const INCOMING: &str = "incoming-";
-/// Folder that keeps the tables of an interrupted transfer, and the file in it that names their source.
+/// Directory that keeps the tables of an interrupted transfer, and the file in it that names their source.
 const KEPT: &str = "incoming-kept";
 const SOURCE: &str = "source";
 /// Age after which kept tables are deleted, because their transfer wasn't repeated.
@@ -75,7 +75,7 @@ pub struct Incoming<S> {
     begun: Instant,
 }
 
-/// The folder of a transfer. If it is dropped before the transfer is complete, its complete tables are kept for the next one.
+/// The directory of a transfer. If it is dropped before the transfer is complete, its complete tables are kept for the next one.
 struct Place {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -99,7 +99,7 @@ impl Received {
     }
 }
 
-/// Reads the head, and finds the files that are left from an earlier transfer. `dir` contains the folders of transfers, on the disk of the
+/// Reads the head, and finds the files that are left from an earlier transfer. `dir` contains the directories of transfers, on the disk of the
 /// store.
 pub async fn begin<S>(mut pieces: S, disk: Arc<dyn Disk>, dir: &Path) -> Result<Incoming<S>, Error>
 where
@@ -297,9 +297,9 @@ impl Ends {
 }
 
 impl Place {
-    /// Creates a new folder, or reuses the kept one if it has the same source.
+    /// Creates a new directory, or reuses the kept one if it has the same source.
     fn claim(disk: Arc<dyn Disk>, dir: &Path, source: u64) -> io::Result<Self> {
-        // Each start puts the folders of earlier processes aside, so a number that this process hasn't used is free.
+        // Each start puts the directories of earlier processes aside, so a number that this process hasn't used is free.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let folder = dir.join(format!("{INCOMING}{number}"));
@@ -315,7 +315,7 @@ impl Place {
         Ok(Self { disk, dir: dir.to_owned(), folder, is_complete: false })
     }
 
-    /// Returns the numbers of the listed files that are complete in this folder. Removes all other files.
+    /// Returns the numbers of the listed files that are complete in this directory. Removes all other files.
     fn retain_complete(&self, files: &[peer::SnapshotFile]) -> io::Result<Vec<u32>> {
         let mut kept = Vec::new();
         for name in self.disk.list(&self.folder)? {
@@ -367,7 +367,7 @@ fn is_table(name: &str) -> bool {
     name.ends_with(TABLE)
 }
 
-/// Keeps a transfer's folder for the next one, if it contains complete tables. Otherwise removes it.
+/// Keeps a transfer's directory for the next one, if it contains complete tables. Otherwise removes it.
 fn put_aside(disk: &dyn Disk, dir: &Path, folder: &Path) -> io::Result<()> {
     let names = disk.list(folder)?;
     if !names.iter().any(|name| is_table(name)) || !names.iter().any(|name| name == SOURCE) {
@@ -378,7 +378,7 @@ fn put_aside(disk: &dyn Disk, dir: &Path, folder: &Path) -> io::Result<()> {
     disk.rename(folder, &kept)
 }
 
-/// Returns whether a folder with this name belongs to a transfer under way.
+/// Returns whether a directory with this name belongs to a transfer under way.
 pub fn is_incoming(name: &str) -> bool {
     name.starts_with(INCOMING) && name != KEPT
 }

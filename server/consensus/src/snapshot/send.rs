@@ -86,7 +86,7 @@ pub async fn send(
         failed(status)
     };
     let response = answer(&mut answers, progressed, stall, refused).await;
-    // The reader needs the folder until it has ended, no matter what the receiver answers. Dropping `answers` ends the call, and so
+    // The reader needs the directory until it has ended, no matter what the receiver answers. Dropping `answers` ends the call, and so
     // the reader.
     drop(answers);
     let read = reader.await;

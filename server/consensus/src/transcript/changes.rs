@@ -199,7 +199,7 @@ impl Changes {
             if asks {
                 decisions.push(format!("member {id} asks the others whether they have removed it"));
             }
-            // A removed member ends when it gets the answer.
+            // A removed member ends when it gets the response.
             !(asks && self.removed.contains(id))
         });
         decisions

@@ -9,14 +9,14 @@ use tonic::{Code, Status};
 
 use super::{NO_MEMBER, REMOVED_HEADER, Traffic, Transport};
 
-/// Asks the other members whether they still know this one, and processes their refusals. Returns the members that don't answer.
+/// Asks the other members whether they still know this one, and processes their refusals. Returns the members that don't respond.
 pub async fn ask_members(transport: &Transport) -> Vec<u64> {
     let mut silent = Vec::new();
     for target in transport.others() {
         let Ok(channel) = transport.channel(target, &[], Traffic::Heartbeat) else { continue };
         match probe(transport, target, channel).await {
             Some(Ok(())) => {}
-            // A member's answer has no source, but a failure of the connection has one.
+            // A member's response has no source, but a failure of the connection has one.
             Some(Err(status)) if std::error::Error::source(&status).is_none() => {
                 transport.handle_refusal(target, &status)
             }
@@ -47,7 +47,7 @@ pub async fn has_kept_entries(transport: &Transport, target: u64) -> bool {
     matches!(timeout(transport.timing().call, call).await, Ok(Ok(_)))
 }
 
-/// Asks a process whether it is the member `target` and accepts calls from this one. Returns `None` if it doesn't answer in time.
+/// Asks a process whether it is the member `target` and accepts calls from this one. Returns `None` if it doesn't respond in time.
 pub async fn probe(transport: &Transport, target: u64, channel: Channel) -> Option<Result<(), Status>> {
     let (mut client, limit) = (PresenceClient::new(channel.clone()), transport.timing().call);
     match timeout(limit, client.probe(transport.request(target, ProbeRequest {}))).await.ok()? {

@@ -221,7 +221,7 @@ impl Transport {
         let address = Address::parse(&url, false)
             .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
         // Members notice a dead one earlier than clients do, and buffer more. If a machine loses power and soon returns, only the reset
-        // after a ping tells this member that appends under way have no answer. Until then, it sends no others.
+        // after a ping tells this member that appends under way have no response. Until then, it sends no others.
         Ok(grpc::endpoint(&address)
             .http2_keep_alive_interval(self.timing.connect)
             .keep_alive_timeout(self.timing.silence)
@@ -266,7 +266,7 @@ impl Transport {
         }
     }
 
-    /// Records an answer. Returns true if the member was away before.
+    /// Records a response. Returns true if the member was away before.
     fn note_answer(&self, target: u64) -> bool {
         let now = Instant::now();
         let mut was_away = false;
@@ -403,7 +403,7 @@ impl Transport {
         foreign.first().copied().filter(|_| foreign.len() * 2 > members.len())
     }
 
-    /// Reports how long a heartbeat's answer took, or `None` if there was no answer.
+    /// Reports how long a heartbeat's response took, or `None` if there was no response.
     pub fn beat(&self, target: u64, took: Option<Duration>) {
         match took {
             Some(took) => self.observer.round_trip(target, took),
@@ -417,7 +417,7 @@ impl Transport {
         });
     }
 
-    /// Returns the round trip time of the network to a member. Zero if the member doesn't answer.
+    /// Returns the round trip time of the network to a member. Zero if the member doesn't respond.
     pub fn round_trip(&self, target: u64) -> Duration {
         // The shorter one, because a busy CPU delays single answers.
         self.active.borrow().get(&target).and_then(|member| member.round_trips.into_iter().min()).unwrap_or_default()

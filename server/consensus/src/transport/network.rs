@@ -141,7 +141,7 @@ async fn within<T>(
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
 /// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`NEARBY`], so that no write waits
-/// for the answer to an earlier one.
+/// for the response to an earlier one.
 fn window(round_trip: Duration) -> usize {
     APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(NEARBY).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
 }
@@ -179,7 +179,7 @@ where
     })
 }
 
-/// Waits for an answer. Looks after each `pause` whether waiting `is_harmful`, and then returns `None`.
+/// Waits for a response. Looks after each `pause` whether waiting `is_harmful`, and then returns `None`.
 async fn answer_unless<T>(
     answer: impl Future<Output = T>,
     pause: Duration,
@@ -256,7 +256,7 @@ impl RaftNetworkV2<C> for Network {
         let mut message = wire::append_request(rpc);
         let beats = self.transport.integrity().beats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = beats.map(|beats| beats.call(self.target));
-        // A member that returns with another history must notice that before its answer can depose this leader.
+        // A member that returns with another history must notice that before its response can depose this leader.
         if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.answers(self.target)) {
             message.sum = fork::last_sum(log).await;
         }

@@ -108,7 +108,7 @@ impl Handle {
         let term = wal.state().map_or(0, |state| state.term);
         // The store has a snapshot before the log continues after it.
         let Some(loss) = said.loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
-        let reason = format!("{loss}: the folder was replaced by an older one, or the disk has lost writes");
+        let reason = format!("{loss}: the directory was replaced by an older one, or the disk has lost writes");
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
         Err(Refusal::DataLost(loss))
     }
@@ -116,7 +116,7 @@ impl Handle {
     /// Answers an append. Answers a heartbeat as soon as Raft has accepted its sender as the leader.
     ///
     /// openraft answers an append only when all earlier entries are on disk. But a heartbeat only asks whether this member still follows.
-    /// With a slow disk the answer would come too late, and the leader would lose its quorum.
+    /// With a slow disk the response would come too late, and the leader would lose its quorum.
     pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, Refusal> {
         let beat = request.beat;
         let request = self.read_append(request).await?;
@@ -217,7 +217,7 @@ impl Handle {
         self.0.core.transport.transfer(member_id, Direction::Receive)
     }
 
-    /// Reads the head of a snapshot. `dir` contains the folders of incoming snapshots.
+    /// Reads the head of a snapshot. `dir` contains the directories of incoming snapshots.
     pub async fn begin_snapshot<S>(&self, pieces: S, dir: &Path) -> Result<receive::Incoming<S>, Refusal>
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
@@ -264,7 +264,7 @@ impl Handle {
     }
 }
 
-/// Tests of a member's answers and calls to other members, which don't run.
+/// Tests of a member's responses and calls to other members, which don't run.
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
@@ -454,7 +454,7 @@ mod tests {
         member.shutdown().await;
     }
 
-    /// The candidate may have an older copy of its data folder.
+    /// The candidate may have an older copy of its data directory.
     #[tokio::test]
     async fn a_member_that_has_just_started_lets_the_voter_with_the_newest_log_stand_first() {
         let (place, begun) = (Place::new(), Instant::now());

@@ -1,4 +1,4 @@
-//! Decides which members have damaged data, by comparing their answers about one revision.
+//! Decides which members have damaged data, by comparing their responses about one revision.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use quorate_proto::peer::HashKvResponse;
 use quorate_store::HashKv;
 
-/// A member's answer about a revision. Members with the same history give the same answer.
+/// A member's response about a revision. Members with the same history give the same response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Said {
     Hash(u32),
@@ -37,7 +37,7 @@ pub struct Agreed {
     pub compact_revision: i64,
 }
 
-/// Interprets a member's answer about the revision of `own`.
+/// Interprets a member's response about the revision of `own`.
 pub fn read(own: &HashKv, answer: &HashKvResponse, agreed: Agreed) -> Result<Said, NotCompared> {
     let &HashKvResponse { hash, compact_revision, revision } = answer;
     if revision > agreed.revision || compact_revision > agreed.compact_revision {
@@ -54,13 +54,13 @@ pub fn read(own: &HashKv, answer: &HashKvResponse, agreed: Agreed) -> Result<Sai
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Same,
-    /// More than half of the cluster give the same answer. These members give another one.
+    /// More than half of the cluster give the same response. These members give another one.
     Differ(Vec<u64>),
-    /// No answer is given by more than half of the cluster.
+    /// No response is given by more than half of the cluster.
     NoMajority,
 }
 
-/// Compares the answers. `cluster` is the number of all members, including those without an answer.
+/// Compares the responses. `cluster` is the number of all members, including those without a response.
 pub fn compare_hashes(said: &[(u64, Said)], cluster: usize) -> Verdict {
     let mut by_what: BTreeMap<Said, Vec<u64>> = BTreeMap::new();
     for (member, said) in said {
@@ -103,8 +103,8 @@ impl fmt::Display for NotCompared {
 mod tests {
     use super::*;
 
-    /// Gives the answers of members 1, 2, … as characters. A letter is a hash, `-` a missing revision, `+` an extra
-    /// revision, and `.` no answer.
+    /// Gives the responses of members 1, 2, … as characters. A letter is a hash, `-` a missing revision, `+` an extra
+    /// revision, and `.` no response.
     #[track_caller]
     fn check(all: &str, expected: &Verdict) {
         let said: Vec<(u64, Said)> = (1..)
@@ -127,7 +127,7 @@ mod tests {
             ("aaa", Same),
             ("a..", Same),
             ("aab", Differ(vec![3])),
-            // The first member is the leader. Its answer counts no more than the others'.
+            // The first member is the leader. Its response counts no more than the others'.
             ("baa", Differ(vec![1])),
             ("aaabc", Differ(vec![4, 5])),
             ("baaa.", Differ(vec![1])),
@@ -136,7 +136,7 @@ mod tests {
             ("ab.", NoMajority),
             ("abc", NoMajority),
             ("aabb", NoMajority),
-            // Two of five agree, and the other three differ or don't answer.
+            // Two of five agree, and the other three differ or don't respond.
             ("aab..", NoMajority),
             ("aa-", Differ(vec![3])),
             ("aa+", Differ(vec![3])),

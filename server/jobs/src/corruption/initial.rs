@@ -13,7 +13,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(
 
 /// Waits until this member may serve clients. Never returns if its data differs, because the member then ends.
 ///
-/// Members that don't answer are compared later, while this member already serves. etcd leaves them out for good.
+/// Members that don't respond are compared later, while this member already serves. etcd leaves them out for good.
 pub async fn compare_before_serving(members: &Members) {
     tracing::info!(local_member_id = format!("{:x}", members.own_id()), "starting initial corruption check");
     let rest = match compare(members).await {

@@ -17,7 +17,7 @@ use super::comparison::{self, Agreed, NotCompared, Said, Verdict};
 
 /// Most attempts of a comparison. It starts again if a compaction interferes.
 const ATTEMPTS: usize = 3;
-/// Pauses before asking again a member whose answer would give a majority.
+/// Pauses before asking again a member whose response would give a majority.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 /// Member id in an alarm if it isn't known which member has damaged data, as in etcd.
 const ANY_MEMBER: u64 = 0;
@@ -149,7 +149,7 @@ impl Members {
         join_all(members.iter().map(async |member| (*member, self.raft.hash_kv_of(*member, request).await))).await
     }
 
-    /// Interprets the answers. Reads the committed revision only after all members have answered, so that an intact member can't be ahead
+    /// Interprets the responses. Reads the committed revision only after all members have answered, so that an intact member can't be ahead
     /// of it.
     async fn compare(
         &self,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_store::LeaseView;
 use quorate_store::lease::Change;
 
-/// Time from a lease's end to its revocation. A client counts a lease's time from when it receives the answer, which is later than
+/// Time from a lease's end to its revocation. A client counts a lease's time from when it receives the response, which is later than
 /// on the leader.
 pub const GRACE: Duration = Duration::from_millis(100);
 /// Longest time between two records of a lease's remaining time, as in etcd.

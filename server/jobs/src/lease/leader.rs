@@ -194,7 +194,7 @@ impl Term<'_> {
         let now = self.now();
         for request in arrived.drain(..) {
             if let Question::Renew(id) = request.question {
-                // Renews at once, because the request arrived in time, no matter how long the quorum takes. The answer
+                // Renews at once, because the request arrived in time, no matter how long the quorum takes. The response
                 // restarts the lease's time again.
                 self.deadlines.renew(id, now);
             }

@@ -13,7 +13,7 @@ use super::leader::Leader;
 /// Most requests that may wait for the leader's next round.
 const QUEUE: usize = 16 << 10;
 
-/// Handle to the times of leases. Clones are cheap. Every member has one, but only the leader's answers.
+/// Handle to the times of leases. Clones are cheap. Every member has one, but only the leader's responses.
 #[derive(Clone)]
 pub struct Lessor {
     raft: consensus::Handle,
@@ -29,11 +29,11 @@ pub(super) struct Request {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Question {
-    /// Restarts a lease's time. The answer is its full time in seconds.
+    /// Restarts a lease's time. The response is its full time in seconds.
     Renew(i64),
     /// Asks for a lease's remaining whole seconds.
     Remaining(i64),
-    /// Records the remaining times of all leases. The answer has no number.
+    /// Records the remaining times of all leases. The response has no number.
     RecordAll,
 }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::{Disk, File};
 
 /// Files in memory that behave like the worst disk allowed. Until a sync, any written sector may or may not survive a
-/// [`crash`](Self::crash), and so may the changes of any folder. Clones share the same disk.
+/// [`crash`](Self::crash), and so may the changes of any directory. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<State>>,
@@ -30,8 +30,8 @@ pub enum Operation {
     /// succeeds without writing them.
     Sync,
     Allocate,
-    /// Sync of a folder. If it fails, the folder's changes since the last sync are lost in the same way. But the next change makes a
-    /// sync write the whole folder again, because it is one block.
+    /// Sync of a directory. If it fails, the directory's changes since the last sync are lost in the same way. But the next change makes a
+    /// sync write the whole directory again, because it is one block.
     SyncDir,
     Remove,
     Create,
@@ -51,7 +51,7 @@ struct State {
     written_bytes: u64,
 }
 
-/// Function that decides for each unsynced sector, and for each changed folder, whether it reaches the disk.
+/// Function that decides for each unsynced sector, and for each changed directory, whether it reaches the disk.
 type Survives = Box<dyn FnMut() -> bool + Send>;
 
 #[derive(Default, Clone)]
@@ -119,7 +119,7 @@ impl MemoryDisk {
         self.state.lock().survives_failed_sync = Some(Box::new(survives));
     }
 
-    /// Returns the disk as it is after a power loss at this moment. Calls `survives` for each unsynced sector and each changed folder.
+    /// Returns the disk as it is after a power loss at this moment. Calls `survives` for each unsynced sector and each changed directory.
     pub fn crash(&self, mut survives: impl FnMut() -> bool) -> Self {
         let after = Self::default();
         let root = self.state.lock().root.clone();
@@ -157,7 +157,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Returns an error if there is no space for a new file or folder with this path.
+    /// Returns an error if there is no space for a new file or directory with this path.
     fn check_new(&self, path: &Path) -> io::Result<()> {
         let exists = self.in_folder_of(path, |folder, name| folder.names.contains_key(name))?;
         self.state.lock().check_space(!exists)
@@ -302,7 +302,7 @@ fn put(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
     bytes[offset..end].copy_from_slice(written);
 }
 
-/// Empties a removed folder. If a crash undoes the removal, the content may be lost nevertheless.
+/// Empties a removed directory. If a crash undoes the removal, the content may be lost nevertheless.
 fn empty(node: Node) {
     if let Node::Folder(folder) = node {
         let names = {
@@ -477,7 +477,7 @@ impl File for MemoryFile {
 mod tests {
     use super::*;
 
-    /// Returns a disk with the folder `/a`, which has a synced file.
+    /// Returns a disk with the directory `/a`, which has a synced file.
     fn disk() -> MemoryDisk {
         let disk = MemoryDisk::default();
         disk.create_dir(Path::new("/a")).unwrap();
@@ -521,7 +521,7 @@ mod tests {
         let disk = disk();
         disk.remove_dir_all(Path::new("/a")).unwrap();
         assert_eq!(disk.crash(|| false).list(Path::new("/a")).unwrap(), ["file"]);
-        // The change of the root is lost, and that of the folder isn't.
+        // The change of the root is lost, and that of the directory isn't.
         let mut survives = [false, true].into_iter();
         assert!(disk.crash(|| survives.next().unwrap()).list(Path::new("/a")).unwrap().is_empty());
     }

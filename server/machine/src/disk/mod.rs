@@ -13,25 +13,25 @@ use rustix::io::Errno;
 pub use memory::{Fault, MemoryDisk, Operation};
 pub use real::RealDisk;
 
-/// Operations on names and folders. Creating, renaming and removing a file is durable only after a [`Disk::sync_dir`]
-/// of its folder.
+/// Operations on names and directories. Creating, renaming and removing a file is durable only after a [`Disk::sync_dir`]
+/// of its directory.
 pub trait Disk: Send + Sync + 'static {
     /// Creates an empty file for reading and writing. Replaces an existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
-    /// Renames a file or folder. Replaces an existing file or empty folder of the new name.
+    /// Renames a file or directory. Replaces an existing file or empty directory of the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a folder and everything in it. Does nothing if it doesn't exist.
+    /// Removes a directory and everything in it. Does nothing if it doesn't exist.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Creates a folder and its parents. Does nothing if it exists.
+    /// Creates a directory and its parents. Does nothing if it exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// Returns the names in a folder, in no particular order. If the folder doesn't exist, the error's kind is
+    /// Returns the names in a directory, in no particular order. If the directory doesn't exist, the error's kind is
     /// `NotFound`.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Returns whether a file or folder exists. False if that can't be found out.
+    /// Returns whether a file or directory exists. False if that can't be found out.
     fn exists(&self, path: &Path) -> bool {
         let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { return false };
         self.list(dir).is_ok_and(|names| names.iter().any(|found| name == found.as_str()))
@@ -40,11 +40,11 @@ pub trait Disk: Send + Sync + 'static {
     fn is_link(&self, _path: &Path) -> bool {
         false
     }
-    /// Returns the time since a file or folder was changed. Zero if that isn't recorded.
+    /// Returns the time since a file or directory was changed. Zero if that isn't recorded.
     fn age(&self, _path: &Path) -> io::Result<Duration> {
         Ok(Duration::ZERO)
     }
-    /// Locks a folder until the returned file is dropped. Returns an error of the kind `WouldBlock` if it's locked already, and
+    /// Locks a directory until the returned file is dropped. Returns an error of the kind `WouldBlock` if it's locked already, and
     /// `None` if it can't be locked.
     fn lock(&self, _dir: &Path) -> io::Result<Option<std::fs::File>> {
         Ok(None)

@@ -53,7 +53,7 @@ impl Disk for RealDisk {
         let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
         let missing = path.ancestors().skip(1).take_while(is_missing).count();
         fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
-        // The caller syncs the name of the folder itself, but doesn't know which parents are new.
+        // The caller syncs the name of the directory itself, but doesn't know which parents are new.
         path.ancestors()
             .skip(2)
             .take(missing)

@@ -32,8 +32,8 @@ pub struct Serve {
     /// CA certificates that verify the cluster of --endpoints
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
-    /// Folder for the registrations, unless --endpoints is given
-    #[arg(long, default_value = "discovery.etcd", value_name = "FOLDER")]
+    /// Directory for the registrations, unless --endpoints is given
+    #[arg(long, default_value = "discovery.etcd", value_name = "DIR")]
     pub data_dir: PathBuf,
 
     /// Server certificate; enables TLS

@@ -80,7 +80,7 @@ impl Cluster for Service {
     ) -> Result<Response<pb::MemberListResponse>, Status> {
         let Some(own) = &self.advertised else { return self.upstream.unary(MEMBER_LIST, request).await };
         let members = self.proxies(own).await?;
-        // If the cluster doesn't answer, the list has no header, but clients still find the proxy.
+        // If the cluster doesn't respond, the list has no header, but clients still find the proxy.
         let header = match self.upstream.unary::<_, pb::MemberListResponse>(MEMBER_LIST, request).await {
             Ok(answer) => answer.into_inner().header,
             Err(_) => None,

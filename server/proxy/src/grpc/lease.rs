@@ -23,7 +23,7 @@ use super::upstream::Upstream;
 const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Time after which a stream to a member ends if there are no keep-alives.
 const IDLE: Duration = Duration::from_secs(60);
-/// Time limit for the answer to a keep-alive. After it the client gets an error, and has to try again.
+/// Time limit for the response to a keep-alive. After it the client gets an error, and has to try again.
 const ANSWER: Duration = Duration::from_secs(5);
 /// Time after which a silent member counts as hanging, and another one gets its keep-alives. It is half of the shortest lease. It grows
 /// while all members are slower.
@@ -89,7 +89,7 @@ impl Service {
 
 type Waiting = HashMap<i64, Vec<oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>>>;
 
-/// Sends queued keep-alives over a stream to a member. If that member fails, sends those without an answer to another one.
+/// Sends queued keep-alives over a stream to a member. If that member fails, sends those without a response to another one.
 /// Returns if no keep-alive arrives for [`IDLE`].
 async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::Receiver<Question>) {
     let mut patience = SILENCE;
@@ -117,7 +117,7 @@ async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::R
     }
 }
 
-/// Uses one stream to a member. Returns `Ok` if no answer is missing and no keep-alive arrives for [`IDLE`], or if the
+/// Uses one stream to a member. Returns `Ok` if no response is missing and no keep-alive arrives for [`IDLE`], or if the
 /// queue is closed. Fails if the member is silent for longer than `patience`, and then extends that.
 async fn exchange(
     upstream: &Upstream,
@@ -136,7 +136,7 @@ async fn exchange(
     }
     let opened = upstream.stream::<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>(PATH, request);
     let mut answers = tokio::time::timeout(*patience, opened).await.map_err(|_| hangs(patience))??;
-    // Time of the last answer, or of the first unanswered keep-alive if that came later.
+    // Time of the last response, or of the first unanswered keep-alive if that came later.
     let mut progress = Instant::now();
     loop {
         let is_idle = waiting.is_empty();

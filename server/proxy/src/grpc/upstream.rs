@@ -381,7 +381,7 @@ mod tests {
         let mut watched = watching.await.unwrap().unwrap().into_body();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "before");
 
-        // The member has answered these calls, but they are cancelled before the proxy reads any of the answers.
+        // The member has answered these calls, but they are cancelled before the proxy reads any of the responses.
         let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(QUICK).1)).collect();
         let answers = frames(&mut from_member, HEADERS, CALLS).await;
         drop(calls);

@@ -1,7 +1,7 @@
 //! The history of all keys, and the checks that compare it with what members and clients see.
 //!
 //! A revision is recorded when the first member has applied it. From then on, it must be the same on every member, so no acknowledged write
-//! can get lost. And because each answer has a revision, a client's answers are linearizable if two simple rules hold: the answer is right
+//! can get lost. And because each answer has a revision, a client's responses are linearizable if two simple rules hold: the response is right
 //! at its revision, and its revision isn't lower than that of any answer from before the request. No search for an order is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub struct Ledger {
     keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     /// Revision at which each value was written. Clients write no value twice.
     values: BTreeMap<Bytes, i64>,
-    /// Values of requests that had no effect, according to the answer.
+    /// Values of requests that had no effect, according to the response.
     refused: BTreeSet<Bytes>,
     /// The highest revision of all answers so far.
     answered: i64,
@@ -58,7 +58,7 @@ impl Ledger {
         self.compacted = self.compacted.max(revision);
     }
 
-    /// Returns the revision that the answer to a request must reach if the request is made now.
+    /// Returns the revision that the response to a request must reach if the request is made now.
     pub fn answered(&self) -> i64 {
         self.answered
     }
@@ -94,7 +94,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks what a compaction has left of a revision. Clients compact only revisions that they have seen in an answer, so it is recorded.
+    /// Checks what a compaction has left of a revision. Clients compact only revisions that they have seen in a response, so it is recorded.
     pub fn check_rest(&self, frame: &Frame) -> Result<(), String> {
         let revision = frame.revision;
         let known = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
@@ -147,7 +147,7 @@ impl Ledger {
         self.check_found(&keys, pairs, revision)
     }
 
-    /// Checks that an answer isn't older than those from before its request, whose highest revision was `before`. A change has a new
+    /// Checks that a response isn't older than those from before its request, whose highest revision was `before`. A change has a new
     /// revision.
     pub fn check_order(&self, before: i64, revision: i64, has_changed: bool) -> Result<(), String> {
         let least = before + i64::from(has_changed);
@@ -156,7 +156,7 @@ impl Ledger {
         })
     }
 
-    /// Records the revision of an answer.
+    /// Records the revision of a response.
     pub fn note_answer(&mut self, revision: i64) {
         self.answered = self.answered.max(revision);
     }

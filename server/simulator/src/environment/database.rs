@@ -128,7 +128,7 @@ struct Row {
 
 impl Database {
     /// Reads the tables that count. Records in `damage` when a row is read later that was damaged meanwhile. If `creates` is set, an empty
-    /// folder is a new database.
+    /// directory is a new database.
     fn read(databases: &Databases, folder: &Path, damage: Damage, creates: bool) -> Result<Self, Error> {
         let Databases { disk, fails_to_copy, .. } = databases.clone();
         let names = disk.list(folder).map_err(failed(folder))?;

@@ -22,7 +22,7 @@ use crate::random::Random;
 
 /// The data directory.
 pub const ROOT: &str = "/";
-/// The member's folder. Snapshots are in it too.
+/// The member's directory. Snapshots are in it too.
 pub const MEMBER: &str = "/member";
 const LOG: &str = "/member/wal";
 /// Place of the log while its volume isn't mounted.
@@ -268,7 +268,7 @@ impl Disk {
         Ok(is_damaged)
     }
 
-    /// Returns the folder of a snapshot that is being sent.
+    /// Returns the directory of a snapshot that is being sent.
     pub fn outgoing_snapshot(&self) -> Option<PathBuf> {
         let folder = Path::new(MEMBER);
         let names = self.files.list(folder).unwrap_or_default();

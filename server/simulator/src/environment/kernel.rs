@@ -2,7 +2,7 @@
 //!
 //! The standard library, tokio and all other crates ask the C library for these. The linker prefers the functions of this file to those of
 //! the C library, also in the standard library's own code. So no code can get a real time or a real random number by mistake. All other
-//! threads still get the answers of the real system.
+//! threads still get the responses of the real system.
 //!
 //! Time moves only when [`set_time`] is called. A simulated machine never sleeps: when tokio would wait for its next timer, [`poll_idle`]
 //! returns the time of that timer. Programs see this time as the clocks of their [`hardware`] show it.

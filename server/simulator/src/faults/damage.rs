@@ -55,7 +55,7 @@ pub fn damage_data(cluster: &mut Cluster, random: &mut Random, id: Id) -> Result
         Damage::Log => "damaged logs",
         Damage::Store => "damaged stores",
         Damage::Missing(Lost::Segment) => "missing segments",
-        Damage::Missing(_) => "missing folders",
+        Damage::Missing(_) => "missing directories",
     })
 }
 

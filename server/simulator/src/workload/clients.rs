@@ -1,4 +1,4 @@
-//! Clients that make one request after the other, and compare the answers with the ledger.
+//! Clients that make one request after the other, and compare the responses with the ledger.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct Clients {
     longest_pause: Duration,
     /// Answers that have arrived.
     answers: Arc<Mutex<Vec<Arrived>>>,
-    /// Number of requests with an answer.
+    /// Number of requests with a response.
     pub answered: u64,
     /// Time of the newest request that has changed a key.
     last_change: Option<Time>,
@@ -149,7 +149,7 @@ impl Clients {
         cluster.agenda.add(cluster.now + pause, Event::Request(client));
     }
 
-    /// Checks the answers that have arrived.
+    /// Checks the responses that have arrived.
     pub fn take_answers(&mut self, cluster: &mut Cluster, ledger: &mut Ledger) -> Result<(), String> {
         let arrived = std::mem::take(&mut *self.answers.lock());
         for Arrived { client, number, result } in arrived {
@@ -195,7 +195,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends a request that has no answer yet. It may take effect nevertheless.
+    /// Ends a request that has no response yet. It may take effect nevertheless.
     pub fn give_up(&mut self, cluster: &mut Cluster, client: usize, number: u64) {
         if self.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
             cluster.log(Actor::Client(client), "stops waiting");

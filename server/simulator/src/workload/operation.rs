@@ -1,4 +1,4 @@
-//! What clients ask for, and what they learn from the answers.
+//! What clients ask for, and what they learn from the responses.
 
 use std::fmt;
 
@@ -79,7 +79,7 @@ pub struct Answer {
 
 #[derive(Debug)]
 pub enum Outcome {
-    /// The operation has changed its keys at the revision of the answer.
+    /// The operation has changed its keys at the revision of the response.
     Changed,
     /// These are the pairs of all keys that the operation has read.
     Found(Vec<KeyValue>),
@@ -199,7 +199,7 @@ impl Operation {
         Some(request)
     }
 
-    /// Checks an answer. `before` is the highest revision of all answers from before the request.
+    /// Checks a response. `before` is the highest revision of all answers from before the request.
     pub fn check(&self, answer: &Answer, before: i64, ledger: &Ledger) -> Result<(), String> {
         let revision = answer.revision;
         let has_changed = matches!(answer.outcome, Outcome::Changed);

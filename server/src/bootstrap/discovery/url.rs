@@ -1,7 +1,7 @@
 //! `--discovery`: the first members find each other through the URL of a discovery service, with the v2 protocol.
 //!
 //! A member checks whether there is a place left, registers with its id, and waits until the wanted number of members has registered.
-//! The service isn't trusted: the size and the time of its answers are limited, and an invalid answer ends the start.
+//! The service isn't trusted: the size and the time of its responses are limited, and an invalid answer ends the start.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const NEWS: Duration = Duration::from_secs(300);
 /// Pause before reading the list again after a wait was interrupted.
 const CUT: Duration = Duration::from_secs(1);
 const REDIRECTS: usize = 10;
-/// Header with the service's index at the time of its answer. Changes after the answer have higher indexes.
+/// Header with the service's index at the time of its response. Changes after the response have higher indexes.
 const INDEX: &str = "x-etcd-index";
 
 #[derive(Debug, thiserror::Error)]
@@ -191,7 +191,7 @@ impl<'a> Service<'a> {
         Error::BadEndpoint { url: self.url.to_owned(), reason }
     }
 
-    /// Calls the service. Returns its answer or its refusal, and its index at that time.
+    /// Calls the service. Returns its response or its refusal, and its index at that time.
     async fn call(
         &self,
         method: Method,

@@ -124,7 +124,7 @@ impl Writer {
     }
 
     /// Replaces the store's rows with the prepared rows of another member. These must be on the same file system,
-    /// because their folder is moved and not copied. All handles then use the new rows, and watchers receive the events
+    /// because their directory is moved and not copied. All handles then use the new rows, and watchers receive the events
     /// that they have missed.
     pub fn replace_with(&mut self, prepared: Prepared) -> Result<(), Error> {
         replace::replace(&self.shared, prepared)?;

@@ -172,7 +172,7 @@ impl Backend for Memory {
     }
 
     fn checkpoint(&self, folder: &Path) -> Result<u64, Error> {
-        Err(Error::Folder(format!("a store in memory cannot be copied to {}; open it in a folder", folder.display())))
+        Err(Error::Folder(format!("a store in memory cannot be copied to {}; open it in a directory", folder.display())))
     }
 
     fn discard(&self) {}

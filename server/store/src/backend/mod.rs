@@ -14,9 +14,9 @@ pub use rocks::{MEMTABLE_BLOCK_BYTES, Rocks, RocksEngine};
 
 use super::{error::Error, kv::row::RowKey, options::Options};
 
-/// Keeps rows in folders of a disk. The default is [`RocksEngine`].
+/// Keeps rows in directories of a disk. The default is [`RocksEngine`].
 pub trait Engine: fmt::Debug + Send + Sync {
-    /// Returns the disk with the folders.
+    /// Returns the disk with the directories.
     fn disk(&self) -> Arc<dyn Disk>;
 
     /// Opens the rows in `folder`, or creates them if they don't exist.

@@ -80,7 +80,7 @@ impl Engine for RocksEngine {
 
 /// A RocksDB database.
 pub struct Rocks {
-    // Must be declared before `discard`, so that the database is closed before its folder is deleted. Rust drops fields
+    // Must be declared before `discard`, so that the database is closed before its directory is deleted. Rust drops fields
     // in this order.
     db: DB,
     write: WriteOptions,
@@ -101,7 +101,7 @@ impl Drop for Discard {
         if self.wanted.load(Ordering::Relaxed)
             && let Err(error) = fs::remove_dir_all(&self.folder)
         {
-            // The next start deletes the folder.
+            // The next start deletes the directory.
             tracing::warn!(%error, folder = %self.folder.display(), "cannot remove replaced rows");
         }
     }

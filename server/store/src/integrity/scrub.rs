@@ -91,7 +91,7 @@ impl Scrub {
 impl Drop for Scrub {
     fn drop(&mut self) {
         if let Err(error) = self.store.disk().remove_dir_all(&self.folder) {
-            // The next start deletes the folder.
+            // The next start deletes the directory.
             tracing::warn!(%error, folder = %self.folder.display(), "cannot remove the copy of the store that was checked");
         }
     }

@@ -100,9 +100,9 @@ mod tests {
 
     #[test]
     fn the_damaged_block_is_found_in_the_message_of_rocksdb() {
-        let said = "Corruption: block checksum mismatch: stored(context removed) = 7, computed = 8, type = 4  in /data folder/000035.sst \
+        let said = "Corruption: block checksum mismatch: stored(context removed) = 7, computed = 8, type = 4  in /data directory/000035.sst \
                     offset 4096 size 812, block_type = Data";
-        let expected = Mismatch { table: "/data folder/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
+        let expected = Mismatch { table: "/data directory/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
         assert_eq!(Mismatch::parse(said), Some(expected));
         assert_eq!(Mismatch::parse(&said.replace("type = 4", "type = 1")), None);
         assert_eq!(Mismatch::parse("IO error: No such file or directory"), None);

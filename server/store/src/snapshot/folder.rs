@@ -1,6 +1,6 @@
-//! Manages the store's folder on disk.
+//! Manages the store's directory on disk.
 //!
-//! The rows are in the subfolder `rows-<number>` with the highest number, so one rename replaces all of them. A folder
+//! The rows are in the subdirectory `rows-<number>` with the highest number, so one rename replaces all of them. A directory
 //! that contains a RocksDB database itself, such as a checkpoint, is opened in place.
 
 use std::{
@@ -27,7 +27,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Finds the rows in `root`, or creates a folder for them. Deletes the files of an interrupted replacement.
+    /// Finds the rows in `root`, or creates a directory for them. Deletes the files of an interrupted replacement.
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path) -> Result<Self, Error> {
         disk.create_dir(root).map_err(Error::file(root))?;
         let names = disk.list(root).map_err(Error::file(root))?;
@@ -41,7 +41,7 @@ impl Folder {
             let rows = folder.rows();
             folder.disk.create_dir(&rows).map_err(Error::file(rows))?;
         }
-        // Sync even if the rows exist, because the process that renamed their folder may have been killed before it
+        // Sync even if the rows exist, because the process that renamed their directory may have been killed before it
         // synced. The older rows are deleted next. Without this sync, a power failure could undo the rename and leave
         // only these older rows, which may be incomplete by then.
         folder.sync(root)?;
@@ -55,7 +55,7 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Returns the folder that contains the rows.
+    /// Returns the directory that contains the rows.
     pub(crate) fn rows(&self) -> PathBuf {
         self.number.map_or_else(|| self.root.clone(), |number| self.place(number))
     }
@@ -75,7 +75,7 @@ impl Folder {
     pub(crate) fn adopt(&mut self, from: &Path, applied: Position) -> Result<(), Error> {
         let Some(number) = self.number else {
             return Err(Error::Folder(format!(
-                "{} was opened in place and cannot be replaced; open the folder that holds the store",
+                "{} was opened in place and cannot be replaced; open the directory that holds the store",
                 self.root.display()
             )));
         };

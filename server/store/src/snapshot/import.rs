@@ -70,7 +70,7 @@ pub fn import(dir: &Path, options: &Options) -> Result<Import, Error> {
     let rows = folder.rows();
     let backend = Rocks::open(&rows, options)?;
     if backend.get_applied()?.is_some() {
-        return Err(Error::Folder(format!("{} holds a store already; import into an empty folder", dir.display())));
+        return Err(Error::Folder(format!("{} holds a store already; import into an empty directory", dir.display())));
     }
     Ok(Import {
         tables: Tables::new(rows, options.clone()),

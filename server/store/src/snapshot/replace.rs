@@ -23,7 +23,7 @@ pub struct Prepared {
 
 impl fmt::Debug for Prepared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Prepared").field("folder", &self.folder).finish_non_exhaustive()
+        f.debug_struct("Prepared").field("directory", &self.folder).finish_non_exhaustive()
     }
 }
 
@@ -36,7 +36,7 @@ impl Store {
         if !continues(&state, &self.shared)? {
             return Err(Error::OtherHistory);
         }
-        // Close the new database, because its folder will be renamed and RocksDB opens files by their path.
+        // Close the new database, because its directory will be renamed and RocksDB opens files by their path.
         state.backend = self.shared.read().backend.clone();
         Ok(Prepared { folder: folder.to_owned(), state })
     }
@@ -71,7 +71,7 @@ fn continues(new: &State, shared: &Shared) -> Result<bool, Error> {
 /// Installs prepared rows. Reads in progress continue on the old rows, whose files are deleted after the last of these reads.
 pub(crate) fn replace(shared: &Shared, Prepared { folder: from, mut state }: Prepared) -> Result<(), Error> {
     let Some(folder) = &shared.folder else {
-        return Err(Error::Folder("a store in memory has no folder to replace; open it in a folder".to_owned()));
+        return Err(Error::Folder("a store in memory has no directory to replace; open it in a directory".to_owned()));
     };
     let mut folder = folder.lock();
     folder.adopt(&from, state.applied)?;

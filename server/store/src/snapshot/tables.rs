@@ -13,7 +13,7 @@ use crate::{backend::write_table, error::Error, kv::row::RowKey, options::Option
 /// Maximum number of tables that are written at the same time: one is compressed while the disk syncs another one.
 const AT_ONCE: usize = 2;
 
-/// The tables of an import. Dropping this waits for its threads, so that the folder can be removed.
+/// The tables of an import. Dropping this waits for its threads, so that the directory can be removed.
 pub(super) struct Tables {
     folder: PathBuf,
     options: Options,

@@ -140,7 +140,7 @@ fn files_of_an_interrupted_replacement_are_deleted() {
     let mut follower = Subject::in_folder(&place);
     follower.put("old", "1");
     drop(follower);
-    // Give the folder the state that a crash directly after the rename would leave.
+    // Give the directory the state that a crash directly after the rename would leave.
     leader.store.checkpoint(&place.join("rows-2")).unwrap();
     let follower = Subject::in_folder(&place);
     assert_eq!(follower.value("a").unwrap(), "leader's");

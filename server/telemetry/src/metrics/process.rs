@@ -65,7 +65,7 @@ impl Process {
 
 fn open_fds() -> Option<i64> {
     let count = std::fs::read_dir("/proc/self/fd").ok()?.count();
-    // One of them belongs to the folder that is being read.
+    // One of them belongs to the directory that is being read.
     i64::try_from(count.saturating_sub(1)).ok()
 }
 

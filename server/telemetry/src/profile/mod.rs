@@ -29,7 +29,7 @@ pub enum Error {
     InUse,
     #[error("another profile is being taken")]
     Busy,
-    #[error("the profiler can't start (it needs a writable folder for temporary files; set TMPDIR to one)")]
+    #[error("the profiler can't start (it needs a writable directory for temporary files; set TMPDIR to one)")]
     Start(#[source] pprof::Error),
     #[error("the profiler has no result")]
     Read(#[source] pprof::Error),

@@ -67,9 +67,9 @@ impl Recovered {
 
 /// Every segment begins with a crc record and its metadata.
 const HEAD_RECORDS_MIN: usize = 2;
-/// Name of a folder beside the segments for the log of an etcd whose data was imported. Its database gets this name as a suffix.
+/// Name of a directory beside the segments for the log of an etcd whose data was imported. Its database gets this name as a suffix.
 pub const PUT_ASIDE: &str = "before-import";
-/// Folder that the root of a file system has.
+/// Directory that the root of a file system has.
 const LOST_AND_FOUND: &str = "lost+found";
 /// Bytes that one read takes during the scan.
 const SCAN_BYTES: u64 = 1 << 20;
@@ -218,7 +218,7 @@ impl Newest {
         }
     }
 
-    /// Makes the segment, its name and the log folder's name durable. From here on, Raft relies on everything that was read, even if
+    /// Makes the segment, its name and the log directory's name durable. From here on, Raft relies on everything that was read, even if
     /// an earlier process wrote it.
     fn make_durable(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         self.file.sync_all().map_err(Error::io("sync", &self.path))?;
@@ -232,7 +232,7 @@ impl Newest {
 fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let listed = match disk.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(Error::Missing(dir.to_owned())),
-        listed => listed.map_err(Error::io("list log folder", dir))?,
+        listed => listed.map_err(Error::io("list log directory", dir))?,
     };
     let mut names = Vec::new();
     for file in listed {
@@ -246,7 +246,7 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
         } else if file.ends_with(TEMPORARY_SUFFIX) {
             disk.remove_file(&path).map_err(Error::io("remove unfinished log segment", &path))?;
         } else if ![PUT_ASIDE, salvage::DAMAGED, LOST_AND_FOUND].contains(&file.as_str()) {
-            tracing::warn!(path = %path.display(), "ignoring a file in the log folder that is not a log segment");
+            tracing::warn!(path = %path.display(), "ignoring a file in the log directory that is not a log segment");
         }
     }
     names.sort_unstable();

@@ -40,8 +40,8 @@ impl Unproven {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(Error::io("open", &note)(error)),
         };
-        // Creating the file also changes the folder, so the next sync writes the folder again. A failed sync may have marked the
-        // folder's pages clean as well.
+        // Creating the file also changes the directory, so the next sync writes the directory again. A failed sync may have marked the
+        // directory's pages clean as well.
         match disk.create(&note) {
             Ok(_) => {}
             // A log must open on a full disk. The file matters only if a second sync in a row fails.

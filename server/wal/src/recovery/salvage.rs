@@ -1,7 +1,7 @@
 //! Makes a new log of what can be read of a damaged, incomplete or missing one, so that an administrator can continue with that.
 //!
 //! The new log begins after the store's last entry. It is a single segment, which comes after the old ones and gets its name when it is complete.
-//! Then the old ones are moved to the folder [`DAMAGED`]. Until that is done, no start accepts the log, and another attempt has the same result.
+//! Then the old ones are moved to the directory [`DAMAGED`]. Until that is done, no start accepts the log, and another attempt has the same result.
 
 use std::io::BufReader;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::writer::create;
 use crate::writer::segment::{self, Blank};
 use crate::writer::synced::Place;
 
-/// Name of a folder beside the segments, for the original segments of a log that was replaced.
+/// Name of a directory beside the segments, for the original segments of a log that was replaced.
 pub(crate) const DAMAGED: &str = "damaged";
 
 type Segment = Decoder<BufReader<FileReader>>;
@@ -38,7 +38,7 @@ pub struct Readable {
 /// [`Error::Purged`] if the log never had the entry after `start`, or has deleted it.
 pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<bool, Error> {
     let disk = &*options.disk;
-    disk.create_dir(dir).map_err(Error::io("create log folder", dir))?;
+    disk.create_dir(dir).map_err(Error::io("create log directory", dir))?;
     let _lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     let old = names(disk, dir)?;
     let rest = Rest::of(disk, dir, &old, owner, start)?;
@@ -58,7 +58,7 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
         path = %dir.display(),
         store_ends_at = %start,
         log_ends_at = %last,
-        "made a new log of the entries that could be read; later writes are lost. The old segments are in the folder \"damaged\""
+        "made a new log of the entries that could be read; later writes are lost. The old segments are in the directory \"damaged\""
     );
     Ok(true)
 }
@@ -86,7 +86,7 @@ pub(crate) fn owner(dir: &Path, options: &Options) -> Option<Metadata> {
 
 /// Returns the names of the segments in order.
 fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
-    let files = disk.list(dir).map_err(Error::io("list log folder", dir))?;
+    let files = disk.list(dir).map_err(Error::io("list log directory", dir))?;
     let mut names: Vec<SegmentName> = files.iter().filter_map(|file| file.parse().ok()).collect();
     names.sort_unstable();
     Ok(names)
@@ -99,16 +99,16 @@ fn open(disk: &dyn Disk, path: &Path) -> Result<Segment, Error> {
     Ok(Decoder::new(reader, size, None, false))
 }
 
-/// Moves segments to the folder [`DAMAGED`]. Begins with the newest, so that the log has a gap until all are moved.
+/// Moves segments to the directory [`DAMAGED`]. Begins with the newest, so that the log has a gap until all are moved.
 fn put_aside(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(), Error> {
     if segments.is_empty() {
         return Ok(());
     }
     let folder = dir.join(DAMAGED);
-    disk.create_dir(&folder).map_err(Error::io("create folder", &folder))?;
-    let kept = disk.list(&folder).map_err(Error::io("list folder", &folder))?;
+    disk.create_dir(&folder).map_err(Error::io("create directory", &folder))?;
+    let kept = disk.list(&folder).map_err(Error::io("list directory", &folder))?;
     for name in segments.iter().rev().map(SegmentName::to_string) {
-        // The folder may have a segment of the same name from an earlier log.
+        // The directory may have a segment of the same name from an earlier log.
         let (mut place, mut number) = (name.clone(), 0);
         while kept.contains(&place) {
             number += 1;
@@ -117,8 +117,8 @@ fn put_aside(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<()
         let segment = dir.join(&name);
         disk.rename(&segment, &folder.join(place)).map_err(Error::io("move", &segment))?;
     }
-    disk.sync_dir(&folder).map_err(Error::io("sync folder", &folder))?;
-    disk.sync_dir(dir).map_err(Error::io("sync folder", dir))
+    disk.sync_dir(&folder).map_err(Error::io("sync directory", &folder))?;
+    disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
 /// The entries after the store's last one that can be read. They fit into memory, because the store had them there too.

@@ -1,7 +1,7 @@
 //! Creates a log. It begins with one segment, which gets its name when it is complete, so a crash never leaves an incomplete
 //! log.
 //!
-//! etcd makes the whole folder under another name and renames it. But the folder may be a volume, which can't be renamed and
+//! etcd makes the whole directory under another name and renames it. But the directory may be a volume, which can't be renamed and
 //! may contain `lost+found`.
 
 use std::io;
@@ -21,21 +21,21 @@ pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     match disk.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(Error::io("list log folder", dir)(error)),
+        Err(error) => Err(Error::io("list log directory", dir)(error)),
     }
 }
 
-/// Removes the log's files. Keeps the folder and other files in it.
+/// Removes the log's files. Keeps the directory and other files in it.
 pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let names = match disk.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        names => names.map_err(Error::io("list log folder", dir))?,
+        names => names.map_err(Error::io("list log directory", dir))?,
     };
     for name in names.iter().filter(|name| name.ends_with(".wal") || name.ends_with(segment::TEMPORARY_SUFFIX)) {
         let path = dir.join(name);
         disk.remove_file(&path).map_err(Error::io("remove", &path))?;
     }
-    disk.sync_dir(dir).map_err(Error::io("sync folder", dir))
+    disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
 pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: &Options) -> Result<(), Error> {
@@ -71,7 +71,7 @@ fn begin(metadata: Metadata) -> (Encoder, Vec<u8>) {
 /// Creates the log's first segment with this content.
 fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
     let disk = &*options.disk;
-    disk.create_dir(dir).map_err(Error::io("create log folder", dir))?;
+    disk.create_dir(dir).map_err(Error::io("create log directory", dir))?;
     // If two members have the same `--wal-dir`, the second one must not write to the log of the first.
     let _lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     if exists(disk, dir)? {
@@ -84,7 +84,7 @@ fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
 }
 
 /// Removes what other logs have left. A note about how far such a log was synced would make the new one look damaged. Earlier
-/// versions made a log in a folder beside its own.
+/// versions made a log in a directory beside its own.
 fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let mut beside = dir.as_os_str().to_owned();
     beside.push(segment::TEMPORARY_SUFFIX);
@@ -93,12 +93,12 @@ fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     remove(disk, dir)
 }
 
-/// Makes the name of the log's folder durable.
+/// Makes the name of the log's directory durable.
 pub(crate) fn sync_name(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     use io::ErrorKind;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match disk.sync_dir(parent).map_err(|error| (error.kind(), error)) {
-        // If a volume is mounted at the log's folder, the parent belongs to another file system. If that can't be written, it needs no
+        // If a volume is mounted at the log's directory, the parent belongs to another file system. If that can't be written, it needs no
         // sync.
         Err((
             ErrorKind::PermissionDenied

@@ -46,7 +46,7 @@ impl Blank {
         file.sync_all().map_err(|source| Failure::new("sync log segment", &path, source))?;
         let named = dir.join(name.to_string());
         disk.rename(&path, &named).map_err(|source| Failure::new("name log segment", &named, source))?;
-        disk.sync_dir(dir).map_err(|source| Failure::new("sync log folder", dir, source))?;
+        disk.sync_dir(dir).map_err(|source| Failure::new("sync log directory", dir, source))?;
         Ok((named, file))
     }
 }

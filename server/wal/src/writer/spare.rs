@@ -116,7 +116,7 @@ impl Maker {
             if lack.is_none() {
                 return Some(made);
             }
-            // The next request comes only after the answer to this one.
+            // The next request comes only after the response to this one.
             if asked.recv_timeout(AGAIN) == Err(RecvTimeoutError::Disconnected) {
                 return None;
             }

@@ -58,7 +58,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-/// Returns a disk that has a parent folder and a new log in it.
+/// Returns a disk that has a parent directory and a new log in it.
 fn new_disk(segment_bytes: u64) -> MemoryDisk {
     let disk = MemoryDisk::default();
     disk.create_dir(Path::new("/member")).unwrap();

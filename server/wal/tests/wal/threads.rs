@@ -64,7 +64,7 @@ fn a_volume_takes_a_log_beside_its_own_files() {
     block_on(Wal::create(&dir, METADATA, options.clone()).unwrap().close()).unwrap();
     block_on(Wal::open(&dir, options).unwrap().0.close()).unwrap();
     assert!(dir.join("lost+found").exists());
-    // A folder at which a volume is mounted can't be replaced by another one.
+    // A directory at which a volume is mounted can't be replaced by another one.
     assert_eq!(number(), before);
 }
 

@@ -272,7 +272,7 @@ impl Gatherer {
     }
 
     /// Ends the chunk and returns it, unless it is empty. `leases` has the TTLs of [`Self::unknown_leases`]. A lease
-    /// without an answer gets TTL 0, and is looked up again when another row refers to it.
+    /// without a response gets TTL 0, and is looked up again when another row refers to it.
     pub fn cut(&mut self, mut leases: Vec<Lease>) -> Option<Chunk> {
         if self.chunk.moments.is_empty() && self.chunk.rows.is_empty() {
             return None;

@@ -9,7 +9,7 @@ use crate::restore::{Error, Folder, Made, Prepared, refuse_authentication, snaps
 /// renew it there.
 const REMAINING_TTL_S: i64 = 86_400;
 
-/// Makes a data folder from a running etcd cluster
+/// Makes a data directory from a running etcd cluster
 #[derive(Clone, Debug, clap::Args)]
 pub struct Copy {
     #[command(flatten)]
@@ -31,7 +31,7 @@ pub struct Copied {
 }
 
 impl Copy {
-    /// Copies the snapshot of the first member that sends one. Returns `None` if the data folder already has a member.
+    /// Copies the snapshot of the first member that sends one. Returns `None` if the data directory already has a member.
     pub async fn run(self, source: &Members) -> Result<Option<Copied>, Error> {
         let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
         let mut last = Err(Error::Cut);

@@ -103,7 +103,7 @@ impl At {
 pub struct Target {
     #[command(flatten)]
     pub at: At,
-    /// Create the folder of a file:// store if it doesn't exist
+    /// Create the directory of a file:// store if it doesn't exist
     #[arg(long)]
     create_store: bool,
     #[command(flatten)]
@@ -120,7 +120,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Opens the store. The operator's folder is always created, because Kubernetes has mounted its volume.
+    /// Opens the store. The operator's directory is always created, because Kubernetes has mounted its volume.
     pub fn open(&self, is_operator: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
         self.at.open_or_create(self.create_store || is_operator)
     }

@@ -12,13 +12,13 @@ use crate::restore::{
 };
 use crate::store::Cause;
 
-/// Name of the snapshot's file in the spool folder.
+/// Name of the snapshot's file in the spool directory.
 const SNAPSHOT: &str = "snapshot.db";
 /// A watch, from which changes are recorded, has only keys.
 const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
     recorded: repeat later changes, such as the deletion of a user";
 
-/// Makes a data folder from a backup
+/// Makes a data directory from a backup
 #[derive(Clone, Debug, clap::Args)]
 pub struct Restore {
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub struct Restored {
     pub cluster_id: Option<String>,
     /// Id of the restored cluster, in hexadecimal.
     pub new_cluster_id: String,
-    /// Last revision in the folder, before `bump_revision` was added.
+    /// Last revision in the directory, before `bump_revision` was added.
     pub revision: i64,
     /// Time when the last restored change was received. Without changes, the time when the backup was taken, or when
     /// the snapshot file was stored.
@@ -85,7 +85,7 @@ impl Restore {
     /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it with the
     /// manifest.
     ///
-    /// Returns `None` if the data folder already has a member.
+    /// Returns `None` if the data directory already has a member.
     pub async fn run(
         self,
         chosen: &Chosen,
@@ -134,7 +134,7 @@ impl Restore {
         }))
     }
 
-    /// Restores a snapshot file. Returns `None` if the data folder already has a member.
+    /// Restores a snapshot file. Returns `None` if the data directory already has a member.
     pub async fn run_of_file(self, store: &dyn ObjectStore, name: &str) -> Result<Option<Restored>, Error> {
         let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
         let failed = |error| Error::File { name: name.to_owned(), source: Cause(error) };

@@ -13,7 +13,7 @@ use crate::report::Failure;
 use crate::retention::Retention;
 use crate::take::{self, Order, Origin, Taken};
 
-/// Unlike /tmp, this folder is rarely in memory.
+/// Unlike /tmp, this directory is rarely in memory.
 const DEFAULT_SPOOL: &str = "/var/tmp";
 
 /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep
@@ -30,8 +30,8 @@ pub struct Take {
     /// If the cluster has no leader, back up the member with the newest data. It may lack the last writes
     #[arg(long)]
     allow_no_quorum: bool,
-    /// Folder for temporary files, with space for one snapshot; default: $TMPDIR or /var/tmp
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory for temporary files, with space for one snapshot; default: $TMPDIR or /var/tmp
+    #[arg(long, value_name = "DIR")]
     spool: Option<PathBuf>,
     /// Compression: `zstd` or `none`
     #[arg(long, default_value = "zstd", value_parser = compression)]

@@ -24,7 +24,7 @@ pub(super) struct Keeper {
     leases: Leases,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
     answers: Streaming<LeaseKeepAliveResponse>,
-    /// Whether the request that opened the stream still waits for its answer.
+    /// Whether the request that opened the stream still waits for its response.
     early: bool,
 }
 

@@ -344,7 +344,7 @@ mod tests {
     #[tokio::test]
     async fn a_recorder_that_ends_with_unstored_changes_fails() {
         let folder = tempfile::tempdir().unwrap();
-        // A file is in the place of the folder for changes.
+        // A file is in the place of the directory for changes.
         std::fs::write(folder.path().join(crate::layout::CHANGES), "").unwrap();
         let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&folder).unwrap()), 7);
         let settings = Settings { members: Members::default(), cluster_id: 7, interval: Duration::from_secs(3) };

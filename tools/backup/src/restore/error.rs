@@ -7,7 +7,7 @@ use crate::report::{Failure, Reason};
 use crate::store::{self, Cause};
 use crate::{carry, etcd};
 
-/// Reasons why no data folder was made.
+/// Reasons why no data directory was made.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{} can't be used", path.display())]
@@ -15,7 +15,7 @@ pub enum Error {
     #[error("{} has {free_bytes} bytes free, and {wanted_bytes} are needed: enlarge the volume", path.display())]
     NoSpace { path: PathBuf, free_bytes: u64, wanted_bytes: u64 },
     #[error(
-        "{} already has a member, so nothing was restored: stop that member and move the folder away, or choose \
+        "{} already has a member, so nothing was restored: stop that member and move the directory away, or choose \
          another --data-dir",
         .0.display()
     )]

@@ -10,15 +10,15 @@ use quorate_restore::{Cluster, Folders, Format, Staging};
 use super::{Error, Replay, space};
 use crate::changes::Reached;
 
-/// Folder for the snapshot. It is in the data folder, because no other path is certain to be on the same volume. It is
+/// Directory for the snapshot. It is in the data directory, because no other path is certain to be on the same volume. It is
 /// removed at the end, and by the next run if this one is killed.
 const SPOOL: &str = "quorate-restore.spool";
 
-/// The data folder of one new member. The flags are those of etcd.
+/// The data directory of one new member. The flags are those of etcd.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Folder {
-    /// Data folder of the new member; it must not have a member yet
-    #[arg(long, value_name = "FOLDER")]
+    /// Data directory of the new member; it must not have a member yet
+    #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
 
     /// Name of the new member
@@ -37,27 +37,27 @@ pub struct Folder {
     #[arg(long, value_name = "LIST")]
     pub initial_advertise_peer_urls: String,
 
-    /// Succeed without changing anything if the data folder already has a member
+    /// Succeed without changing anything if the data directory already has a member
     #[arg(long)]
     pub idempotent: bool,
 
-    /// `existing` if the member has served before. If its folder is empty then, its data is lost, and older data must
+    /// `existing` if the member has served before. If its directory is empty then, its data is lost, and older data must
     /// not take its place. The operator sets this
     #[arg(long, env = "QUORATE_MEMBER_STATE", hide = true, value_name = "STATE")]
     pub member_state: Option<String>,
 }
 
-/// A data folder that is locked against other restores.
+/// A data directory that is locked against other restores.
 pub struct Prepared {
     data_dir: PathBuf,
     cluster: Cluster,
-    /// An empty folder on the data folder's volume.
+    /// An empty directory on the data directory's volume.
     pub spool: PathBuf,
-    /// Locks the data folder until it is dropped or the process ends.
+    /// Locks the data directory until it is dropped or the process ends.
     folders: Folders,
 }
 
-/// Result of making a data folder.
+/// Result of making a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Made {
     pub written: Written,
@@ -75,7 +75,7 @@ impl Folder {
         fs::symlink_metadata(&member).is_ok().then_some(member)
     }
 
-    /// Returns whether the folder must stay as it is, because it has a member or its member has served before.
+    /// Returns whether the directory must stay as it is, because it has a member or its member has served before.
     /// That is an error, unless the caller expects it: the operator's init container runs again with each pod.
     pub fn is_taken(&self) -> Result<bool, Error> {
         match self.member() {
@@ -85,7 +85,7 @@ impl Folder {
         }
     }
 
-    /// Checks the flags, locks the data folder, and removes what a killed run has left. Returns `None` if the folder
+    /// Checks the flags, locks the data directory, and removes what a killed run has left. Returns `None` if the directory
     /// must stay as it is.
     pub fn prepare(&self) -> Result<Option<Prepared>, Error> {
         let Self { data_dir, name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
@@ -117,7 +117,7 @@ impl Prepared {
         space::check(&self.data_dir, space::wanted_bytes(database_bytes, changes_bytes))
     }
 
-    /// Makes the data folder, on a thread for blocking work.
+    /// Makes the data directory, on a thread for blocking work.
     pub async fn make(
         self,
         snapshot: Reader,
@@ -125,7 +125,7 @@ impl Prepared {
         remaining_ttl_s: Option<i64>,
         replay: Option<Replay>,
     ) -> Result<Made, Error> {
-        tracing::info!(path = %self.data_dir.display(), "writing the data folder");
+        tracing::info!(path = %self.data_dir.display(), "writing the data directory");
         let made = tokio::task::spawn_blocking(move || self.write(&snapshot, bump_revision, remaining_ttl_s, replay));
         made.await.unwrap_or(Err(Error::GivenUp))
     }
@@ -139,7 +139,7 @@ impl Prepared {
     ) -> Result<Made, Error> {
         // The new members may run etcd.
         let staging = Staging::create(&self.folders, Format::Etcd, |path, error| {
-            tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data folder");
+            tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");
         })?;
         let changes = replay.as_mut().map(|replay| replay as &mut dyn quorate_restore::database::Changes);
         let contents = Contents { last_revision: None, changes, bump_revision, remaining_ttl_s };
@@ -158,7 +158,7 @@ impl Prepared {
 impl Drop for Prepared {
     fn drop(&mut self) {
         if let Err(error) = remove_spool(&self.spool) {
-            tracing::warn!(path = %self.spool.display(), %error, "can't delete the folder for temporary files");
+            tracing::warn!(path = %self.spool.display(), %error, "can't delete the directory for temporary files");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Makes data folders for new members, from a backup and the changes after it, or from a running cluster.
+//! Makes data directories for new members, from a backup and the changes after it, or from a running cluster.
 //!
 //! - [`choose`]: selects the backup for a time or revision. [`Replay`]: reads the changes after it, chunk by chunk.
-//! - [`Folder`]: the flags for a data folder, and the steps that make it. [`snapshot`]: downloads a snapshot.
+//! - [`Folder`]: the flags for a data directory, and the steps that make it. [`snapshot`]: downloads a snapshot.
 
 mod choose;
 mod error;

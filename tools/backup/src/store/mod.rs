@@ -1,4 +1,4 @@
-//! Opens the object store or folder that a URL names, and reads and writes its objects.
+//! Opens the object store or directory that a URL names, and reads and writes its objects.
 
 mod cause;
 
@@ -37,7 +37,7 @@ const WRITE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1500), Duratio
 /// use.
 #[derive(Clone, Debug, clap::Args)]
 pub struct StoreArguments {
-    /// URL of the store: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER
+    /// URL of the store: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIR
     #[arg(long, value_name = "URL")]
     pub store: String,
 
@@ -64,7 +64,7 @@ pub enum Error {
     #[error("{url} can't be used")]
     Options { url: String, source: Cause },
     #[error(
-        "the folder {} doesn't exist: mount its volume or correct --store; `take --create-store` makes a new store",
+        "the directory {} doesn't exist: mount its volume or correct --store; `take --create-store` makes a new store",
         .0.display()
     )]
     Missing(PathBuf),
@@ -128,10 +128,10 @@ const DENIED: &[&str] = &[
     "ExpiredToken",
 ];
 
-/// What to do if the folder of a `file://` store doesn't exist. Buckets are never created.
+/// What to do if the directory of a `file://` store doesn't exist. Buckets are never created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
-    /// The folder may belong to a volume that isn't mounted.
+    /// The directory may belong to a volume that isn't mounted.
     Fail,
     Create,
 }
@@ -141,7 +141,7 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
     let StoreArguments { store: url, store_option: options, store_ca_file } = arguments;
     let bad = |why: String| Error::Url { url: url.clone(), why };
     let mut parsed: url::Url =
-        url.parse().map_err(|_| bad("it isn't a URL, such as s3://BUCKET/PREFIX or file:///FOLDER".to_owned()))?;
+        url.parse().map_err(|_| bad("it isn't a URL, such as s3://BUCKET/PREFIX or file:///DIR".to_owned()))?;
     // Scripts that join parts of a URL often double a slash.
     let segments: Vec<&str> = parsed.path().split('/').filter(|segment| !segment.is_empty()).collect();
     let plain = format!("/{}", segments.join("/"));
@@ -233,12 +233,12 @@ fn with_plain_authority(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder
     }
 }
 
-/// Opens a folder as a store. It syncs each write before it returns.
+/// Opens a directory as a store. It syncs each write before it returns.
 fn folder(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Error> {
     let unusable = |source| Error::Folder { url: url.to_owned(), source };
     let path = parsed.to_file_path().map_err(|()| Error::Url {
         url: url.to_owned(),
-        why: "it isn't the path of a folder, such as file:///FOLDER".to_owned(),
+        why: "it isn't the path of a directory, such as file:///DIR".to_owned(),
     })?;
     match if_missing {
         IfMissing::Create => std::fs::create_dir_all(&path).map_err(unusable)?,
@@ -300,7 +300,7 @@ pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> ob
     }
 }
 
-/// Returns whether `aws_conditional_put=disabled` is set, or the folder's file system has no hard links, such as SMB.
+/// Returns whether `aws_conditional_put=disabled` is set, or the directory's file system has no hard links, such as SMB.
 fn lacks_exclusive_create(error: &object_store::Error) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |cause| cause.source());
     let code = causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error());

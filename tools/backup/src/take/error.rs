@@ -34,7 +34,7 @@ pub enum Error {
     Moved { endpoint: String, revision: i64 },
     #[error("{endpoint} can't return the hash of its keys: {}", etcd::explain(status))]
     Hash { endpoint: String, status: Box<tonic::Status> },
-    #[error("{} can't be used for the snapshot: choose another folder with --spool", path.display())]
+    #[error("{} can't be used for the snapshot: choose another directory with --spool", path.display())]
     Spool { path: PathBuf, source: io::Error },
     #[error(
         "backup {id} exists already, so no backup was taken: choose another --id, or omit it to get a new one; the \

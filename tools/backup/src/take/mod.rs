@@ -61,7 +61,7 @@ pub enum Origin {
 /// Takes a backup. If it fails or `stop` is cancelled, deletes the parts that it has written, unless the manifest may
 /// have been written.
 ///
-/// Two runs with the same id write to separate folders. The manifest that is written first counts.
+/// Two runs with the same id write to separate directories. The manifest that is written first counts.
 pub async fn take(store: &dyn ObjectStore, order: &Order<'_>, stop: &CancellationToken) -> Result<Taken, Error> {
     match catalogue::read(store, order.id).await {
         Ok(manifest) => return existing(manifest, order, order.cluster_id),
@@ -69,7 +69,7 @@ pub async fn take(store: &dyn ObjectStore, order: &Order<'_>, stop: &Cancellatio
         Err(error) => return Err(error.into()),
     }
     let attempt = Alphanumeric.sample_string(&mut rand::rng(), 8);
-    // Other runs may use the same folder.
+    // Other runs may use the same directory.
     let file = order.spool.join(format!("quorate-backup-{attempt}.db"));
     let is_declared = Cell::new(false);
     let done = tokio::select! {

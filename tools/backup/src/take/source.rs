@@ -30,7 +30,7 @@ const HASHING: Duration = Duration::from_secs(600);
 /// A member that lags by more entries would provide an old snapshot.
 const LAG_MAX: u64 = 10_000;
 
-/// A snapshot in the spool folder, whose hash is the same as the member's.
+/// A snapshot in the spool directory, whose hash is the same as the member's.
 pub(super) struct Snapshot {
     pub(super) cluster_id: u64,
     pub(super) has_leader: bool,

@@ -261,7 +261,7 @@ document.addEventListener('click', async (event) => {
     const isDark = theme ? theme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
     const next = isDark ? 'light' : 'dark';
     document.documentElement.dataset.theme = next;
-    // Each console has another folder, and the next one needs the cookie too.
+    // Each console has another directory, and the next one needs the cookie too.
     document.cookie = `etcd-console-theme=${next}; path=/; max-age=31536000; samesite=strict`;
   }
 });

@@ -39,7 +39,7 @@ impl Cluster {
         self.call_until(request, deadline).await
     }
 
-    /// Makes a call. If a member accepts it but doesn't answer in time, the next calls go to another endpoint.
+    /// Makes a call. If a member accepts it but doesn't respond in time, the next calls go to another endpoint.
     pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
         let mut client = self.client();
         let reply = client.call_until(request, deadline).await;

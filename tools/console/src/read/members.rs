@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::Cluster;
 use super::gauges::Gauges;
 
-/// Time limit for the answer of a member.
+/// Time limit for the response of a member.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Time for which readings are kept.
 pub(crate) const SPAN: Duration = Duration::from_secs(600);
@@ -85,7 +85,7 @@ pub(crate) struct Picture {
 }
 
 impl Picture {
-    /// Returns the answers of the members that have answered.
+    /// Returns the responses of the members that have answered.
     pub(crate) fn answers(&self) -> impl Iterator<Item = (&Member, &Answer)> {
         self.members.iter().filter_map(|member| Some((member, member.answer.as_ref().ok()?)))
     }
@@ -279,9 +279,9 @@ impl Survey {
 /// What members have answered in one round.
 #[derive(Default)]
 struct Asked {
-    /// The address and the state of each member, and how many milliseconds its answer took.
+    /// The address and the state of each member, and how many milliseconds its response took.
     answers: BTreeMap<u64, (String, StatusResponse, f64)>,
-    /// Why there is no answer at a [`place`].
+    /// Why there is no response at a [`place`].
     refusals: BTreeMap<String, String>,
 }
 

@@ -1,7 +1,7 @@
 //! Reads what the pages show. Everything is read in parts, so that a page costs little however many keys there are.
 //!
 //! - [`Cluster`]: makes the calls. [`listing`]: splits keys at `/`. [`versions`]: the history of a key.
-//! - [`members`]: asks all members for their state, and keeps the answers of the last minutes. [`gauges`]: reads their
+//! - [`members`]: asks all members for their state, and keeps the responses of the last minutes. [`gauges`]: reads their
 //!   metrics.
 //! - [`rights`]: says what a user may do. [`accounts`]: users and roles.
 //! - [`leases`], [`locks`]: leases with their keys, and the contenders for locks.

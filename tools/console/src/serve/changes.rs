@@ -93,7 +93,7 @@ impl Site {
         Ok(self.show(StatusCode::OK, &page, theme))
     }
 
-    /// Imports a part of a file, and answers with the number of its keys.
+    /// Imports a part of a file, and responds with the number of its keys.
     async fn import(&self, lines: &[u8], mode: Mode, revision: i64) -> Response<Body> {
         let imported = import(&self.cluster, &String::from_utf8_lossy(lines), mode, revision).await;
         answer::content(StatusCode::OK, JSON, imported.to_json())

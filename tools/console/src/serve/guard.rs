@@ -2,7 +2,7 @@
 //!
 //! Every program and every web page on this machine can connect to the console's port. So a browser first shows a
 //! token, which the terminal has printed and which is valid once. It gets a cookie for it. The address of the pages
-//! begins with a random folder, because browsers send a cookie to all ports of a host, but only below its folder.
+//! begins with a random directory, because browsers send a cookie to all ports of a host, but only below its directory.
 
 use std::cell::RefCell;
 

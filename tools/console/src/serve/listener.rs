@@ -36,7 +36,7 @@ pub struct Options {
     pub opens_browser: bool,
 }
 
-/// A console that has a port, but doesn't answer yet.
+/// A console that has a port, but doesn't respond yet.
 pub(crate) struct Listener {
     listener: TcpListener,
     site: Rc<Site>,

@@ -1,10 +1,10 @@
 //! Serves the pages to browsers on this machine.
 //!
 //! - [`listener`]: accepts connections. [`guard`]: refuses requests of other pages and other users.
-//! - [`route`]: finds the answer to a request. [`site`]: what all requests share.
+//! - [`route`]: finds the response to a request. [`site`]: what all requests share.
 //! - [`pages`] and [`changes`]: answer requests for pages, and those that change the cluster.
 //! - [`live`]: sends later changes to open pages. [`watches`]: the watches behind that, which pages share.
-//! - [`answer`]: answers with the headers that restrict what a page can do.
+//! - [`answer`]: responds with the headers that restrict what a page can do.
 
 mod answer;
 mod changes;
@@ -54,7 +54,7 @@ mod tests {
         keys: Mutex<BTreeMap<Bytes, (i64, Bytes)>>,
         /// Whether it accepts calls and doesn't answer them.
         is_silent: bool,
-        /// Notified of each call that it leaves without an answer.
+        /// Notified of each call that it leaves without a response.
         ignored: Arc<Notify>,
     }
 

@@ -36,7 +36,7 @@ use crate::{read, text};
 const VERSIONS: usize = 10;
 /// What the console says about links that it doesn't know.
 pub(super) const NO_PAGE: &str = "There is no such page";
-/// The answer of etcd to users without a permission.
+/// The response of etcd to users without a permission.
 const DENIED: &str = "etcdserver: permission denied";
 /// Number of parts of an export that wait for the browser.
 const WAITING: usize = 2;

@@ -1,4 +1,4 @@
-//! Finds the answer to a request.
+//! Finds the response to a request.
 
 use std::rc::Rc;
 
@@ -57,7 +57,7 @@ impl Site {
     async fn get(&self, name: &str, fields: &Fields, theme: &str) -> Response<Body> {
         if let Some(&(_, kind, content)) = FILES.iter().find(|(file, _, _)| *file == name) {
             let file = answer::content(StatusCode::OK, kind, Bytes::from_static(content));
-            // The address has the folder of this process, so it never has another content.
+            // The address has the directory of this process, so it never has another content.
             return answer::with_header(file, header::CACHE_CONTROL, "private, max-age=86400, immutable");
         }
         let refused = |error: Error| {

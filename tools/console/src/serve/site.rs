@@ -60,7 +60,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Prepares the pages. Only a password needs an answer of the cluster here: the pages can report everything else.
+    /// Prepares the pages. Only a password needs a response of the cluster here: the pages can report everything else.
     pub(super) async fn open(port: u16, globals: Globals, options: &Options) -> Result<Self, Error> {
         Ok(Self {
             guard: Guard::new(port),

@@ -14,11 +14,11 @@ use super::{Session, failed, source};
 
 /// Defragments the storage of the etcd
 ///
-/// Works only on etcd's data folders. Quorate frees unused space automatically, or at once with `etcdctl defrag`.
+/// Works only on etcd's data directories. Quorate frees unused space automatically, or at once with `etcdctl defrag`.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct Defrag {
     /// Required. Defragments a data directory not in use by etcd
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     data_dir: String,
 }
 
@@ -63,7 +63,7 @@ fn sizes(path: &Path, bytes: u64) -> Vec<(&'static str, Json)> {
     ]
 }
 
-/// Returns the size of all files in a folder. Leaves out files that a running server removes at the same time.
+/// Returns the size of all files in a directory. Leaves out files that a running server removes at the same time.
 fn folder_bytes(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {

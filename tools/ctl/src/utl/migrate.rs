@@ -23,11 +23,11 @@ const NEWEST: Version = Version { major: 3, minor: 7 };
 
 /// Migrates schema of etcd data dir files to make them compatible with different etcd version
 ///
-/// Works only on etcd's data folders. Those of Quorate can't be migrated.
+/// Works only on etcd's data directories. Those of Quorate can't be migrated.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct Migrate {
     /// Path to the etcd data dir
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     data_dir: String,
     /// Target etcd version to migrate contents of data dir; the minimum is 3.5
     #[arg(long, value_name = "X.Y")]

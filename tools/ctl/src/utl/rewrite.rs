@@ -1,4 +1,4 @@
-//! Replaces the database file of a data folder with a new one.
+//! Replaces the database file of a data directory with a new one.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +16,7 @@ const META: &[u8] = b"meta";
 /// Prefix of the new file until it is complete. It is that of etcd, which removes such files too.
 const TEMPORARY_PREFIX: &str = "db.tmp.";
 
-/// The database of a data folder. It is locked against other processes until this is dropped.
+/// The database of a data directory. It is locked against other processes until this is dropped.
 pub(super) struct Database {
     pub path: PathBuf,
     pub reader: Reader,
@@ -31,7 +31,7 @@ pub(super) struct MetaRow {
     pub value: Option<Vec<u8>>,
 }
 
-/// Returns the path of Quorate's store, if the data folder has one instead of a database file.
+/// Returns the path of Quorate's store, if the data directory has one instead of a database file.
 pub(super) fn own_store(data_dir: &str) -> Option<PathBuf> {
     Some(Path::new(data_dir).join("member/store")).filter(|store| store.exists())
 }
@@ -40,7 +40,7 @@ impl Database {
     pub(super) fn open(data_dir: &str, lock_timeout: Duration) -> Result<Self, String> {
         if let Some(store) = own_store(data_dir) {
             return Err(format!(
-                "{} belongs to Quorate: this command works only on data folders of etcd",
+                "{} belongs to Quorate: this command works only on data directories of etcd",
                 store.display()
             ));
         }
@@ -121,7 +121,7 @@ fn put(bucket: &mut bbolt::BucketWriter<'_, &File>, row: &MetaRow) -> Result<(),
     row.value.as_ref().map_or(Ok(()), |value| bucket.put(row.key, value))
 }
 
-/// Creates a data folder for tests. The bucket `meta` gets these rows.
+/// Creates a data directory for tests. The bucket `meta` gets these rows.
 #[cfg(test)]
 pub(super) fn data_folder(meta: &[(&str, &str)]) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();

@@ -76,7 +76,7 @@ pub struct Member {
     /// Size of the database as the operator reports it, rounded. `database_bytes` has the exact size if the member answered.
     pub database_size: Option<String>,
     pub database_bytes: Option<u64>,
-    /// Number of committed log entries that this member hasn't applied. If the member didn't answer, this is the operator's value, which is
+    /// Number of committed log entries that this member hasn't applied. If the member didn't respond, this is the operator's value, which is
     /// rounded down to a power of ten.
     pub lag: Option<u64>,
     pub node: Option<String>,

@@ -1,4 +1,4 @@
-//! Limit for reads that keep a processor busy for long.
+//! Limit for reads that keep a CPU busy for long.
 
 use std::sync::Arc;
 use std::thread;
@@ -7,8 +7,8 @@ use quorate_machine::threads;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-/// Number of long reads at a time for each processor. With hundreds, the threads that answer heartbeats would wait so long for a
-/// processor that the others elect another leader.
+/// Number of long reads at a time for each CPU. With hundreds, the threads that answer heartbeats would wait so long for a
+/// CPU that the others elect another leader.
 const PER_PROCESSOR: usize = 8;
 
 /// Permits for long reads, granted in order of arrival.

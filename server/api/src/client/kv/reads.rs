@@ -28,7 +28,7 @@ impl Reads {
         Self { metrics, slow }
     }
 
-    /// Measures a read from its arrival to its answer. The two functions describe the request and the answer if the read was slow.
+    /// Measures a read from its arrival to its response. The two functions describe the request and the response if the read was slow.
     ///
     /// Borrows the read, because an async function needs twice the space of a future that it owns.
     pub async fn timed<T>(
@@ -92,12 +92,12 @@ pub fn describe_txn(request: &pb::TxnRequest) -> impl FnOnce() -> String + use<>
     move || format!("compare:{compares} success:{success} failure:{failure}")
 }
 
-/// Describes the answer to a range for a log line.
+/// Describes the response to a range for a log line.
 pub fn describe_ranged(response: &pb::RangeResponse) -> String {
     format!("range_response_count:{} size:{}", response.kvs.len(), response.encoded_len())
 }
 
-/// Describes the answer to a transaction that only reads.
+/// Describes the response to a transaction that only reads.
 pub fn describe_read(response: &pb::TxnResponse) -> String {
     let counts = response.responses.iter().filter_map(|op| match &op.response {
         Some(Response::ResponseRange(range)) => Some(format!("range_response_count:{}", range.kvs.len())),

@@ -33,7 +33,7 @@ pub(super) struct Session {
     /// Messages that wait to be sent. More are added only when the queue is empty, so it holds the messages of one step at
     /// most.
     replies: VecDeque<pb::WatchResponse>,
-    /// Revision of a progress request. The answer is sent after all events up to this revision.
+    /// Revision of a progress request. The response is sent after all events up to this revision.
     progress_target: Option<i64>,
     /// Timer for periodic progress messages; present if a watcher has requested them.
     tick: Option<Tick>,
@@ -229,7 +229,7 @@ impl Session {
         Ok((create.watch_id, interest))
     }
 
-    /// Answers a progress request after all events up to its revision were sent. The request is dropped without an answer if the
+    /// Answers a progress request after all events up to its revision were sent. The request is dropped without a response if the
     /// stream has no watchers, or if one of them lags or starts in the future.
     fn answer_progress(&mut self) -> bool {
         let Some(target) = self.progress_target else { return false };

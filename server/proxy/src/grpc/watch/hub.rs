@@ -83,7 +83,7 @@ impl Hub {
         self.join(interest, subscriber, newest);
     }
 
-    /// Adds a watcher to the shared broadcast, or opens one. `newest` is the header of a member's answer, if it was asked.
+    /// Adds a watcher to the shared broadcast, or opens one. `newest` is the header of a member's response, if it was asked.
     fn join(&self, interest: Interest, mut subscriber: Subscriber, newest: Option<pb::ResponseHeader>) {
         let mut listed = self.shared.listed.lock();
         if let Some(broadcast) = listed.get(&interest) {

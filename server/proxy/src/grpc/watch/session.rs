@@ -193,7 +193,7 @@ impl Session {
         let interest = Interest { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
         let seat = Seat::new();
         self.watchers.insert(seat.number, Watcher { id, seat: seat.clone(), fragment: create.fragment });
-        // The answer is valid for all watchers of the stream, so it must wait until this one has its events too.
+        // The response is valid for all watchers of the stream, so it must wait until this one has its events too.
         if let Some(progress) = &mut self.progress {
             progress.left.insert(seat.number);
             seat.want_progress();
@@ -303,7 +303,7 @@ mod tests {
         Session::new(service, Vec::new(), None)
     }
 
-    /// Clients apply the answer to all watchers. They would skip the events that the new one hasn't received.
+    /// Clients apply the response to all watchers. They would skip the events that the new one hasn't received.
     #[tokio::test]
     async fn progress_waits_for_a_watcher_that_was_created_after_the_request() {
         let mut session = session();

@@ -2,10 +2,10 @@
 //!
 //! Connections behave like those of TCP: bytes arrive completely and in order, or the connection ends. So if a packet is lost, it arrives
 //! later, and so does everything after it on the same connection, while other connections overtake it. While a link is cut or the receiver
-//! has no power, everything on it waits. A process that has ended refuses connections, and a machine without power doesn't answer at all.
+//! has no power, everything on it waits. A process that has ended refuses connections, and a machine without power doesn't respond at all.
 //! Behind a closed link, only one side can open connections.
 //!
-//! No single message is repeated. But a connection may break after a request has arrived and before its answer has. A caller that tries again
+//! No single message is repeated. But a connection may break after a request has arrived and before its response has. A caller that tries again
 //! then sends the same request twice.
 
 mod socket;
@@ -137,7 +137,7 @@ impl Network {
         }
     }
 
-    /// Answers a call that has reached a machine. Without power, there is no answer.
+    /// Answers a call that has reached a machine. Without power, there is no response.
     fn accept(&self, from: Id, to: Id, answer: Answer) {
         let mut state = self.0.lock();
         let Some(listener) = state.hosts.get(&to).cloned() else { return };

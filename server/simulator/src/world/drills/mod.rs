@@ -58,7 +58,7 @@ impl World {
     fn finish_drill(&mut self) -> Result<(), String> {
         self.demand_service("at the end")?;
         self.workload.clients.silence(&mut self.cluster);
-        // Requests that have no answer end after five seconds and two election timeouts.
+        // Requests that have no response end after five seconds and two election timeouts.
         self.run_for(Duration::from_secs(5) + self.elections(4))?;
         self.check_end()
     }

@@ -65,7 +65,7 @@ impl PackedKeys {
         let Some(rest) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
         };
-        // This loop has no early exit, so that it compiles to conditional moves. A branch that the processor predicts
+        // This loop has no early exit, so that it compiles to conditional moves. A branch that the CPU predicts
         // wrongly takes longer than one more comparison.
         let head = head(rest);
         let (mut low, mut len) = (0, self.len());

@@ -13,7 +13,7 @@ use quorate_store::{Bucket, Import, Options};
 
 struct NewStore(Import);
 
-/// Begins a store in a new folder.
+/// Begins a store in a new directory.
 pub(crate) fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
     let import = quorate_store::import(folder, &Options::default()).map_err(failed)?;
     Ok(Box::new(NewStore(import)))

@@ -109,7 +109,7 @@ impl Part {
     }
 }
 
-/// Syncs the folder of `path`. Without this, a power loss can undo a rename.
+/// Syncs the directory of `path`. Without this, a power loss can undo a rename.
 fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()

@@ -1,6 +1,6 @@
-//! `etcdutl snapshot restore`: makes a data folder for one member of a new cluster, with the keys of a snapshot.
+//! `etcdutl snapshot restore`: makes a data directory for one member of a new cluster, with the keys of a snapshot.
 //!
-//! [`plan`] checks the flags. [`quorate_restore`] makes the folder.
+//! [`plan`] checks the flags. [`quorate_restore`] makes the directory.
 
 mod plan;
 
@@ -32,12 +32,12 @@ pub(super) struct Restore {
     #[arg(value_name = "FILE")]
     args: Vec<String>,
 
-    /// Folder to write; default: NAME.etcd
-    #[arg(long, default_value = "", value_name = "FOLDER")]
+    /// Directory to write; default: NAME.etcd
+    #[arg(long, default_value = "", value_name = "DIR")]
     data_dir: String,
 
-    /// Folder for the log; default: member/wal in the data folder
-    #[arg(long, default_value = "", value_name = "FOLDER")]
+    /// Directory for the log; default: member/wal in the data directory
+    #[arg(long, default_value = "", value_name = "DIR")]
     wal_dir: String,
 
     /// Members of the new cluster, as NAME=URL separated by commas
@@ -56,7 +56,7 @@ pub(super) struct Restore {
     #[arg(long, default_value = NAME, value_name = "NAME")]
     name: String,
 
-    /// Skip the checksum. This is needed for a file without one, such as a copy from a data folder
+    /// Skip the checksum. This is needed for a file without one, such as a copy from a data directory
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true",
           hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
     skip_hash_check: bool,
@@ -367,7 +367,7 @@ mod tests {
         assert!(failure.text().starts_with("expected sha256 ["), "{}", failure.text());
         assert_eq!(names(folder.path()), ["snapshot.db"]);
 
-        // The folder is also removed if the damage is found only while copying.
+        // The directory is also removed if the damage is found only while copying.
         damaged[3 * 4096 + 8] = 0x77;
         fs::write(&path, &damaged).unwrap();
         assert!(restore(folder.path(), &["--skip-hash-check"]).unwrap_err().text().starts_with("damaged database"));

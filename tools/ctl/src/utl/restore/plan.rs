@@ -89,7 +89,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the log's folder if it isn't `member/wal` in the data folder.
+    /// Returns the log's directory if it isn't `member/wal` in the data directory.
     pub(super) fn own_wal_dir(&self) -> Option<&Path> {
         // Only one of the two flags may have a relative path.
         let absolute = |path: &Path| path::absolute(path).unwrap_or_else(|_| path.to_owned());
