@@ -1,6 +1,6 @@
-//! The console of etcdctl in a real browser, with our server and with etcd.
+//! Tests the web console in a real browser, against Quorate and etcd.
 //!
-//! With `QUORATE_WRITE_SCREENSHOTS` set, the tests write the pictures for docs/console.md.
+//! With `QUORATE_WRITE_SCREENSHOTS` set, the tests write the screenshots for docs/console.md.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,19 +19,19 @@ use serde_json::json;
 
 use crate::proxy::grpc_proxy::{until_watchers, watchers};
 
-/// Time during which keys are written for the charts in a picture.
+/// How long to write keys, to fill the charts for a screenshot.
 const TRAFFIC: Duration = Duration::from_secs(60);
-/// Time to live that is longer than any test, in seconds.
+/// A lease TTL that outlasts any test.
 const LONG_S: i64 = 600;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts `etcdctl console` with these flags, and waits for its address. Its log is in the directory.
+/// Starts `etcdctl console` with these flags and waits for its URL. Logs go to `folder`.
 async fn serve(folder: &Path, flags: &[String]) -> Process {
     let mut command = Command::new(Flavour::Quorate.etcdctl().unwrap());
     command.env_clear().args(["console", "--no-browser"]).args(flags);
     let log = tempfile::Builder::new().prefix("console-").tempdir_in(folder).unwrap().keep().join("log");
     let mut process = Process::start("etcdctl console", command, &log).unwrap();
-    process.logs("Ctrl-C ends it.").await.unwrap();
+    process.logs("Ctrl-C stops it.").await.unwrap();
     process
 }
 
@@ -39,7 +39,6 @@ async fn serve(folder: &Path, flags: &[String]) -> Process {
 struct Console {
     browser: Browser,
     process: Process,
-    /// The address of the pages.
     pages: String,
     folder: PathBuf,
 }
@@ -52,7 +51,7 @@ impl Console {
         let address = said.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
         let browser = Browser::start(1280, 1040).await.unwrap();
         browser.open(address).await.unwrap();
-        browser.shows(" reached").await.unwrap();
+        browser.shows(" reachable").await.unwrap();
         let pages = browser.run("return location.href").await.unwrap().as_str().unwrap().to_owned();
         Console { browser, process, pages, folder: folder.to_owned() }
     }
@@ -73,7 +72,7 @@ impl Console {
         self.browser.click(text).await.unwrap();
     }
 
-    /// Takes an action of the overview, and waits for its result.
+    /// Confirms an action from the Overview page and waits for its result.
     async fn confirm(&self, action: &str, result: &str) {
         self.open("overview").await;
         self.click(&format!("{action}…")).await;
@@ -110,7 +109,7 @@ async fn shows_members_and_moves_leadership(flavour: Flavour) {
     let mut cluster = Cluster::builder(flavour, 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let console = Console::of(&cluster).await;
-    let page = console.shows("3 of 3 members reached").await;
+    let page = console.shows("3 of 3 members reachable").await;
     for member in cluster.members() {
         assert!(page.contains(member.name()), "{page}");
     }
@@ -122,20 +121,20 @@ async fn shows_members_and_moves_leadership(flavour: Flavour) {
     console.click("Make leader").await;
     console.shows("The other members follow it.").await;
     console.click("Overview").await;
-    console.shows(&format!("before, it was {}", cluster.members()[leader].name())).await;
+    console.shows(&format!("previous leader: {}", cluster.members()[leader].name())).await;
     assert_ne!(cluster.leader().await.unwrap(), leader);
     if writes_pictures() {
         write_for(TRAFFIC / 2, &mut cluster.client().await.unwrap()).await;
     }
     console.photograph("overview", flavour).await;
     cluster.member(2).kill().unwrap();
-    let page = console.shows(&format!("{} can't be reached from here", cluster.members()[2].name())).await;
+    let page = console.shows(&format!("{} is unreachable from this machine", cluster.members()[2].name())).await;
     assert!(page.contains(&cluster.members()[2].client_url()), "{page}");
 }
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_browser_shows_the_members_and_moves_leadership() {
+async fn overview_shows_members_and_transfers_leadership() {
     shows_members_and_moves_leadership(Flavour::Quorate).await;
     shows_members_and_moves_leadership(Flavour::Upstream).await;
 }
@@ -152,8 +151,8 @@ async fn repairs_a_full_database(flavour: Flavour) {
     .await
     .unwrap();
     let console = Console::of(&cluster).await;
-    console.shows("has no space: the cluster refuses writes").await;
-    // The second compaction finds its work done.
+    console.shows("has a NOSPACE alarm: the cluster rejects writes").await;
+    // Compacting to the same revision again must succeed too.
     for _ in 0..2 {
         console.confirm("Compact", "Compacted up to revision").await;
     }
@@ -168,7 +167,7 @@ async fn repairs_a_full_database(flavour: Flavour) {
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_browser_repairs_a_full_database() {
+async fn console_recovers_from_nospace_alarm() {
     repairs_a_full_database(Flavour::Quorate).await;
     repairs_a_full_database(Flavour::Upstream).await;
 }
@@ -214,8 +213,8 @@ async fn finds_and_creates_keys(flavour: Flavour) {
     console.open("import").await;
     console.browser.choose("input[type=file]", &file).await.unwrap();
     console.browser.run("document.querySelector('[name=replace]').click()").await.unwrap();
-    console.click("Look at the file").await;
-    console.shows("With another value: 1 key. Equal: 0 keys. 1 line can't be read; the first is line 3.").await;
+    console.click("Preview").await;
+    console.shows("Different: 1 key. Unchanged: 0 keys. 1 line can't be read; the first is line 3.").await;
     console.click("Import 1 key").await;
     console.shows("Imported 1 key.").await;
     assert_eq!(client.get("/many/new", None).await.unwrap().kvs()[0].value_str().unwrap(), "imported");
@@ -223,19 +222,19 @@ async fn finds_and_creates_keys(flavour: Flavour) {
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_browser_finds_and_creates_keys_and_shows_them_in_each_form() {
+async fn console_finds_creates_and_formats_keys() {
     finds_and_creates_keys(Flavour::Quorate).await;
     finds_and_creates_keys(Flavour::Upstream).await;
 }
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_watch_keeps_the_matches_of_its_filter_and_counts_the_rows_that_it_drops() {
+async fn watch_page_keeps_filter_matches_when_dropping_rows() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let console = Console::of(&cluster).await;
     console.open("watch?prefix=/").await;
-    console.shows("There were no changes yet.").await;
+    console.shows("No changes yet.").await;
     console.browser.fill("[data-filter]", "needle").await.unwrap();
     client.put("/needle", "1", None).await.unwrap();
     console.shows("/needle").await;
@@ -245,14 +244,14 @@ async fn a_watch_keeps_the_matches_of_its_filter_and_counts_the_rows_that_it_dro
         client.txn(Txn::new().and_then(puts)).await.unwrap();
         console.shows(&format!("Paused. {hundreds}00 changes waiting.")).await;
     }
-    console.click("Continue").await;
+    console.click("Resume").await;
     let page = console.shows("701 changes, 1 of them shown.").await;
     assert!(page.contains("/needle") && !page.contains("/hay/"), "{page}");
 }
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_read_only_console_offers_no_changes_and_a_wrong_token_opens_no_page() {
+async fn read_only_console_hides_actions_and_rejects_wrong_token() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     cluster.client().await.unwrap().put("/a", "1", None).await.unwrap();
     let flags = [format!("--endpoints={}", cluster.endpoints()[0]), "--read-only".to_owned()];
@@ -262,7 +261,7 @@ async fn a_read_only_console_offers_no_changes_and_a_wrong_token_opens_no_page()
         let shown = console.shows(text).await;
         assert!(["Compact…", "Delete…", "Save"].iter().all(|offer| !shown.contains(offer)), "{shown}");
     }
-    let status = console.browser.run("return fetch('/?token=1').then((answer) => answer.status)").await.unwrap();
+    let status = console.browser.run("return fetch('/?token=1').then((response) => response.status)").await.unwrap();
     assert_eq!(status, 403);
 }
 
@@ -281,7 +280,7 @@ async fn changes_and_restores_keys(flavour: Flavour) {
     console.click("/app/").await;
     console.click("config/").await;
     console.shows("4 keys at revision").await;
-    // Another client's change appears by itself.
+    // Another client's change appears without a reload.
     client.put("/app/config/<i>new", "1", None).await.unwrap();
     console.shows("<i>new").await;
 
@@ -294,7 +293,7 @@ async fn changes_and_restores_keys(flavour: Flavour) {
     client.put("/app/config/billing", "theirs", None).await.unwrap();
     console.browser.fill("textarea", "mine").await.unwrap();
     console.click("Save").await;
-    console.shows("the key was changed meanwhile").await;
+    console.shows("the key was modified concurrently").await;
     let kept = client.get("/app/config/billing", None).await.unwrap();
     assert_eq!(kept.kvs()[0].value_str().unwrap(), "theirs");
     console.click("Save").await;
@@ -307,14 +306,14 @@ async fn changes_and_restores_keys(flavour: Flavour) {
     console.click("Show its last value").await;
     console.click("Restore this version…").await;
     console.click("Save").await;
-    console.shows("The first version was the creation of the key.").await;
+    console.shows("This is the full history since the key was created.").await;
     let restored = client.get("/app/config/billing", None).await.unwrap();
     assert_eq!(restored.kvs()[0].value_str().unwrap(), "mine");
 }
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_browser_changes_and_restores_keys_and_overwrites_no_other_change() {
+async fn console_edits_and_restores_keys_and_detects_conflicts() {
     changes_and_restores_keys(Flavour::Quorate).await;
     changes_and_restores_keys(Flavour::Upstream).await;
 }
@@ -328,7 +327,7 @@ async fn deletes_and_imports_a_prefix(flavour: Flavour) {
     client.put("/shop/orders", "stays", None).await.unwrap();
     let console = Console::of(&cluster).await;
     console.open("keys?prefix=/shop/carts/").await;
-    let script = "return fetch('export?prefix=/shop/carts/').then((answer) => answer.text())";
+    let script = "return fetch('export?prefix=/shop/carts/').then((response) => response.text())";
     let file = cluster.folder().join("export.jsonl");
     std::fs::write(&file, console.browser.run(script).await.unwrap().as_str().unwrap()).unwrap();
 
@@ -342,8 +341,8 @@ async fn deletes_and_imports_a_prefix(flavour: Flavour) {
 
     console.open("import").await;
     console.browser.choose("input[type=file]", &file).await.unwrap();
-    console.click("Look at the file").await;
-    console.shows("New: 1,200 keys. With another value: 0 keys.").await;
+    console.click("Preview").await;
+    console.shows("New: 1,200 keys. Different: 0 keys.").await;
     console.click("Import 1,200 keys").await;
     console.shows("Imported 1,200 keys.").await;
     let last = client.get("/shop/carts/1199", None).await.unwrap();
@@ -352,7 +351,7 @@ async fn deletes_and_imports_a_prefix(flavour: Flavour) {
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_browser_shows_what_it_deletes_and_can_import_it_again() {
+async fn console_exports_deletes_and_reimports_prefix() {
     deletes_and_imports_a_prefix(Flavour::Quorate).await;
     deletes_and_imports_a_prefix(Flavour::Upstream).await;
 }
@@ -372,7 +371,7 @@ async fn watches_and_shows_locks(flavour: Flavour) {
         until_watchers(&cluster, watches).await;
     }
     console.open("watch?prefix=/w/").await;
-    console.shows("There were no changes yet.").await;
+    console.shows("No changes yet.").await;
     client.put("/w/first", "1", None).await.unwrap();
     console.shows("/w/first").await;
     // Other pages share the watch.
@@ -386,7 +385,7 @@ async fn watches_and_shows_locks(flavour: Flavour) {
     client.put("/w/second", "2", None).await.unwrap();
     let paused = console.shows("Paused. 1 change waiting.").await;
     assert!(!paused.contains("/w/second"), "{paused}");
-    console.click("Continue").await;
+    console.click("Resume").await;
     console.shows("/w/second").await;
 
     let lease = client.lease_grant(LONG_S, None).await.unwrap().id();
@@ -397,7 +396,7 @@ async fn watches_and_shows_locks(flavour: Flavour) {
     let looking = async {
         loop {
             console.open("locks").await;
-            if console.shows("holds it").await.contains("1 waiting") {
+            if console.shows("holder").await.contains("1 waiting") {
                 return;
             }
         }
@@ -418,17 +417,17 @@ async fn watches_and_shows_locks(flavour: Flavour) {
     console.shows("The lease -1f is revoked").await;
 
     console.open("overview").await;
-    let copied = console.browser.run("return complete('etcdctl get /w/first')").await.unwrap();
+    let copied = console.browser.run("return withConnectionFlags('etcdctl get /w/first')").await.unwrap();
     let wanted = format!("etcdctl --endpoints={} get /w/first", cluster.endpoints()[0]);
     assert_eq!(copied.as_str(), Some(wanted.as_str()), "a copied command reaches the same cluster");
     let Console { browser, process, .. } = console;
     process.kill().unwrap();
-    browser.shows("The console has ended").await.unwrap();
+    browser.shows("The console has exited").await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_browser_watches_keys_and_shows_the_holder_of_a_lock() {
+async fn console_shows_watch_events_locks_and_leases() {
     watches_and_shows_locks(Flavour::Quorate).await;
     watches_and_shows_locks(Flavour::Upstream).await;
 }
@@ -483,13 +482,13 @@ async fn respects_permissions(flavour: Flavour) {
     let root = Console::start(secured.cluster.folder(), &flags("root")).await;
     wait::until("metrics over TLS", LIMIT, async || {
         let page = root.browser.text().await?;
-        let has_metrics = page.contains("1 of 1 member reached") && !page.contains("/metrics");
+        let has_metrics = page.contains("1 of 1 member reachable") && !page.contains("/metrics");
         Ok(if has_metrics { Look::Yes(()) } else { Look::NotYet(page) })
     })
     .await
     .unwrap();
     root.open("access?user=alice&key=/app/&prefix=1").await;
-    let page = root.shows("may read by the role reader").await;
+    let page = root.shows("may read via role reader").await;
     assert!(page.contains("may not write"), "{page}");
     let log = root.process.log() + &alice.process.log();
     assert!(!log.contains("hush"), "{log}");
@@ -497,12 +496,13 @@ async fn respects_permissions(flavour: Flavour) {
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn a_console_uses_the_certificates_and_the_rights_of_its_user() {
+async fn console_uses_mtls_and_respects_permissions() {
     respects_permissions(Flavour::Quorate).await;
     respects_permissions(Flavour::Upstream).await;
 }
 
-/// Returns by how many pixels the page is too wide, its controls without a name, and its titles.
+/// A script that returns the horizontal overflow in pixels, the controls without an accessible name, and the number of
+/// `<h1>` elements.
 const LOOK: &str = "
     const isNamed = (control) => control.innerText.trim() || control.ariaLabel || control.labels?.length;
     const nameless = [...document.querySelectorAll('a, button, input, textarea')].filter((control) => !isNamed(control));
@@ -511,7 +511,7 @@ const LOOK: &str = "
 
 #[tokio::test]
 #[ignore = "needs browser"]
-async fn every_page_fits_a_phone_in_light_and_dark_and_names_its_controls() {
+async fn pages_fit_phone_label_controls_and_support_dark_mode() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let key = format!("/app/{}", "long".repeat(40));
@@ -535,7 +535,7 @@ async fn every_page_fits_a_phone_in_light_and_dark_and_names_its_controls() {
     assert!(height.as_f64().unwrap() < 100.0, "the key of a lock is {height} pixels high");
 
     console.open("overview").await;
-    console.shows("1 of 1 member reached").await;
+    console.shows("1 of 1 member reachable").await;
     let scroll = "window.table = document.querySelector('.scroll'); table.scrollLeft = 100; return table.scrollLeft";
     assert_eq!(console.browser.run(scroll).await.unwrap(), 100);
     wait::until("a new table", LIMIT, async || {
@@ -555,7 +555,7 @@ async fn every_page_fits_a_phone_in_light_and_dark_and_names_its_controls() {
 
 #[tokio::test]
 #[ignore = "needs browser, time"]
-async fn the_console_stays_small_with_a_million_keys() {
+async fn console_memory_stays_below_100_mib_with_million_keys() {
     const KEYS: usize = 1_000_000;
     const PUTS: usize = 125;
     const CLIENTS: usize = 16;
@@ -577,7 +577,7 @@ async fn the_console_stays_small_with_a_million_keys() {
         ("keys", "1,000,000 keys"),
         ("keys?prefix=/tenants/", "1,000,000 keys"),
         ("keys?prefix=/tenants/0500/", "1,000 keys"),
-        ("overview", "1 of 1 member reached"),
+        ("overview", "1 of 1 member reachable"),
     ] {
         console.open(page).await;
         console.shows(text).await;

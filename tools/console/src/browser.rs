@@ -1,4 +1,4 @@
-//! Opens a browser, if the user has one.
+//! Opens the console in the user's desktop browser.
 
 use std::env;
 use std::io::{self, Write};
@@ -10,13 +10,13 @@ use tokio::process::Command;
 
 use super::page::frame::redirection;
 
-/// Opens the address. All users can see the arguments of a process, so the browser gets the address in a file that only
-/// this user can read. Dropping the result removes the file.
+/// Opens `address` through a redirect file that only this user can read. Passing the URL as an argument would expose
+/// its token in the process list. Dropping the result removes the file.
 pub(crate) fn open(address: &str) -> io::Result<NamedTempFile> {
     if !["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| env::var_os(name).is_some_and(|value| !value.is_empty())) {
         return Err(io::ErrorKind::NotFound.into());
     }
-    // Ubuntu's browsers see the user's own files, but neither the directory for temporary files nor hidden ones.
+    // Ubuntu's sandboxed browsers can read the home directory, but not hidden files or the temporary directory.
     let file = match env::var_os("HOME").map(|home| lead(Path::new(&home), address)) {
         Some(Ok(file)) => file,
         _ => lead(&env::temp_dir(), address)?,
@@ -26,13 +26,13 @@ pub(crate) fn open(address: &str) -> io::Result<NamedTempFile> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // Ctrl-C ends the processes of the console's group, and must not end the user's browser.
+        // Ctrl-C signals the console's whole process group, and must not kill the browser.
         .process_group(0)
         .spawn()?;
     Ok(file)
 }
 
-/// Writes a page that leads to the address.
+/// Writes an HTML file that redirects to `address`.
 fn lead(folder: &Path, address: &str) -> io::Result<NamedTempFile> {
     let mut file = tempfile::Builder::new().prefix("etcd-console-").suffix(".html").tempfile_in(folder)?;
     file.write_all(redirection(address).as_str().as_bytes())?;
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_user_can_read_the_address() {
+    fn redirect_file_is_readable_only_by_owner() {
         let folder = tempfile::tempdir().unwrap();
         let file = lead(folder.path(), "http://127.0.0.1:1/?token=a").unwrap();
         assert_eq!(fs::metadata(file.path()).unwrap().permissions().mode() & 0o777, 0o600);

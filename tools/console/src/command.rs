@@ -1,4 +1,4 @@
-//! Commands of etcdctl that do the same as a page.
+//! Builds the equivalent etcdctl commands that pages show.
 
 use quorate_client::Credentials;
 use quorate_client::globals::Globals;
@@ -6,19 +6,19 @@ use quorate_format::secret;
 
 use super::text;
 
-/// Returns a command for a key, or `None` if a shell can't pass the key or etcdctl would take it for a flag.
+/// Returns a command for a key, or `None` if a shell can't pass the key or etcdctl would parse it as a flag.
 pub(crate) fn for_key(words: &str, key: &[u8]) -> Option<String> {
     let is_possible = !key.contains(&0) && !key.starts_with(b"-");
     is_possible.then(|| format!("etcdctl {words} {}", quoted(key)))
 }
 
-/// Returns a command for a lease. A negative id must not be taken for a flag.
+/// Returns a command for a lease, with `--` before a negative ID so that it isn't parsed as a flag.
 pub(crate) fn for_lease(words: &str, id: i64) -> String {
     let end_of_flags = if id < 0 { " --" } else { "" };
     format!("etcdctl lease {words}{end_of_flags} {}", text::lease_id(id))
 }
 
-/// Returns a word for a shell's command line.
+/// Quotes `bytes` as one shell word.
 fn quoted(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:@%+=,".contains(byte);
     if !bytes.is_empty() && bytes.iter().all(is_plain) {
@@ -34,8 +34,8 @@ fn quoted(bytes: &[u8]) -> String {
     }
 }
 
-/// The flags with which a command reaches the cluster that the console shows. `console.js` adds them when a command is
-/// copied: without them, it could change another cluster. Passwords and tokens aren't among them.
+/// The console's connection flags, without passwords and tokens. `console.js` adds them to a copied command, which
+/// could otherwise modify a different cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flags {
     /// Empty for the default endpoint.
@@ -72,16 +72,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_gets_the_same_bytes() {
+    fn shell_quoting_preserves_bytes() {
         assert_eq!(quoted(b"/a/b-1"), "/a/b-1");
         assert_eq!(quoted(b"it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(quoted(b"a\x01'"), r"$'a\x01\''");
         assert_eq!(quoted(b""), "''");
     }
 
-    /// A shell ends an argument at a zero byte, and would delete the key before it.
+    /// A shell truncates an argument at a NUL byte, so the command would delete a different key.
     #[test]
-    fn a_key_that_would_become_another_one_or_a_flag_has_no_command() {
+    fn no_command_for_key_with_nul_or_leading_dash() {
         assert_eq!(for_key("del", b"/a b").as_deref(), Some("etcdctl del '/a b'"));
         assert_eq!(for_key("del", b"a\0b"), None);
         assert_eq!(for_key("get", b"--endpoints=evil.example"), None);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_command_reaches_the_same_cluster_and_has_no_password() {
+    fn connection_flags_omit_passwords() {
         assert_eq!(Flags::new(&Globals::default()), Flags::default());
         let globals = Globals {
             endpoints: vec!["https://a:1".to_owned(), "https://me:hush@b:1".to_owned()],
@@ -99,7 +99,7 @@ mod tests {
             ..Globals::default()
         };
         let flags = Flags::new(&globals);
-        // etcdctl doesn't use the users in URLs.
+        // Redacting is harmless: etcdctl ignores credentials in URLs.
         assert_eq!(flags.endpoints, "--endpoints='https://a:1,https://***@b:1'");
         assert_eq!(flags.others, "--cacert='my ca.crt' --user=alice");
     }

@@ -1,12 +1,11 @@
-//! HTML in which data can only be text.
+//! Auto-escaping HTML templates, which prevent cross-site scripting (XSS).
 //!
-//! Pages are made with [`html!`], whose template is a literal. Every value in it is escaped, unless it is [`Html`]
-//! itself.
+//! [`html!`] takes a literal template and escapes every argument that isn't already [`Html`].
 
 use std::fmt::{self, Display, Formatter};
 
-/// Makes [`Html`] from a template with `{}` for each value. `concat!` is there because the compiler then refuses
-/// `{name}`, which would not be escaped.
+/// Builds [`Html`] from a template with `{}` for each argument. `concat!` makes the compiler reject implicit captures
+/// such as `{name}`, which would bypass escaping.
 macro_rules! html {
     ($template:literal $(, $value:expr)* $(,)?) => {
         $crate::html::Html::of_template(format_args!(
@@ -16,7 +15,7 @@ macro_rules! html {
 }
 pub(crate) use html;
 
-/// A piece of a page.
+/// An HTML fragment in which all data is escaped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Html(String);
 
@@ -34,7 +33,7 @@ impl Html {
         self.0
     }
 
-    /// Surrounds the HTML with a block of this class.
+    /// Wraps the fragment in a `<div>` with this CSS class.
     pub(crate) fn in_class(self, class: &'static str) -> Self {
         html!("<div class=\"{}\">{}</div>", class, self)
     }
@@ -46,7 +45,7 @@ impl FromIterator<Html> for Html {
     }
 }
 
-/// A value that a template can contain.
+/// A value that can be interpolated into a template.
 pub(crate) trait Piece {
     /// Writes the value as HTML.
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result;
@@ -67,7 +66,7 @@ impl Piece for Html {
     }
 }
 
-/// The result is also safe in an attribute with quotes.
+/// The output is also safe in a quoted attribute.
 impl Piece for str {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut rest = self;
@@ -99,7 +98,7 @@ impl<P: Piece + ?Sized> Piece for &P {
     }
 }
 
-/// `None` is nothing.
+/// `None` renders as an empty string.
 impl<P: Piece> Piece for Option<P> {
     fn write(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.as_ref().map_or(Ok(()), |piece| piece.write(f))
@@ -123,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_is_text_and_html_is_html() {
+    fn template_escapes_strings_but_not_html() {
         let name = "</td><script>alert('1 & \"2\"')</script>";
         let cell = html!("<td title=\"{}\">{}</td>", name, name);
         let text = "&lt;/td&gt;&lt;script&gt;alert(&#39;1 &amp; &quot;2&quot;&#39;)&lt;/script&gt;";
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_beyond_ascii_stay() {
+    fn template_preserves_non_ascii_characters() {
         assert_eq!(html!("{}{}", "é<日本", 7_i64).as_str(), "é&lt;日本7");
     }
 }

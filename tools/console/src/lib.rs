@@ -1,14 +1,14 @@
-//! `etcdctl console`: pages about a cluster, for browsers on this machine.
+//! The web console behind `etcdctl console`: a server-rendered UI for a cluster, served on localhost.
 //!
-//! A page has one address, at which it is also updated: [`serve`] finds the page, [`read`] reads what it shows, and
-//! [`page`] turns that into HTML. If the browser asks for events at the same address, it gets the page again whenever
-//! that changes. So there is no second way to show anything, and `assets/console.js` only replaces what differs.
+//! [`serve`] routes a request, [`read`] fetches the data, and [`page`] renders it as HTML. The same URL also serves
+//! server-sent events that carry the re-rendered page after each change. There is thus one rendering path, and
+//! `assets/console.js` only swaps the elements that differ.
 //!
-//! - [`html`]: the type for HTML, in which data can only be text. [`link`]: links, and the fields that they send.
-//! - [`text`]: bytes and numbers for people. [`value`]: values as text, JSON, YAML and hex, and their differences.
-//! - [`command`]: commands of etcdctl that do the same as a page.
-//! - [`mod@write`]: changes of the cluster, and what they will do.
-//! - [`browser`]: opens the first page.
+//! - [`html`]: auto-escaping templates. [`link`]: URLs and query strings.
+//! - [`text`]: formatting of keys and numbers. [`value`]: values as text, JSON, YAML and hex, and diffs.
+//! - [`command`]: the equivalent etcdctl commands.
+//! - [`mod@write`]: writes and maintenance actions, with previews.
+//! - [`browser`]: launches the browser.
 //!
 //! This crate is internal to Quorate's binaries.
 
@@ -33,7 +33,7 @@ pub use value::in_all_forms;
 /// Serves the pages until Ctrl-C.
 pub async fn run(globals: Globals, options: Options) -> Result<(), Failure> {
     let listener = serve::Listener::open(globals, &options).await?;
-    write_line(&format!("The console is at {}\nCtrl-C ends it.", listener.address()))?;
+    write_line(&format!("The console is at {}\nCtrl-C stops it.", listener.address()))?;
     if options.opens_browser {
         listener.open_browser();
     }

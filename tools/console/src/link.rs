@@ -1,10 +1,10 @@
-//! Links with data, and the reverse: the fields of a query or a form. Values are bytes, because keys needn't be text.
+//! Builds URLs and parses URL-encoded queries and forms. Values are bytes, because keys needn't be UTF-8.
 
 use std::fmt::{self, Display, Formatter, Write};
 
 use super::html::Piece;
 
-/// An address below that of the current page, such as `key?key=/a/b`.
+/// A relative URL, such as `key?key=/a/b`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     text: String,
@@ -16,7 +16,7 @@ impl Link {
         Self { text: page.to_owned(), has_fields: false }
     }
 
-    /// Adds a field.
+    /// Appends a query parameter.
     pub(crate) fn with(mut self, name: &'static str, value: impl AsRef<[u8]>) -> Self {
         self.text.push(if self.has_fields { '&' } else { '?' });
         self.text.push_str(name);
@@ -53,7 +53,7 @@ fn encode(value: &[u8], out: &mut String) {
     }
 }
 
-/// The fields of a query, or of a form that was sent.
+/// The decoded fields of a query string or a submitted form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fields(Vec<(Vec<u8>, Vec<u8>)>);
 
@@ -73,7 +73,7 @@ impl Fields {
         found.map(|(_, value)| value.as_slice()).unwrap_or_default()
     }
 
-    /// Returns a field as text. It is empty if the field is missing or isn't text.
+    /// Returns a field as a string, which is empty if the field is missing or isn't UTF-8.
     pub(crate) fn text(&self, name: &str) -> &str {
         std::str::from_utf8(self.bytes(name)).unwrap_or_default()
     }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_survives_a_link() {
+    fn arbitrary_bytes_round_trip_through_query() {
         let key: Vec<u8> = (0..=255).collect();
         let link = Link::to("key").with("key", &key).with("view", "hex").to_string();
         let fields = Fields::parse(link.strip_prefix("key?").unwrap().as_bytes());
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_have_plus_signs_for_spaces_and_invalid_escapes_stay() {
+    fn parse_decodes_plus_and_keeps_invalid_escapes() {
         let fields = Fields::parse(b"a=1+2%2B&b=%zz%4&&c&d=-7");
         assert_eq!(fields.bytes("a"), b"1 2+");
         assert_eq!(fields.bytes("b"), b"%zz%4");

@@ -1,11 +1,11 @@
-//! Bytes and numbers as people read them.
+//! Formats keys, numbers and times for display.
 
 use std::fmt::{Display, Write};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// Returns bytes as text on one line. What can't be seen, or changes the order of other letters, has an escape.
+/// Formats bytes on one line, escaping invalid UTF-8, invisible characters and bidi controls.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -24,19 +24,19 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
     text
 }
 
-/// Returns whether a letter has no shape of its own. Some of these could make a key look like another one.
+/// Returns whether a character has no glyph. Such characters could make one key look like another.
 pub(crate) fn is_invisible(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}')
         || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Returns a key as a person can type it into a field, or `None` if that isn't possible.
+/// Returns the key as a string for an input field, or `None` if it has invalid UTF-8 or invisible characters.
 pub(crate) fn typed(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key).ok().filter(|text| !text.chars().any(is_invisible))
 }
 
-/// Returns the beginning of a value as text on one line.
+/// Formats a value on one line, truncated to `length` characters.
 pub(crate) fn beginning(bytes: &[u8], length: usize) -> String {
     let cut = shown(bytes.get(..length * 4 + 4).unwrap_or(bytes));
     match cut.char_indices().nth(length) {
@@ -45,7 +45,7 @@ pub(crate) fn beginning(bytes: &[u8], length: usize) -> String {
     }
 }
 
-/// Returns a whole number with commas: `1,204,331`.
+/// Formats an integer with thousands separators: `1,204,331`.
 pub(crate) fn grouped(number: impl Display) -> String {
     let number = number.to_string();
     let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
@@ -59,20 +59,20 @@ pub(crate) fn grouped(number: impl Display) -> String {
     text
 }
 
-/// Returns a whole number with its noun: `1 key`, `1,204 keys`. Sentences need no verb that depends on the number.
+/// Formats a count with its pluralised noun: `1 key`, `1,204 keys`.
 pub(crate) fn counted(number: impl Display, noun: &str) -> String {
     let number = grouped(number);
     let ending = if number == "1" { "" } else { "s" };
     format!("{number} {noun}{ending}")
 }
 
-/// Returns the id of a lease as etcdctl takes it: in hexadecimal, with a minus sign if it is negative.
+/// Formats a lease ID as etcdctl parses it: signed hexadecimal.
 pub(crate) fn lease_id(id: i64) -> String {
     let sign = if id < 0 { "-" } else { "" };
     format!("{sign}{:x}", id.unsigned_abs())
 }
 
-/// Returns the time of day on this machine.
+/// Formats the local time of day.
 pub(crate) fn clock(time: Timestamp) -> String {
     time.to_zoned(TimeZone::system()).strftime("%H:%M:%S").to_string()
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_show_what_they_contain() {
+    fn invisible_characters_and_invalid_utf8_are_escaped() {
         assert_eq!(shown("/a b/é日".as_bytes()), "/a b/é日");
         assert_eq!(shown(b"a\0\n\xff\xc3"), "a\\u{0}\\n\\xff\\xc3");
         assert_eq!(shown("user\u{202e}toor".as_bytes()), "user\\u{202e}toor");
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_grouped() {
+    fn numbers_lease_ids_and_durations_are_formatted() {
         let shown = [0, 999, 1000, 1_204_331, -5_000].map(grouped);
         assert_eq!(shown, ["0", "999", "1,000", "1,204,331", "-5,000"]);
         assert_eq!([0, 1, 2000].map(|number| counted(number, "key")), ["0 keys", "1 key", "2,000 keys"]);

@@ -1,22 +1,22 @@
-// What pages can't do without a script: live changes, the keyboard, copying, and the import of files. Everything that is shown comes as
-// HTML from the server, which has escaped all data.
+// Client-side behaviour: live updates, keyboard shortcuts, copying and file import. All markup comes from the server,
+// which has escaped the data.
 'use strict';
 
 const main = document.getElementById('main');
 const find = (selector, inside = document) => inside.querySelector(selector);
-/** Returns a number with its noun. Sentences need no verb that depends on the number. */
+/** Formats a count with its pluralised noun. */
 const count = (number, word) => `${number.toLocaleString('en')} ${word}${number === 1 ? '' : 's'}`;
-const say = (text) => { document.getElementById('said').textContent = text; };
+const announce = (text) => { document.getElementById('announcement').textContent = text; };
 
-/* ---- Live changes ---- */
+/* ---- Live updates ---- */
 
-const ENDED = 'The console has ended, so this page is old.';
+const EXITED_MESSAGE = 'The console has exited, so this page is stale.';
 
-/** The newest content of the page, if a part of it can't be shown yet. */
+/** The latest page content, if a click or a selection has deferred the update. */
 let postponed = '';
 let isPressed = false;
 
-/** Replaces the parts of the page that differ. What the user reads, selects or types in stays. */
+/** Replaces the elements that differ, preserving the user's selection, focus and input. */
 function update(html) {
   postponed = isPressed ? html : '';
   // A link that is replaced under the pointer gets no click.
@@ -40,7 +40,7 @@ function update(html) {
   }
 }
 
-/** Replaces a part of the page. Its tables and texts stay scrolled, and they and its buttons keep the focus. */
+/** Replaces an element, preserving the scroll position and focus of its descendants. */
 function replace(old, fresh) {
   const stateful = (part) => [...part.querySelectorAll('.scroll, pre, code, button')];
   const states = stateful(old).map((element) => [element.scrollLeft, element === document.activeElement]);
@@ -59,49 +59,49 @@ for (const kind of ['pointerup', 'pointercancel', 'pointermove']) {
   document.addEventListener(kind, (event) => {
     if (!isPressed || event.buttons) return;
     isPressed = false;
-    // The click comes first.
+    // Let the click event fire first.
     setTimeout(resume);
   });
 }
 
-/** Says why the page may be old. An empty text means that it isn't. */
+/** Shows why the page may be stale. An empty string hides the banner. */
 function warn(text) {
   const stale = document.getElementById('stale');
   stale.textContent = text;
   stale.hidden = !text;
 }
 
-/** Listens only while the page is visible, so that a forgotten tab costs nothing. The page Watch would miss changes. */
+/** Subscribes only while the tab is visible, to spare the cluster. The Watch page stays subscribed, to miss no events. */
 function listen() {
   if (!('live' in main.dataset)) return;
   const isWatch = Boolean(document.getElementById('events'));
   let source = null;
-  let trouble = '';
-  const take = (show) => (event) => { trouble = ''; warn(''); show(event.data); };
+  let streamError = '';
+  const handler = (show) => (event) => { streamError = ''; warn(''); show(event.data); };
   const open = () => {
     source = new EventSource(location.href);
-    source.addEventListener('main', take(update));
-    source.addEventListener('rows', take(addRows));
-    source.addEventListener('trouble', (event) => { trouble = event.data; });
-    // The browser connects again by itself. It also reports an error while it leaves the page.
+    source.addEventListener('main', handler(update));
+    source.addEventListener('rows', handler(addRows));
+    source.addEventListener('trouble', (event) => { streamError = event.data; });
+    // EventSource reconnects automatically. It also fires `error` when the user navigates away.
     source.addEventListener('error', () => {
-      if (trouble) warn(`Changes aren't shown at the moment: ${trouble}.`);
-      else setTimeout(() => { if (source && source.readyState !== EventSource.OPEN) warn(ENDED); }, 1000);
+      if (streamError) warn(`Live updates are interrupted: ${streamError}.`);
+      else setTimeout(() => { if (source && source.readyState !== EventSource.OPEN) warn(EXITED_MESSAGE); }, 1000);
     });
   };
-  const turn = () => {
+  const syncSubscription = () => {
     if (document.hidden && !isWatch) { source?.close(); source = null; } else if (!source) open();
   };
-  document.addEventListener('visibilitychange', turn);
-  turn();
+  document.addEventListener('visibilitychange', syncSubscription);
+  syncSubscription();
 }
 
-/* ---- The page Watch ---- */
+/* ---- Watch page ---- */
 
 const ROWS_MAX = 500;
 /** Holds the rows that arrive during a pause. */
 const waiting = document.createElement('tbody');
-/** Numbers of changes that have arrived, also of those whose rows were dropped. */
+/** Counts of received events, including those whose rows were dropped. */
 const arrived = { before: 0, inPause: 0 };
 let isPaused = false;
 
@@ -112,17 +112,17 @@ function addRows(html) {
   const events = document.getElementById('events');
   arrived[isPaused ? 'inPause' : 'before'] += rows.filter((row) => !('gap' in row.dataset)).length;
   (isPaused ? waiting : events).prepend(...rows);
-  [waiting, events].forEach(sift);
+  [waiting, events].forEach(filterRows);
   const shown = events.querySelectorAll('tr:not([hidden], [data-gap])').length;
   const all = count(arrived.before, 'change');
   let text = shown < arrived.before ? `${all}, ${shown} of them shown.` : all;
-  if (arrived.before === 0) text = 'Watching. There were no changes yet.';
+  if (arrived.before === 0) text = 'Watching. No changes yet.';
   if (isPaused) text = `Paused. ${count(arrived.inPause, 'change')} waiting.`;
   document.getElementById('counts').textContent = text;
 }
 
 /** Hides the rows that the filter rejects, and drops surplus rows: hidden ones first, so that matches stay. */
-function sift(table) {
+function filterRows(table) {
   const wanted = find('[data-filter]').value.toLowerCase();
   let followsGap = false;
   for (const row of table.children) {
@@ -131,8 +131,8 @@ function sift(table) {
     if (!row.hidden) followsGap = isGap;
   }
   const oldest = [...table.children].reverse();
-  const dispensable = [...oldest.filter((row) => row.hidden), ...oldest.filter((row) => !row.hidden)];
-  dispensable.slice(0, Math.max(0, oldest.length - ROWS_MAX)).forEach((row) => row.remove());
+  const evictionOrder = [...oldest.filter((row) => row.hidden), ...oldest.filter((row) => !row.hidden)];
+  evictionOrder.slice(0, Math.max(0, oldest.length - ROWS_MAX)).forEach((row) => row.remove());
 }
 
 function prepareWatch() {
@@ -141,7 +141,7 @@ function prepareWatch() {
   pause.addEventListener('click', () => {
     isPaused = !isPaused;
     pause.setAttribute('aria-pressed', isPaused);
-    pause.textContent = isPaused ? 'Continue' : 'Pause';
+    pause.textContent = isPaused ? 'Resume' : 'Pause';
     document.getElementById('events').prepend(...waiting.children);
     Object.assign(arrived, { before: arrived.before + arrived.inPause, inPause: 0 });
     addRows('');
@@ -157,19 +157,19 @@ function prepareWatch() {
 
 /* ---- Import ---- */
 
-const PART_CHARS = 1 << 20;
+const CHUNK_CHARS = 1 << 20;
 
 async function send(address, body) {
   try {
-    const answer = await fetch(address, { method: 'POST', body });
-    return answer.ok ? await answer.json() : { error: `the console refused a part of the file (${answer.status})` };
+    const response = await fetch(address, { method: 'POST', body });
+    return response.ok ? await response.json() : { error: `the console rejected a chunk of the file (${response.status})` };
   } catch {
-    return { error: 'the console has ended' };
+    return { error: 'the console has exited' };
   }
 }
 
-/** Sends the lines of the file in parts, and adds up the answers. Ends at the first error, which the result has too. */
-async function transfer(form, mode, revision) {
+/** Uploads the file in chunks of whole lines and sums the counts. Stops at the first error, which the result includes. */
+async function upload(form, mode, revision) {
   const total = { new: 0, same: 0, other: 0, kept: 0, bad: 0, firstBad: 0, revision: 0, error: '' };
   const [file] = form.elements[0].files;
   const progress = find('progress', form);
@@ -184,7 +184,7 @@ async function transfer(form, mode, revision) {
     read += value.length;
     isLast = done;
     const end = isLast ? text.length : text.lastIndexOf('\n') + 1;
-    if (end === 0 || (!isLast && text.length < PART_CHARS)) continue;
+    if (end === 0 || (!isLast && text.length < CHUNK_CHARS)) continue;
     const part = text.slice(0, end);
     text = text.slice(end);
     const counts = await send(`import?mode=${mode}&revision=${revision}`, part);
@@ -217,11 +217,11 @@ function prepareImport() {
   form.addEventListener('submit', (event) => {
     event.preventDefault();
     attempt(async () => {
-      const total = await transfer(form, 'look', 0);
+      const total = await upload(form, 'look', 0);
       if (total.error) throw new Error(`Nothing was written: ${total.error}.`);
       revision = total.revision;
       const changes = total.new + (mode() === 'replace' ? total.other : 0);
-      result.textContent = `New: ${count(total.new, 'key')}. With another value: ${count(total.other, 'key')}. Equal: ${count(total.same, 'key')}.${bad(total)}`;
+      result.textContent = `New: ${count(total.new, 'key')}. Different: ${count(total.other, 'key')}. Unchanged: ${count(total.same, 'key')}.${bad(total)}`;
       write.textContent = `Import ${count(changes, 'key')}`;
       write.hidden = changes === 0;
     });
@@ -230,18 +230,18 @@ function prepareImport() {
   form.elements[0].addEventListener('change', () => { write.hidden = true; });
   write.addEventListener('click', () => attempt(async () => {
     write.hidden = true;
-    const total = await transfer(form, mode(), revision);
+    const total = await upload(form, mode(), revision);
     const written = total.new + (mode() === 'replace' ? total.other : 0);
-    const kept = total.kept ? ` Kept, because others changed them meanwhile: ${count(total.kept, 'key')}.` : '';
-    const rest = total.error ? ` The rest is missing: ${total.error}. Look at the file again to continue.` : '';
+    const kept = total.kept ? ` Skipped because of concurrent changes: ${count(total.kept, 'key')}.` : '';
+    const rest = total.error ? ` The import stopped: ${total.error}. Preview the file again to continue.` : '';
     result.textContent = `Imported ${count(written, 'key')}.${kept}${rest}`;
   }));
 }
 
-/* ---- Small helpers of all pages ---- */
+/* ---- Buttons and timers ---- */
 
-/** Adds the flags with which a command reaches the cluster of this page. */
-function complete(command) {
+/** Adds the console's connection flags to an etcdctl command. */
+function withConnectionFlags(command) {
   const { endpoints, flags } = document.body.dataset;
   const added = [command.startsWith('etcdctl --endpoints=') ? '' : endpoints, flags].filter(Boolean);
   return command.replace(/^etcdctl /, () => ['etcdctl', ...added, ''].join(' '));
@@ -250,9 +250,9 @@ function complete(command) {
 document.addEventListener('click', async (event) => {
   const copy = event.target.closest('[data-copy]');
   if (copy) {
-    await navigator.clipboard.writeText(complete(copy.dataset.copy));
+    await navigator.clipboard.writeText(withConnectionFlags(copy.dataset.copy));
     copy.textContent = 'Copied';
-    say('Copied');
+    announce('Copied');
     setTimeout(() => { copy.textContent = 'Copy'; }, 1200);
   }
   if (event.target.closest('[data-help]')) document.getElementById('help').showModal();
@@ -261,12 +261,12 @@ document.addEventListener('click', async (event) => {
     const isDark = theme ? theme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
     const next = isDark ? 'light' : 'dark';
     document.documentElement.dataset.theme = next;
-    // Each console has another directory, and the next one needs the cookie too.
+    // `path=/`, because each run of the console has a different base path.
     document.cookie = `etcd-console-theme=${next}; path=/; max-age=31536000; samesite=strict`;
   }
 });
 
-/** Counts the remaining seconds of leases down. */
+/** Counts down the TTLs of leases. */
 setInterval(() => {
   for (const element of document.querySelectorAll('[data-seconds]')) {
     const left = Math.max(0, element.dataset.seconds - 1);
@@ -275,14 +275,14 @@ setInterval(() => {
     const units = [[days, 'd'], [hours % 24, 'h'], [minutes % 60, 'min'], [left % 60, 's']];
     const first = units.findIndex(([count]) => count);
     const shown = units.slice(first, first + 2).filter(([count]) => count).map((unit) => unit.join(' '));
-    element.textContent = first < 0 ? 'ending' : shown.join(' ');
+    element.textContent = first < 0 ? 'expiring' : shown.join(' ');
   }
 }, 1000);
 
 /* ---- Keyboard ---- */
 
-/** Whether the next key names a page. There is no time limit, because people and busy machines may be slow. */
-let isGoing = false;
+/** Whether `g` was pressed, so that the next key selects a page. It has no timeout, as users and machines may be slow. */
+let awaitsPageKey = false;
 
 function moveRow(step) {
   const rows = [...main.querySelectorAll('[data-row]')].filter((row) => row.offsetParent);
@@ -290,21 +290,21 @@ function moveRow(step) {
   rows[at < 0 ? (step > 0 ? 0 : rows.length - 1) : Math.min(Math.max(at + step, 0), rows.length - 1)]?.focus();
 }
 
-const KEYS = {
+const SHORTCUTS = {
   '/': () => { find('[data-search]')?.focus(); find('[data-search]')?.select(); },
   j: () => moveRow(1),
   k: () => moveRow(-1),
   u: () => [...main.querySelectorAll('.crumbs a')].pop()?.click(),
   e: () => find('[data-edit]')?.click(),
-  g: () => { isGoing = true; },
+  g: () => { awaitsPageKey = true; },
   '?': () => document.getElementById('help').showModal(),
 };
 
 document.addEventListener('keydown', (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest('input, textarea, select, dialog')) return;
-  const action = isGoing ? () => find(`[data-letter="${CSS.escape(event.key)}"]`)?.click() : KEYS[event.key];
+  const action = awaitsPageKey ? () => find(`[data-letter="${CSS.escape(event.key)}"]`)?.click() : SHORTCUTS[event.key];
   if (!action) return;
-  isGoing = false;
+  awaitsPageKey = false;
   event.preventDefault();
   action();
 });

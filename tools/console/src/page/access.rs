@@ -1,4 +1,4 @@
-//! Users and roles, and whether a user may read or write a key.
+//! The Access page: users, roles and a permission check.
 
 use quorate_client::key_range::KeyRange;
 use quorate_proto::authpb::Permission;
@@ -11,14 +11,14 @@ use crate::read::accounts::{Accounts, Part};
 use crate::read::rights::{Grant, ROOT, Right, Rights, covering};
 use crate::text;
 
-/// Number of users that the form suggests.
+/// Maximum number of user names offered for autocompletion.
 const SUGGESTIONS: usize = 1000;
 
-/// A question, and the rights of its user.
+/// A check of whether a user may read or write a key.
 pub(crate) struct Question<'a> {
     pub user: &'a str,
     pub key: &'a [u8],
-    /// Whether it is about all keys that begin with `key`.
+    /// Whether `key` is a prefix.
     pub is_prefix: bool,
     pub rights: Result<Rights, String>,
 }
@@ -45,11 +45,11 @@ fn form(accounts: Option<&Accounts>, question: Option<&Question<'_>>) -> Html {
     let users = users.iter().take(SUGGESTIONS).map(|name| html!("<option value=\"{}\">", name));
     let is_prefix = question.is_some_and(|question| question.is_prefix).then(|| html!(" checked"));
     html!(
-        "<section class=\"card\"><header><h2>May a user access a key?</h2></header><form class=\"body row\" \
+        "<section class=\"card\"><header><h2>Check permissions</h2></header><form class=\"body row\" \
          action=\"access\"><input name=\"user\" list=\"users\" value=\"{}\" placeholder=\"user\" aria-label=\"User\" \
          required data-search><datalist id=\"users\">{}</datalist><input class=\"mono wide-field\" name=\"key\" \
          value=\"{}\" placeholder=\"key\" aria-label=\"Key\" spellcheck=\"false\" autocomplete=\"off\"><label \
-         class=\"check\"><input type=\"checkbox\" name=\"prefix\" value=\"1\"{}>with all keys that begin so</label>\
+         class=\"check\"><input type=\"checkbox\" name=\"prefix\" value=\"1\"{}>as prefix</label>\
          <button>Check</button></form></section>",
         question.map(|question| question.user),
         users.collect::<Html>(),
@@ -61,13 +61,13 @@ fn form(accounts: Option<&Accounts>, question: Option<&Question<'_>>) -> Html {
 fn answer(question: &Question<'_>) -> Html {
     let rights = match &question.rights {
         Ok(rights) => rights,
-        Err(error) => return note("bad", "There is no answer", error),
+        Err(error) => return note("bad", "Permission check failed", error),
     };
     let key = bytes::Bytes::copy_from_slice(question.key);
     let range = if question.is_prefix { KeyRange::with_prefix(key) } else { KeyRange::single(key) };
     let line = |right: Right, verb: &str| {
         let reason = match rights {
-            Rights::Everything => Some(format!("by the role {ROOT}, or because there is no authentication")),
+            Rights::Everything => Some(format!("via role {ROOT}, or because authentication is disabled")),
             Rights::Unknown => None,
             Rights::Granted(grants) => covering(grants, right, &range).map(|used| by(&used)),
         };
@@ -89,14 +89,14 @@ fn answer(question: &Question<'_>) -> Html {
 fn by(grants: &[&Grant]) -> String {
     let mut roles: Vec<&str> = grants.iter().map(|grant| grant.role.as_str()).collect();
     roles.dedup();
-    format!("by the role {}", roles.join(", "))
+    format!("via role {}", roles.join(", "))
 }
 
 fn lists(accounts: &Accounts) -> Html {
     let off = (!accounts.is_enabled).then(|| {
-        let explanation = "Each client that reaches the cluster may do everything. Users and roles take effect with \
+        let explanation = "Any client that can connect has full access. Users and roles take effect with \
                            etcdctl auth enable.";
-        note("warn", "Authentication is off", explanation)
+        note("warn", "Authentication is disabled", explanation)
     });
     let Accounts { users, roles, is_enabled: _ } = accounts;
     let badge = |role: &String| html!("<span class=\"badge\">{}</span> ", role);
@@ -109,13 +109,13 @@ fn lists(accounts: &Accounts) -> Html {
     )
 }
 
-/// Returns the link to the pages of users and roles that begin with these names.
+/// Returns the link to the page whose lists start at `user` and `role`.
 fn page_of(user: &str, role: &str) -> Link {
     let given = [("users", user), ("roles", role)].into_iter().filter(|(_, first)| !first.is_empty());
     given.fold(Link::to("access"), |link, (name, first)| link.with(name, first))
 }
 
-/// Shows a page of names. `to` returns the link to the page that begins with a name.
+/// Renders a page of users or roles. `to` returns the link to the page that starts at a given name.
 fn table<T>(noun: &str, part: &Part<T>, show: impl Fn(&T) -> Html, to: impl Fn(&str) -> Link) -> Html {
     let row = |(name, items): &(String, Vec<T>)| {
         html!("<tr><td><b>{}</b></td><td>{}</td></tr>", name, items.iter().map(&show).collect::<Html>())
@@ -160,16 +160,16 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_names_the_role() {
+    fn permission_check_names_granting_role() {
         let grants = vec![Grant::new("reader", &allowed(Type::Read, "/a/", "/a0"))];
         let question = Question { user: "alice", key: b"/a/", is_prefix: true, rights: Ok(Rights::Granted(grants)) };
         let page = access(&Err("permission denied".to_owned()), Some(&question)).into_string();
-        assert!(page.contains("may read</b> by the role reader") && page.contains("may not write"), "{page}");
+        assert!(page.contains("may read</b> via role reader") && page.contains("may not write"), "{page}");
         assert!(page.contains("permission denied") && page.contains(" checked>"));
     }
 
     #[test]
-    fn many_users_have_pages_and_the_roles_stay() {
+    fn paging_users_keeps_position_in_roles() {
         let names = (0..120).map(|number| format!("u{number:03}")).collect();
         let users =
             Part { names, first: "u050".to_owned(), rows: vec![("u050".to_owned(), vec!["<admin>".to_owned()])] };
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_are_described_in_words() {
+    fn permission_shows_type_and_key_range() {
         for (given, words) in [
             (allowed(Type::Read, "a", ""), "read <span class=\"key\">a<"),
             (allowed(Type::Write, "/a/", "/a0"), "write <span class=\"key\">/a/…<"),

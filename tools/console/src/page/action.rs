@@ -1,4 +1,4 @@
-//! What a dangerous action will do, before the user confirms it, and what it has done.
+//! The confirmation and result pages of destructive actions.
 
 use bytes::Bytes;
 
@@ -7,21 +7,21 @@ use crate::html::{Html, html};
 use crate::link::Link;
 use crate::text;
 
-/// The effects of an action that wasn't taken yet.
+/// The preview of an action that awaits confirmation.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub title: String,
     pub effects: Vec<String>,
-    /// Some of the keys that the action deletes, and the number of all.
+    /// The first keys that the action deletes. `key_count` is the total.
     pub keys: Vec<Bytes>,
     pub key_count: i64,
-    /// The same action in a terminal, if that is possible.
+    /// The equivalent etcdctl command, if any.
     pub command: Option<String>,
-    /// The name of the button, or `None` if the action isn't possible.
+    /// The label of the confirm button, or `None` if the action isn't possible.
     pub button: Option<&'static str>,
-    /// The address that takes the action.
+    /// The URL that executes the action.
     pub target: Link,
-    /// The page from which the user comes.
+    /// The target of the Cancel button.
     pub back: Link,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Outcome {
     pub is_good: bool,
     pub title: String,
     pub explanation: String,
-    /// Where to continue, and the name of that link.
+    /// The target and label of the link to the next page.
     pub next: (Link, &'static str),
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn plan(plan: &Plan) -> Html {
     let keys = plan.keys.iter().map(|key| html!("<li class=\"key\">{}</li>", text::shown(key)));
     let keys = (!plan.keys.is_empty()).then(|| {
         html!(
-            "<section class=\"card\"><header><h2>Keys that are deleted</h2><span class=\"muted\">{}</span></header><ul>\
+            "<section class=\"card\"><header><h2>Keys to delete</h2><span class=\"muted\">{}</span></header><ul>\
              {}{}</ul></section>",
             text::grouped(plan.key_count),
             keys.collect::<Html>(),
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_lists_its_effects_and_some_keys() {
+    fn plan_lists_effects_and_first_keys() {
         let planned = Plan {
             title: "Delete /a/".to_owned(),
             effects: vec!["Two keys are deleted.".to_owned()],

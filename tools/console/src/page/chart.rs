@@ -1,4 +1,4 @@
-//! Line charts as SVG. A chart has no script: the page's next version brings the next one.
+//! Line charts as static SVG, redrawn with each live update of the page.
 
 use jiff::Timestamp;
 
@@ -10,7 +10,7 @@ const HEIGHT: f64 = 76.0;
 /// Number of colours in the style sheet.
 const COLOURS: usize = 5;
 
-/// A line of a chart. Its colour is that of its place.
+/// A time series. Its index in the chart selects its colour.
 pub(super) struct Line {
     pub name: String,
     pub points: Vec<(Timestamp, f64)>,
@@ -19,14 +19,14 @@ pub(super) struct Line {
 pub(super) struct Chart<'a> {
     pub title: &'static str,
     pub unit: &'static str,
-    /// The top of the chart is at least this value, so that noise looks small.
+    /// Lower bound for the top of the y-axis, so that noise looks small.
     pub least: f64,
     pub lines: Vec<Line>,
-    /// Times at which the leader has changed.
+    /// Times of leader changes.
     pub changes: &'a [Timestamp],
 }
 
-/// Returns the class with the colour for this place.
+/// Returns the CSS class that colours the series at this index.
 pub(super) fn colour(place: usize) -> String {
     format!("s{}", place % COLOURS)
 }
@@ -39,7 +39,7 @@ impl Chart<'_> {
         let frame = Frame { from, to, top: values.fold(self.least, f64::max) * 1.1 };
         let is_inside = |at: &&Timestamp| **at > from && **at <= to;
         let legend = |(place, line): (usize, &Line)| {
-            // The line of a silent member ends early, and its last value is old.
+            // The series of an unreachable member stops early, so its last value is stale.
             let last = line.points.last().filter(|(at, _)| *at == to);
             let last = last.map_or_else(|| "–".to_owned(), |(_, value)| short(*value));
             html!("<span><span class=\"dot {}\"></span>{} <b>{}</b></span>", colour(place), line.name, last)
@@ -61,7 +61,7 @@ impl Chart<'_> {
     }
 }
 
-/// The times and the values between which a chart shows its lines.
+/// The ranges of a chart's time axis and value axis.
 struct Frame {
     from: Timestamp,
     to: Timestamp,
@@ -78,7 +78,7 @@ impl Frame {
         HEIGHT - value / self.top * HEIGHT
     }
 
-    /// Draws a line at a round value, with the value below it.
+    /// Draws a labelled grid line at a round value.
     fn scale(&self) -> Html {
         let value = round_below(self.top);
         let y = self.y(value);
@@ -103,7 +103,7 @@ impl Frame {
         html!("{}<polyline class=\"{}\" points=\"{}\"/>", area, colour(place), points)
     }
 
-    /// Draws a mark for a change of leaders.
+    /// Draws the marker of a leader change.
     fn change(&self, at: Timestamp) -> Html {
         let x = format!("{:.1}", self.x(at));
         html!("<line class=\"change\" x1=\"{}\" x2=\"{}\" y1=\"0\" y2=\"76\"/>", x, x)
@@ -116,7 +116,7 @@ fn round_below(top: f64) -> f64 {
     [5.0, 2.0].into_iter().map(|factor| factor * power).find(|value| *value <= top).unwrap_or(power)
 }
 
-/// Returns a number in a short form: `0.8`, `12`, `1,204`.
+/// Formats a number compactly: `0.8`, `12`, `1,204`.
 pub(super) fn short(value: f64) -> String {
     if value < 10.0 && value.fract() != 0.0 { format!("{value:.1}") } else { text::grouped(value.round()) }
 }
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_fill_the_chart_and_leaders_have_marks() {
+    fn chart_scales_series_and_marks_leader_changes() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let points = vec![(at(0), 0.0), (at(50), 100.0), (at(100), 1204.0)];
         let lines = vec![Line { name: "m0".to_owned(), points }];
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scale_has_a_round_value_in_the_upper_part_of_the_chart() {
+    fn grid_line_is_at_round_value_below_top() {
         assert_eq!([1.1, 4.9, 5.0, 19.0, 660.0, 0.3].map(round_below).map(short), ["1", "2", "5", "10", "500", "0.2"]);
         assert_eq!([0.0, 0.84, 12.6, 1204.0].map(short), ["0", "0.8", "13", "1,204"]);
     }

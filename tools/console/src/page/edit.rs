@@ -11,24 +11,24 @@ use crate::text;
 
 /// A value that isn't saved yet.
 pub(crate) struct Draft<'a> {
-    /// The key, or its beginning if `is_new`.
+    /// The key, or a prefilled prefix if `is_new`.
     pub key: &'a Bytes,
     /// Whether the user still has to type the key.
     pub is_new: bool,
     pub value: &'a str,
-    /// The revision that the draft replaces, or 0 for a new key.
+    /// The key's expected mod revision, or 0 for a new key.
     pub expected: i64,
     /// Why the draft wasn't saved.
     pub refusal: Option<Refusal<'a>>,
 }
 
 pub(crate) enum Refusal<'a> {
-    /// The key was changed after the user had opened the form, or deleted.
+    /// The key was modified or deleted after the user opened the form.
     Changed(Option<&'a KeyValue>),
-    /// There is a key with the name of the new one.
+    /// The key to create already exists.
     Exists(&'a KeyValue),
     Error(&'a str),
-    /// There was no reply, so the value may have been saved.
+    /// There was no response, so the value may have been saved.
     Uncertain(&'a str),
 }
 
@@ -69,13 +69,13 @@ fn promise(draft: &Draft<'_>) -> String {
     match draft.expected {
         0 => "It is saved only if the key doesn't exist.".to_owned(),
         revision => format!(
-            "It is saved only if the key is still that of revision {}. A lease stays attached.",
+            "It is saved only if the key's mod revision is still {}. A lease stays attached.",
             text::grouped(revision)
         ),
     }
 }
 
-/// Says that a value can't be changed here, because a form would damage it.
+/// Renders the notice for a value that can't be edited, because a text area would corrupt it.
 pub(crate) fn locked(key: &Bytes) -> Html {
     html!(
         "<div class=\"head\"><div>{}</div></div>{}<div class=\"row\"><a class=\"button\" href=\"{}\">Show the key</a>\
@@ -89,8 +89,7 @@ pub(crate) fn locked(key: &Bytes) -> Html {
 fn explain(refusal: &Refusal<'_>, draft: &Draft<'_>) -> Html {
     let other = |title: &str, current: &KeyValue| {
         html!(
-            "<section class=\"note bad\" role=\"status\"><h2>{}</h2><p>Revision {} has another value. Put what you need \
-             of it into yours, and save again to replace it.</p><p><a href=\"{}\" target=\"_blank\">Show the other \
+            "<section class=\"note bad\" role=\"status\"><h2>{}</h2><p>Revision {} has a different value. Merge it into yours, then save again to overwrite it.</p><p><a href=\"{}\" target=\"_blank\">Show the other \
              value</a></p></section>",
             title,
             text::grouped(current.mod_revision),
@@ -98,16 +97,16 @@ fn explain(refusal: &Refusal<'_>, draft: &Draft<'_>) -> Html {
         )
     };
     match refusal {
-        Refusal::Error(error) => note("bad", "It wasn't saved", error),
+        Refusal::Error(error) => note("bad", "Not saved", error),
         Refusal::Uncertain(error) => {
-            let explanation = format!("{error}. If you save again, you see whether the key has changed.");
-            note("bad", "It isn't certain that it was saved", &explanation)
+            let explanation = format!("{error}. Save again to see whether the key has changed.");
+            note("bad", "The value may or may not have been saved", &explanation)
         }
-        Refusal::Exists(current) => other("It wasn't saved: this key exists already", current),
+        Refusal::Exists(current) => other("Not saved: this key already exists", current),
         Refusal::Changed(None) => {
-            note("bad", "It wasn't saved: the key was deleted meanwhile", "Save again to create it with your value.")
+            note("bad", "Not saved: the key was deleted concurrently", "Save again to create it with your value.")
         }
-        Refusal::Changed(Some(current)) => other("It wasn't saved: the key was changed meanwhile", current),
+        Refusal::Changed(Some(current)) => other("Not saved: the key was modified concurrently", current),
     }
 }
 
@@ -120,21 +119,21 @@ mod tests {
     }
 
     #[test]
-    fn the_value_is_text_and_keeps_its_first_line_break() {
+    fn editor_escapes_value_and_keeps_leading_newline() {
         let page = page(false, "\n</textarea><b>", 7, None);
         assert!(page.contains("data-first>\n\n&lt;/textarea&gt;&lt;b&gt;</textarea>"), "{page}");
         assert!(page.contains("action=\"edit?expected=7&amp;key=/a/b\""));
     }
 
     #[test]
-    fn a_new_key_is_typed_and_a_conflict_explained() {
+    fn editor_prompts_for_new_key_and_explains_conflicts() {
         let new = page(true, "", 0, None);
         assert!(new.contains("name=\"key\" value=\"/a/b\"") && new.contains("href=\"keys?prefix=/a/\""));
         let current = KeyValue { mod_revision: 1234, ..Default::default() };
         let conflict = page(false, "mine", 1234, Some(Refusal::Changed(Some(&current))));
-        assert!(conflict.contains("Revision 1,234 has another value") && conflict.contains("\nmine</textarea>"));
+        assert!(conflict.contains("Revision 1,234 has a different value") && conflict.contains("\nmine</textarea>"));
         let taken = page(false, "mine", 1234, Some(Refusal::Exists(&current)));
-        assert!(taken.contains("this key exists already") && !taken.contains("meanwhile"));
+        assert!(taken.contains("this key already exists") && !taken.contains("concurrently"));
         // The key can be corrected.
         let refused = page(true, "mine", 0, Some(Refusal::Error("permission denied")));
         assert!(refused.contains("permission denied") && refused.contains("name=\"key\""));

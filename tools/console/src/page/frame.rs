@@ -1,9 +1,9 @@
-//! What all pages have in common: the navigation, the connection and the help for the keyboard.
+//! The layout shared by all pages: navigation, connection details and keyboard help.
 
 use crate::command::Flags;
 use crate::html::{Html, html};
 
-/// The pages in the navigation: address, title, and the letter that opens the page after `g`.
+/// Navigation entries: URL, title, and the shortcut key that follows `g`.
 const PAGES: [(&str, &str, &str); 6] = [
     ("overview", "Overview", "o"),
     ("keys", "Keys", "k"),
@@ -13,23 +13,23 @@ const PAGES: [(&str, &str, &str); 6] = [
     ("access", "Access", "a"),
 ];
 
-/// How the console is connected.
+/// Connection details for the sidebar.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Connection {
     /// The name of the cluster, or its endpoints.
     pub name: String,
     pub user: Option<String>,
-    /// Why nothing can be changed.
+    /// Why the console is read-only, if it is.
     pub read_only: Option<String>,
     pub flags: Flags,
 }
 
-/// A page for the frame.
+/// A page's content, without the layout.
 pub(crate) struct Page {
     pub title: String,
-    /// The page of the navigation to which this one belongs.
+    /// The navigation entry to highlight.
     pub section: &'static str,
-    /// Whether the browser asks for later changes.
+    /// Whether the browser subscribes to live updates.
     pub is_live: bool,
     pub main: Html,
 }
@@ -72,7 +72,7 @@ pub(crate) fn frame(page: &Page, connection: &Connection, theme: &str) -> Html {
 </header>
 <main id="main" tabindex="-1"{}>{}</main>
 <p class="note warn" role="alert" id="stale" hidden></p>
-<p class="hidden" role="status" id="said"></p>
+<p class="hidden" role="status" id="announcement"></p>
 {}</body>
 </html>
 "##,
@@ -92,7 +92,7 @@ pub(crate) fn frame(page: &Page, connection: &Connection, theme: &str) -> Html {
     )
 }
 
-/// Returns a document that leads to another address.
+/// Returns a document that redirects to `address`.
 pub(crate) fn redirection(address: &str) -> Html {
     html!(
         "<!doctype html><html lang=\"en\"><title>etcd console</title><meta http-equiv=\"refresh\" content=\"0;url={}\">\
@@ -102,7 +102,7 @@ pub(crate) fn redirection(address: &str) -> Html {
     )
 }
 
-/// Explains the keyboard. `console.js` opens it.
+/// Renders the dialog of keyboard shortcuts, which `console.js` opens.
 fn help() -> Html {
     let rows = [
         ("/", "search"),
@@ -110,7 +110,7 @@ fn help() -> Html {
         ("Enter", "open the row"),
         ("u", "up to the parent"),
         ("e", "edit"),
-        ("g and a letter", "another page"),
+        ("g and a letter", "go to a page"),
         ("?", "this help"),
     ];
     let rows = rows.iter().map(|(key, effect)| html!("<dt><kbd>{}</kbd></dt><dd>{}</dd>", key, effect));
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_shows_where_the_user_is_and_nothing_of_the_data_is_html() {
+    fn layout_highlights_section_and_escapes_data() {
         let main = html!("<h1>here</h1>");
         let page = Page { title: "<b>".to_owned(), section: "keys", is_live: true, main };
         let user = Some("<i>root</i>".to_owned());

@@ -1,4 +1,4 @@
-//! A key with its value, its history, and the difference between two versions.
+//! The page of one key: its value, its history, and the diff against the previous version.
 
 use bytes::Bytes;
 use quorate_client::go::format_size;
@@ -12,16 +12,16 @@ use crate::read::versions::{End, History};
 use crate::text;
 use crate::value::{Content, Form, Line, SHOWN_BYTES, diff, mark, summary};
 
-/// What the page shows.
+/// The data for a key's page.
 pub(crate) struct Shown<'a> {
     pub key: &'a Bytes,
     /// The version to show, with all earlier ones. It is empty if the key doesn't exist.
     pub history: &'a History,
-    /// The last version of a key that doesn't exist.
+    /// The last version of the key, if it was deleted.
     pub last: Option<&'a KeyValue>,
     /// Whether this is the current version.
     pub is_current: bool,
-    /// The name of the form in which to show the value.
+    /// The name of the value's display format.
     pub form: &'a str,
     /// Whether there are links to change the key.
     pub may_write: bool,
@@ -36,7 +36,7 @@ pub(crate) fn key(shown: &Shown<'_>) -> Html {
     let (warning, revision) = if shown.is_current {
         (None, String::new())
     } else {
-        let title = format!("This is the version of revision {}", text::grouped(pair.mod_revision));
+        let title = format!("This is the version at revision {}", text::grouped(pair.mod_revision));
         (
             Some(note("warn", &title, "The key may have changed since, or been deleted.")),
             format!(" --rev={}", pair.mod_revision),
@@ -71,7 +71,7 @@ fn actions(shown: &Shown<'_>, pair: &KeyValue, content: &Content) -> Option<Html
     Some(html!("<div class=\"row\">{}<a class=\"button danger\" href=\"{}\">Delete…</a></div>", edit, delete))
 }
 
-/// Shows a version with its forms. `text` is its value in the chosen form.
+/// Renders a version with a tab for each format. `text` is its value in the selected format.
 fn value(shown: &Shown<'_>, pair: &KeyValue, content: &Content, form: Form, text: &str) -> Html {
     let at = |link: Link| if shown.is_current { link } else { link.with("revision", pair.mod_revision.to_string()) };
     let tab = |other: &Form| {
@@ -82,7 +82,7 @@ fn value(shown: &Shown<'_>, pair: &KeyValue, content: &Content, form: Form, text
     };
     let end = text.char_indices().map(|(at, _)| at).find(|at| *at >= SHOWN_BYTES).unwrap_or(text.len());
     let cut = (end < text.len() || (form == Form::Hex && pair.value.len() > SHOWN_BYTES / 4))
-        .then(|| html!("<p class=\"empty\">The value is longer. Download it to see the rest.</p>"));
+        .then(|| html!("<p class=\"empty\">The value is truncated. Download it to see the rest.</p>"));
     let kind = match content {
         Content::Kubernetes(_) => Some(html!("<span class=\"badge accent\">Kubernetes object</span>")),
         Content::Encrypted => Some(html!("<span class=\"badge warn\">encrypted by Kubernetes' API server</span>")),
@@ -109,22 +109,22 @@ fn facts(pair: &KeyValue) -> Html {
     });
     html!(
         "<dl class=\"facts\">{}{}{}{}{}</dl>",
-        fact("Changed at revision", html!("{}", text::grouped(pair.mod_revision))),
-        fact("Created at", html!("{}", text::grouped(pair.create_revision))),
+        fact("Mod revision", html!("{}", text::grouped(pair.mod_revision))),
+        fact("Create revision", html!("{}", text::grouped(pair.create_revision))),
         fact("Version", html!("{}", text::grouped(pair.version))),
         fact("Size", html!("{}", format_size(pair.value.len() as u64))),
         lease
     )
 }
 
-/// Compares two versions. `new` is the value of the later one in this form.
+/// Renders the diff of two versions. `new` is the formatted value of `after`.
 fn changes(before: &KeyValue, after: &KeyValue, new: &str, form: Form) -> Html {
     let old = Content::of(&before.value).show(&before.value, form);
     let line = |line: &Line<'_>| match line {
         Line::Same(text) => html!("<span>  {}</span>", text),
         Line::Removed(text) => html!("<span class=\"minus\">- {}</span>", text),
         Line::Added(text) => html!("<span class=\"plus\">+ {}</span>", text),
-        Line::Gap(count) => html!("<span class=\"gap\">… {}</span>", text::counted(count, "equal line")),
+        Line::Gap(count) => html!("<span class=\"gap\">… {}</span>", text::counted(count, "unchanged line")),
     };
     let lines: Html = if old.len().max(new.len()) > SHOWN_BYTES {
         html!("<span class=\"gap\">These versions are too long to be compared here.</span>")
@@ -156,7 +156,7 @@ fn history(shown: &Shown<'_>, form: Form) -> Html {
         )
     };
     let end = match shown.history.end {
-        End::Created => html!("<p class=\"empty\">The first version was the creation of the key.</p>"),
+        End::Created => html!("<p class=\"empty\">This is the full history since the key was created.</p>"),
         End::Compacted => html!("<p class=\"empty\">Earlier versions have been compacted.</p>"),
         End::More(revision) => {
             html!("<p class=\"empty\"><a href=\"{}\">Earlier versions</a></p>", of_key(revision))
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_shown_with_its_changes_and_never_as_html() {
+    fn key_page_escapes_value_and_shows_diff() {
         let page = page(vec![pair(2, "{\"a\":\"<script>\"}"), pair(1, "{\"a\":1}")], None, true, true);
         for text in [
             "<span class=\"q\">&quot;&lt;script&gt;&quot;</span>",
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_current_version_can_be_changed_and_a_deleted_one_restored() {
+    fn old_and_deleted_versions_offer_only_restore() {
         let old = page(vec![pair(1, "x")], None, false, true);
         assert!(
             old.contains("Restore this version…")

@@ -1,4 +1,4 @@
-//! The keys with a prefix, split at `/`.
+//! The Keys page: the keys under a prefix, as a tree split at `/`.
 
 use bytes::Bytes;
 use quorate_client::key_range::KeyRange;
@@ -11,7 +11,7 @@ use crate::read::Listing;
 use crate::read::listing::{Child, Kind};
 use crate::text;
 
-/// Returns the page. `may_write` says whether it has links to change keys.
+/// Renders the page, with editing links if `may_write`.
 pub(crate) fn keys(listing: &Listing, may_write: bool) -> Html {
     let prefix = &listing.prefix;
     let is_first = listing.start == *prefix || *listing.start == *b"\0";
@@ -31,7 +31,7 @@ pub(crate) fn keys(listing: &Listing, may_write: bool) -> Html {
     )
 }
 
-/// Says that the user may not read these keys, and leads to those that the user may read.
+/// Renders the permission-denied page, with links to the ranges that the user may read.
 pub(crate) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
     let links = (!readable.is_empty()).then(|| {
         html!(
@@ -45,7 +45,7 @@ pub(crate) fn denied(prefix: &Bytes, readable: &[KeyRange]) -> Html {
         "<div class=\"head\"><div>{}</div></div>{}{}{}",
         title,
         search(prefix),
-        note("warn", refusal, "Search for the beginning of a key that you may read."),
+        note("warn", refusal, "Search for a prefix that you may read."),
         links
     )
 }
@@ -57,7 +57,7 @@ fn permitted(range: &KeyRange) -> Html {
     match range.end() {
         _ if range.range_end.is_empty() => html!("<li>the key {}</li>", link(Link::to("key").with("key", &range.key))),
         _ if *range == KeyRange::with_prefix(range.key.clone()) => {
-            html!("<li>keys that begin with {}</li>", link(Link::to("keys").with("prefix", &range.key)))
+            html!("<li>the prefix {}</li>", link(Link::to("keys").with("prefix", &range.key)))
         }
         Some(end) => html!("<li>keys from <code>{}</code> to before <code>{}</code></li>", first, text::shown(&end)),
         None => html!("<li>keys from <code>{}</code> on</li>", first),
@@ -82,11 +82,11 @@ fn actions(prefix: &Bytes, listing: &Listing, may_write: bool) -> Html {
     )
 }
 
-/// Returns a form that searches for keys that begin with a text.
+/// Renders the prefix search form.
 fn search(prefix: &Bytes) -> Html {
     html!(
         "<form class=\"search\" role=\"search\" action=\"keys\"><input type=\"search\" name=\"prefix\" value=\"{}\" \
-         placeholder=\"keys that begin with…\" aria-label=\"Keys that begin with\" autocomplete=\"off\" \
+         placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" \
          spellcheck=\"false\" data-search><button>Show</button></form>",
         text::typed(prefix)
     )
@@ -94,12 +94,12 @@ fn search(prefix: &Bytes) -> Html {
 
 fn table(listing: &Listing) -> Html {
     if listing.children.is_empty() {
-        return html!("<section class=\"card\"><p class=\"empty\">No key begins with this.</p></section>");
+        return html!("<section class=\"card\"><p class=\"empty\">No keys with this prefix.</p></section>");
     }
     let folder = listing.folder();
     html!(
         "<section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Key</th><th class=\"number\">Keys</th><th \
-         class=\"number\">Changed at</th><th class=\"number\">Version</th></tr></thead><tbody>{}</tbody></table></div>\
+         class=\"number\">Mod revision</th><th class=\"number\">Version</th></tr></thead><tbody>{}</tbody></table></div>\
          </section>",
         listing.children.iter().map(|child| row(child, folder)).collect::<Html>()
     )
@@ -166,13 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn no_click_deletes_all_keys_of_a_cluster() {
+    fn empty_prefix_has_no_delete_all_button() {
         let page = keys(&listing("", &["a", "b"], 2), true).into_string();
         assert!(page.contains("New key") && !page.contains("Delete all"), "{page}");
     }
 
     #[test]
-    fn a_user_finds_the_keys_that_it_may_read() {
+    fn denied_page_lists_readable_ranges() {
         let range = |key: &'static str, end: &'static str| KeyRange { key: key.into(), range_end: end.into() };
         let readable = [KeyRange::with_prefix("/app/<a>".into()), range("/b", ""), range("c", "m"), range("x", "\0")];
         let page = denied(&Bytes::new(), &readable).into_string();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_prefix_says_so() {
-        assert!(keys(&listing("/z", &[], 0), true).into_string().contains("No key begins with this."));
+    fn prefix_without_keys_shows_notice() {
+        assert!(keys(&listing("/z", &[], 0), true).into_string().contains("No keys with this prefix."));
     }
 }

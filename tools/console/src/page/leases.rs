@@ -1,4 +1,4 @@
-//! Leases with their keys and their remaining time.
+//! The Leases page: each lease's TTL and attached keys.
 
 use super::parts::{command, note};
 use crate::command::for_lease;
@@ -9,7 +9,7 @@ use crate::text;
 
 /// Number of keys that are shown for each lease in a list.
 const KEYS: usize = 3;
-/// The same on the page of a single lease.
+/// Maximum number of keys shown on the page of a single lease.
 const KEYS_MAX: usize = 500;
 
 pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
@@ -29,7 +29,7 @@ pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
     };
     html!(
         "<div class=\"head\"><div><h1>Leases</h1><p class=\"muted\">{}. The keys of a lease are deleted when \
-         its time is over.</p></div></div>{}{}{}",
+         it expires.</p></div></div>{}{}{}",
         text::counted(leases.count, "lease"),
         table,
         next,
@@ -37,7 +37,7 @@ pub(crate) fn leases(leases: &Leases, may_write: bool) -> Html {
     )
 }
 
-/// Says that the cluster refuses to show leases.
+/// Renders the permission-denied page.
 pub(crate) fn denied() -> Html {
     let explanation = "The cluster shows leases only to users that may read all of their keys. The page of a key links to \
                        its lease.";
@@ -59,7 +59,7 @@ pub(crate) fn lease(lease: &Lease, may_write: bool) -> Html {
 fn table(rows: Html) -> Html {
     html!(
         "<section class=\"card\"><div class=\"scroll\"><table><thead><tr><th>Lease</th><th class=\"number\">\
-         Remaining</th><th class=\"number wide\">Granted</th><th class=\"number wide\">Keys</th><th></th><th><span \
+         Remaining TTL</th><th class=\"number wide\">Granted TTL</th><th class=\"number wide\">Keys</th><th></th><th><span \
          class=\"hidden\">Actions</span></th></tr></thead><tbody>{}</tbody></table></div></section>",
         rows
     )
@@ -70,7 +70,7 @@ fn row(lease: &Lease, shown: usize, may_write: bool) -> Html {
     let remaining = if lease.ttl_s > 0 {
         html!("<span data-seconds=\"{}\">{}</span>", lease.ttl_s, text::seconds(lease.ttl_s))
     } else {
-        html!("<span class=\"badge\">ended</span>")
+        html!("<span class=\"badge\">expired</span>")
     };
     let key = |key: &bytes::Bytes| {
         html!("<a class=\"key\" href=\"{}\">{}</a><br>", Link::to("key").with("key", key), text::shown(key))
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_has_its_time_and_some_of_its_keys() {
+    fn lease_row_shows_ttl_and_first_keys() {
         let keys = ["/a", "/b", "/c", "/<d>"].map(bytes::Bytes::from).to_vec();
         let one = Lease { id: 0x1f, ttl_s: 90, granted_s: 120, keys };
         let all = Leases { count: 60, rows: vec![one.clone()], next: Some(0x1f) };

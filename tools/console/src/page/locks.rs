@@ -1,4 +1,4 @@
-//! Locks and elections: the holder of each name, and the clients that wait for it.
+//! The Locks page: the holder and waiters of each lock or election.
 
 use quorate_proto::mvccpb::KeyValue;
 
@@ -9,10 +9,10 @@ use crate::link::Link;
 use crate::read::locks::{Lock, Locks};
 use crate::text;
 
-/// Returns the page. `name` is the one for which the user has searched.
+/// Renders the page. `name` is the search term.
 pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
     let cut = locks.is_cut.then(|| {
-        html!("<p class=\"muted\">There are too many leases to look at all of them. Search for the name of a lock.</p>")
+        html!("<p class=\"muted\">There are too many leases to scan. Search for the name of a lock.</p>")
     });
     let empty = locks.locks.is_empty().then(|| {
         html!(
@@ -22,7 +22,7 @@ pub(crate) fn locks(locks: &Locks, name: &[u8]) -> Html {
     around(html!("{}{}{}", cut, locks.locks.iter().map(lock).collect::<Html>(), empty), name)
 }
 
-/// Says that the user may not read the keys of these locks.
+/// Renders the permission-denied page.
 pub(crate) fn denied(name: &[u8]) -> Html {
     let refusal = if name.is_empty() { "You may not read all locks" } else { "You may not read this lock" };
     around(note("warn", refusal, "Search for the name of a lock whose keys you may read."), name)
@@ -32,8 +32,7 @@ pub(crate) fn denied(name: &[u8]) -> Html {
 fn around(content: Html, name: &[u8]) -> Html {
     let example = if name.is_empty() { &b"NAME"[..] } else { name };
     html!(
-        "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The oldest key of a name holds the \
-         lock, or leads.</p></div></div><form class=\"search\" role=\"search\" action=\"locks\"><input type=\"search\" \
+        "<div class=\"head\"><div><h1>Locks and elections</h1><p class=\"muted\">The key with the lowest create revision holds the lock or leads the election.</p></div></div><form class=\"search\" role=\"search\" action=\"locks\"><input type=\"search\" \
          name=\"name\" value=\"{}\" placeholder=\"name of a lock or an election\" aria-label=\"Name of a lock or an \
          election\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Show</button></form>{}{}",
         text::typed(name),
@@ -45,7 +44,7 @@ fn around(content: Html, name: &[u8]) -> Html {
 fn lock(lock: &Lock) -> Html {
     let waiting = lock.count - 1;
     let waiting =
-        if waiting > 0 { format!("{} waiting", text::grouped(waiting)) } else { "no other client waits".to_owned() };
+        if waiting > 0 { format!("{} waiting", text::grouped(waiting)) } else { "no waiters".to_owned() };
     html!(
         "<section class=\"card\"><header><h2 class=\"mono\"><a href=\"{}\">{}</a></h2><span class=\"muted\">{}</span>\
          </header><div class=\"scroll\"><table><tbody>{}</tbody></table></div></section>",
@@ -57,7 +56,7 @@ fn lock(lock: &Lock) -> Html {
 }
 
 fn contender((place, pair): (usize, &KeyValue)) -> Html {
-    let (class, state) = if place == 0 { ("badge accent", "holds it") } else { ("badge", "waits") };
+    let (class, state) = if place == 0 { ("badge accent", "holder") } else { ("badge", "waiter") };
     html!(
         "<tr><td class=\"nowrap\"><span class=\"{}\">{}</span></td><td class=\"key\"><a href=\"{}\" data-row>{}</a>\
          </td><td><span class=\"value\">{}</span></td><td class=\"number wide\">since revision {}</td><td class=\"number\">\
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_contender_holds_the_lock() {
+    fn first_contender_is_shown_as_holder() {
         let pair = |key: &'static str, revision| KeyValue {
             key: key.into(),
             create_revision: revision,
@@ -87,8 +86,8 @@ mod tests {
         };
         let lock = Lock { name: "jobs".into(), contenders: vec![pair("jobs/1f", 5), pair("jobs/20", 9)], count: 2 };
         let page = locks(&Locks { locks: vec![lock], is_cut: false }, b"").into_string();
-        let holder = page.find("holds it").unwrap();
-        let waiting = page.find(">waits<").unwrap();
+        let holder = page.find("holder").unwrap();
+        let waiting = page.find(">waiter<").unwrap();
         assert!(holder < page.find("jobs/1f").unwrap() && waiting > holder && waiting < page.rfind("jobs/20").unwrap());
         assert!(page.contains("1 waiting") && page.contains("&lt;host&gt;") && !page.contains("<host>"));
     }

@@ -1,4 +1,4 @@
-//! Pages as pure functions from data to HTML, one subject a file. [`frame`] surrounds each of them with the navigation.
+//! Renders pages, as pure functions from data to HTML. [`frame`] wraps each page in the shared layout.
 
 pub(crate) mod access;
 pub(crate) mod action;

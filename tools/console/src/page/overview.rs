@@ -1,4 +1,4 @@
-//! The first page: the state of the cluster, its problems, charts, members and leaders.
+//! The Overview page: cluster health, problems, members, charts and leader history.
 
 use jiff::Timestamp;
 use quorate_client::go::format_size;
@@ -15,7 +15,7 @@ use crate::text;
 
 const MEGABYTE: f64 = 1e6;
 
-/// Returns the page. `may_manage` says whether it has links to change the cluster.
+/// Renders the page, with links to maintenance actions if `may_manage`.
 pub(crate) fn overview(picture: &Picture, may_manage: bool) -> Html {
     let problems = problems(picture);
     html!(
@@ -32,10 +32,10 @@ pub(crate) fn overview(picture: &Picture, may_manage: bool) -> Html {
 fn tiles(picture: &Picture, problems: &[Problem], may_manage: bool) -> Html {
     let answering = picture.answers().count();
     let (class, state) = match problems.first() {
-        _ if picture.members.is_empty() && picture.error.is_none() => ("muted", "Asking…"),
+        _ if picture.members.is_empty() && picture.error.is_none() => ("muted", "Connecting…"),
         None => ("good", "Healthy"),
-        Some(Problem { is_severe: true, .. }) => ("bad", "Needs help"),
-        Some(_) => ("warn", "Serves, with remarks"),
+        Some(Problem { is_severe: true, .. }) => ("bad", "Unhealthy"),
+        Some(_) => ("warn", "Degraded"),
     };
     let tile = |name: &str, figure: Html, detail: Html| {
         html!(
@@ -52,15 +52,15 @@ fn tiles(picture: &Picture, problems: &[Problem], may_manage: bool) -> Html {
     let leader = if leader == 0 { "none".to_owned() } else { picture.name(leader) };
     let writes = rates(picture).last().map(|(_, rate)| short(*rate)).unwrap_or_else(|| "0".to_owned());
     let state = html!("<span class=\"{}\"><span class=\"dot\"></span>{}</span>", class, state);
-    let members = format!("{answering} of {} reached", text::counted(picture.members.len(), "member"));
+    let members = format!("{answering} of {} reachable", text::counted(picture.members.len(), "member"));
     let compact = may_manage.then(|| html!(" · <a href=\"{}\">Compact…</a>", Link::to("act").with("do", "compact")));
     [
-        tile("State", state, html!("{}", members)),
+        tile("Status", state, html!("{}", members)),
         tile("Leader", html!("{}", leader), html!("{}", since)),
         tile(
             "Revision",
             html!("{}", text::grouped(picture.revision())),
-            html!("{} writes a second{}", writes, compact),
+            html!("{} writes per second{}", writes, compact),
         ),
         database(picture, tile),
     ]
@@ -72,7 +72,7 @@ fn tiles(picture: &Picture, problems: &[Problem], may_manage: bool) -> Html {
 /// Shows the largest database, because it reaches its quota first.
 fn database(picture: &Picture, tile: impl Fn(&str, Html, Html) -> Html) -> Html {
     let Some((_, largest)) = picture.answers().max_by_key(|(_, answer)| answer.status.db_size) else {
-        return tile("Database", html!("–"), html!(""));
+        return tile("DB size", html!("–"), html!(""));
     };
     let size = format_size(largest.status.db_size.unsigned_abs());
     let detail = match quota_bytes(largest) {
@@ -87,7 +87,7 @@ fn database(picture: &Picture, tile: impl Fn(&str, Html, Html) -> Html) -> Html 
         }
         None => html!("{} in use", format_size(largest.status.db_size_in_use.unsigned_abs())),
     };
-    tile("Database", html!("{}", size), detail)
+    tile("DB size", html!("{}", size), detail)
 }
 
 fn show(problem: &Problem, may_manage: bool) -> Html {
@@ -104,7 +104,7 @@ fn show(problem: &Problem, may_manage: bool) -> Html {
     )
 }
 
-/// Returns how many revisions a second there were between each two samples.
+/// Returns the revisions per second between consecutive samples.
 fn rates(picture: &Picture) -> Vec<(Timestamp, f64)> {
     let pairs = picture.samples.iter().zip(picture.samples.iter().skip(1));
     let rate = |(before, after): (&Sample, &Sample)| {
@@ -125,11 +125,11 @@ fn charts(picture: &Picture) -> Html {
     };
     let writes = vec![Line { name: "cluster".to_owned(), points: rates(picture) }];
     [
-        ("Writes", "a second", 10.0, writes),
-        ("Answer time", "ms", 2.0, lines(|point| Some(point.took_ms))),
-        ("Behind", "log entries", 50.0, lines(|point| Some(point.behind as f64))),
-        ("Sync of the log", "ms", 4.0, lines(|point| point.sync_ms)),
-        ("Database", "MB", 1.0, lines(|point| Some(point.database_bytes / MEGABYTE))),
+        ("Writes", "per second", 10.0, writes),
+        ("Latency", "ms", 2.0, lines(|point| Some(point.took_ms))),
+        ("Lag", "Raft entries", 50.0, lines(|point| Some(point.behind as f64))),
+        ("WAL fsync", "ms", 4.0, lines(|point| point.sync_ms)),
+        ("DB size", "MB", 1.0, lines(|point| Some(point.database_bytes / MEGABYTE))),
         ("Memory", "MB", 50.0, lines(|point| point.memory_bytes.map(|bytes| bytes / MEGABYTE))),
     ]
     .into_iter()
@@ -138,13 +138,13 @@ fn charts(picture: &Picture) -> Html {
     .in_class("charts")
 }
 
-/// Explains why some charts lack members that answer.
+/// Renders a note about reachable members that serve no metrics.
 fn without_metrics(picture: &Picture) -> Option<Html> {
     let lacking = picture.answers().filter(|(_, answer)| answer.gauges == Gauges::default());
     let names: Vec<String> = lacking.map(|(member, _)| picture.name(member.id)).collect();
     (!names.is_empty()).then(|| {
         html!(
-            "<p class=\"muted\">Memory and the time of a sync are missing for {}: the client address returns no \
+            "<p class=\"muted\">Memory and WAL fsync latency are missing for {}: the client URL doesn't serve \
              <code>/metrics</code>.</p>",
             names.join(", ")
         )
@@ -155,7 +155,7 @@ fn members(picture: &Picture, may_manage: bool) -> Html {
     let rows = picture.members.iter().enumerate().map(|(place, member)| {
         let cells = match &member.answer {
             Ok(answer) => answered(picture, member, answer, may_manage),
-            Err(reason) => html!("<td><span class=\"badge bad\">silent</span></td><td colspan=\"7\">{}</td>", reason),
+            Err(reason) => html!("<td><span class=\"badge bad\">unreachable</span></td><td colspan=\"7\">{}</td>", reason),
         };
         html!(
             "<tr><td class=\"nowrap\"><span class=\"dot {}\"></span><b>{}</b> <span class=\"muted mono wide\">{}</span>\
@@ -168,8 +168,8 @@ fn members(picture: &Picture, may_manage: bool) -> Html {
     });
     html!(
         "<section class=\"card\"><header><h2>Members</h2></header><div class=\"scroll\"><table><thead><tr><th>Name</th>\
-         <th>Role</th><th>Version</th><th class=\"number\">Database</th><th class=\"number\">In use</th><th \
-         class=\"number\">Behind</th><th class=\"number\">Answers in</th><th class=\"number\">Memory</th><th><span \
+         <th>Role</th><th>Version</th><th class=\"number\">DB size</th><th class=\"number\">In use</th><th \
+         class=\"number\">Lag</th><th class=\"number\">Latency</th><th class=\"number\">Memory</th><th><span \
          class=\"hidden\">Actions</span></th></tr></thead><tbody>{}</tbody></table></div></section>",
         rows.collect::<Html>()
     )
@@ -212,8 +212,8 @@ fn answered(picture: &Picture, member: &Member, answer: &Answer, may_manage: boo
 
 fn name_of(alarm: AlarmType) -> &'static str {
     match alarm {
-        AlarmType::Nospace => "no space",
-        AlarmType::Corrupt => "corrupt",
+        AlarmType::Nospace => "NOSPACE",
+        AlarmType::Corrupt => "CORRUPT",
         AlarmType::None => "alarm",
     }
 }
@@ -223,8 +223,8 @@ fn leaders(picture: &Picture) -> Html {
     let rows = picture.reigns.iter().enumerate().rev().map(|(at, reign)| {
         let before = at.checked_sub(1).and_then(|before| picture.reigns.get(before));
         let before = match before {
-            Some(before) => format!("; before, it was {}", name(before.leader)),
-            None => ", and did when the console started".to_owned(),
+            Some(before) => format!("; previous leader: {}", name(before.leader)),
+            None => "; first seen when the console started".to_owned(),
         };
         html!(
             "<tr><td class=\"narrow muted\">{}</td><td><b>{}</b> leads in term {}{}</td></tr>",
@@ -235,7 +235,7 @@ fn leaders(picture: &Picture) -> Html {
         )
     });
     html!(
-        "<section class=\"card\"><header><h2>Leaders</h2></header><div class=\"scroll\"><table><tbody>{}</tbody>\
+        "<section class=\"card\"><header><h2>Leader history</h2></header><div class=\"scroll\"><table><tbody>{}</tbody>\
          </table></div></section>",
         rows.collect::<Html>()
     )
@@ -278,18 +278,18 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_members_problems_and_leaders() {
+    fn overview_shows_members_problems_and_leaders() {
         let page = overview(&picture(), true).into_string();
         for text in [
-            "Needs help",
-            "m3 can&#39;t be reached from here",
-            "2 of 3 members reached",
-            "30 writes a second",
-            "&lt;m1&gt;</b> leads in term 2; before, it was m2",
+            "Unhealthy",
+            "m3 is unreachable from this machine",
+            "2 of 3 members reachable",
+            "30 writes per second",
+            "&lt;m1&gt;</b> leads in term 2; previous leader: m2",
             "href=\"act?do=lead&amp;member=2\"",
             "value=\"1\"",
             "20 kB <span class=\"muted\">of 2.0 MB</span>",
-            "follower</span> <span class=\"badge bad\">no space</span>",
+            "follower</span> <span class=\"badge bad\">NOSPACE</span>",
             "<h2>Memory</h2>",
             "0.8 ms",
             "href=\"act?do=compact\"",

@@ -1,4 +1,4 @@
-//! Pieces that several pages use.
+//! HTML components shared by several pages.
 
 use crate::html::{Html, html};
 use crate::link::Link;
@@ -13,12 +13,12 @@ pub(super) fn command(command: &str) -> Html {
     )
 }
 
-/// Returns the title of a page about a key or a prefix. Each directory is a link.
+/// Renders the breadcrumbs of a key or prefix, with a link for each parent prefix.
 pub(super) fn crumbs(key: &[u8]) -> Html {
     let mut links = vec![html!("<a href=\"keys\">all keys</a> <span class=\"muted\">›</span> ")];
     let mut begin = 0;
     for (at, _) in key.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
-        // A slash at the beginning belongs to the first name.
+        // Leading slashes belong to the first segment.
         if key[..at].iter().any(|byte| *byte != b'/') && at + 1 < key.len() {
             let link = Link::to("keys").with("prefix", &key[..=at]);
             links.push(html!("<a href=\"{}\">{}</a>", link, text::shown(&key[begin..=at])));
@@ -28,7 +28,7 @@ pub(super) fn crumbs(key: &[u8]) -> Html {
     html!("<h1 class=\"crumbs\">{}<b>{}</b></h1>", links.into_iter().collect::<Html>(), text::shown(&key[begin..]))
 }
 
-/// Returns a cell of a table with a number.
+/// Renders a numeric table cell.
 pub(super) fn number(number: i64) -> Html {
     html!("<td class=\"number\">{}</td>", text::grouped(number))
 }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_directory_of_a_key_is_a_link() {
+    fn breadcrumbs_link_each_parent_prefix() {
         let crumbs = crumbs(b"/a/<b>/c").into_string();
         let wanted =
             "<a href=\"keys?prefix=/a/\">/a/</a><a href=\"keys?prefix=/a/%3Cb%3E/\">&lt;b&gt;/</a><b>c</b></h1>";

@@ -1,4 +1,4 @@
-//! Finds what is wrong with a cluster, and says how to correct it.
+//! Diagnoses a cluster's problems and suggests fixes.
 
 use quorate_client::go::format_size;
 use quorate_proto::etcdserverpb::AlarmType;
@@ -7,16 +7,15 @@ use crate::link::Link;
 use crate::read::members::{Answer, Member, Picture, alarm_in};
 use crate::text;
 
-/// Share of the quota from which on the database is reported.
+/// Fraction of the quota at which the database size is reported.
 const FULL: f64 = 0.8;
 /// Unused space that makes a defragmentation worthwhile: more than this, and more than half of the database.
 const UNUSED_BYTES: i64 = 256 << 20;
-/// Number of log entries from which on a member counts as slow.
+/// Lag, in Raft entries, above which a member is reported.
 const BEHIND: u64 = 5_000;
-/// Time of a sync from which on a disk counts as slow, in milliseconds. etcd's documentation recommends less than 10
-/// ms.
+/// WAL fsync latency above which a disk is reported as slow. etcd's documentation recommends less than 10 ms.
 const SLOW_SYNC_MS: f64 = 25.0;
-/// What members of Quorate report while their disk is full.
+/// The status error of a Quorate member whose disk is full.
 const FULL_DISK: &str = "no space left on the disk";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +24,7 @@ pub(super) struct Problem {
     pub is_severe: bool,
     pub title: String,
     pub explanation: String,
-    /// The command that corrects it, and the pages that do so.
+    /// The etcdctl command that fixes the problem. `actions` links to the console's equivalents.
     pub command: Option<String>,
     pub actions: Vec<(Link, &'static str)>,
 }
@@ -50,7 +49,7 @@ pub(super) fn problems(picture: &Picture) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Some(error) = &picture.error {
         let has_answers = picture.answers().next().is_some();
-        let title = if has_answers { "This console's endpoints don't answer" } else { "The cluster doesn't answer" };
+        let title = if has_answers { "This console's endpoints are unreachable" } else { "The cluster is unreachable" };
         found.push(Problem::new(true, title, error));
     }
     found.extend(silent_members(picture));
@@ -69,7 +68,7 @@ fn silent_members(picture: &Picture) -> Vec<Problem> {
     let mut found = Vec::new();
     if picture.answers().next().is_some() && picture.leader().0 == 0 {
         let explanation = format!(
-            "{answering} of {} reached, and the cluster needs {}. Until there is a leader, nothing can be written. \
+            "{answering} of {} reachable, and quorum is {}. Until there is a leader, nothing can be written. \
              Start the missing members.",
             text::counted(voters, "voting member"),
             voters / 2 + 1
@@ -78,9 +77,9 @@ fn silent_members(picture: &Picture) -> Vec<Problem> {
     }
     for member in &picture.members {
         if let Err(reason) = &member.answer {
-            let title = format!("{} can't be reached from here", picture.name(member.id));
+            let title = format!("{} is unreachable from this machine", picture.name(member.id));
             let explanation =
-                format!("The reason: {reason}. Check that it runs, and that this machine may connect to it.");
+                format!("Cause: {reason}. Check that it is running and that this machine can connect to it.");
             found.push(
                 Problem::new(!member.is_learner, title, explanation).command("etcdctl endpoint health --cluster"),
             );
@@ -95,27 +94,27 @@ fn of_alarm(picture: &Picture, member: u64, kind: AlarmType) -> Problem {
         AlarmType::Nospace => {
             let explanation = "Its database has reached the quota. Delete keys that aren't needed, compact the history, \
                                defragment the members, and then disarm the alarm.";
-            Problem::new(true, format!("{name} has no space: the cluster refuses writes"), explanation)
+            Problem::new(true, format!("{name} has a NOSPACE alarm: the cluster rejects writes"), explanation)
                 .command("etcdctl alarm disarm")
                 .action(Link::to("act").with("do", "compact"), "Compact…")
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
         AlarmType::Corrupt if member == 0 => {
-            let explanation = "The cluster refuses calls about keys. Compare the hashes of the members, keep the data \
+            let explanation = "The cluster rejects key-value requests. Compare the hashes of the members, keep the data \
                                that is right, and then disarm the alarm.";
             Problem::new(true, "The members have different data, and no majority agrees", explanation)
                 .command("etcdctl endpoint hashkv --cluster")
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
         AlarmType::Corrupt => {
-            let explanation = "The cluster refuses calls about keys. Remove the member, move its data directory away, \
+            let explanation = "The cluster rejects key-value requests. Remove the member, move its data directory away, \
                                and add it again. Then disarm the alarm.";
             Problem::new(true, format!("The data of {name} differs from that of the others"), explanation)
                 .command(format!("etcdctl member remove {member:x}"))
                 .action(Link::to("act").with("do", "disarm"), "Disarm…")
         }
         AlarmType::None => {
-            Problem::new(true, format!("{name} has raised an alarm"), "This version doesn't know its kind.")
+            Problem::new(true, format!("{name} has raised an alarm"), "This version doesn't know the alarm type.")
         }
     }
 }
@@ -127,7 +126,7 @@ fn of_member(picture: &Picture, member: &Member, answer: &Answer) -> Vec<Problem
     let share = status.db_size as f64 / quota.max(1.0);
     if quota > 0.0 && share >= FULL && picture.alarms().is_empty() {
         let revision = picture.revision();
-        let explanation = "At the quota, the cluster refuses writes. Compact the history, and then defragment the \
+        let explanation = "At the quota, the cluster rejects writes. Compact the history, and then defragment the \
                            members to free the space.";
         found.push(
             Problem::new(
@@ -142,7 +141,7 @@ fn of_member(picture: &Picture, member: &Member, answer: &Answer) -> Vec<Problem
     let unused = status.db_size - status.db_size_in_use;
     if status.db_size_in_use > 0 && unused > UNUSED_BYTES && unused > status.db_size / 2 {
         let size = format_size(unused.unsigned_abs());
-        let explanation = "They stay on the disk until the member is defragmented. It answers nothing meanwhile.";
+        let explanation = "Defragment the member to reclaim the space. It serves no requests meanwhile.";
         found.push(
             Problem::new(false, format!("{size} of the database of {name} are unused"), explanation)
                 .command(format!("etcdctl --endpoints={} defrag", answer.address))
@@ -154,15 +153,15 @@ fn of_member(picture: &Picture, member: &Member, answer: &Answer) -> Vec<Problem
     }
     let behind = picture.behind(status);
     if behind > BEHIND {
-        let explanation = "It needs more time for changes than the others, or has just started. Compare its disk and \
+        let explanation = "It applies entries more slowly than the others, or has just started. Compare its disk and \
                            its network with theirs.";
-        found.push(Problem::new(false, format!("{name} is {} log entries behind", text::grouped(behind)), explanation));
+        found.push(Problem::new(false, format!("{name} lags by {} Raft entries", text::grouped(behind)), explanation));
     }
     if let Some(sync_ms) = answer.sync_ms.filter(|sync_ms| *sync_ms > SLOW_SYNC_MS) {
-        let explanation = "Each write waits for that. Give the member a faster disk, or one that it needn't share.";
-        found.push(Problem::new(false, format!("The disk of {name} takes {sync_ms:.0} ms for a sync"), explanation));
+        let explanation = "Every write waits for an fsync. Give the member a faster or dedicated disk.";
+        found.push(Problem::new(false, format!("WAL fsync takes {sync_ms:.0} ms on {name}"), explanation));
     }
-    // These two have explanations of their own.
+    // A missing leader and alarms are reported separately.
     let is_other = |error: &&String| !error.starts_with("etcdserver: no leader") && alarm_in(error).is_none();
     found.extend(status.errors.iter().filter(is_other).map(|error| {
         if error.contains(FULL_DISK) {
@@ -214,26 +213,26 @@ mod tests {
     }
 
     #[test]
-    fn a_healthy_cluster_has_no_problems() {
+    fn healthy_cluster_has_no_problems() {
         let members = vec![member(1, StatusResponse::default()), member(2, StatusResponse::default())];
         assert_eq!(titles(&Picture { members, ..Picture::default() }), [""; 0]);
     }
 
     #[test]
-    fn each_problem_is_named_and_the_severe_ones_come_first() {
+    fn problems_are_reported_severe_first() {
         let full = StatusResponse { db_size: 900, db_size_quota: 1000, raft_index: 9000, ..Default::default() };
         let mut gone = member(3, StatusResponse::default());
         gone.answer = Err("connection refused".to_owned());
         let picture = |status| Picture { members: vec![member(1, status), gone.clone()], ..Picture::default() };
         let wanted = [
-            "m3 can't be reached from here",
+            "m3 is unreachable from this machine",
             "The database of m1 has reached 90 % of its quota",
-            "m1 is 9,000 log entries behind",
+            "m1 lags by 9,000 Raft entries",
         ];
         assert_eq!(titles(&picture(full.clone())), wanted);
         let errors = vec!["memberID:1 alarm:NOSPACE ".to_owned(), format!("memberID:1 {FULL_DISK}")];
         let found = problems(&picture(StatusResponse { errors, ..full }));
-        assert_eq!(found[1].title, "m1 has no space: the cluster refuses writes");
+        assert_eq!(found[1].title, "m1 has a NOSPACE alarm: the cluster rejects writes");
         assert_eq!(found[1].command.as_deref(), Some("etcdctl alarm disarm"));
         let actions: Vec<&str> = found[1].actions.iter().map(|(_, title)| *title).collect();
         assert_eq!(actions, ["Compact…", "Disarm…"], "the alarm returns if nothing was removed");
@@ -249,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn members_may_answer_although_the_endpoints_do_not() {
+    fn unreachable_endpoints_differ_from_unreachable_cluster() {
         let error = Some("refused".to_owned());
         let members = vec![member(1, StatusResponse::default())];
         assert_eq!(
             titles(&Picture { members, error: error.clone(), ..Picture::default() })[0],
-            "This console's endpoints don't answer"
+            "This console's endpoints are unreachable"
         );
-        assert_eq!(titles(&Picture { error, ..Picture::default() }), ["The cluster doesn't answer"]);
+        assert_eq!(titles(&Picture { error, ..Picture::default() }), ["The cluster is unreachable"]);
     }
 }

@@ -1,4 +1,4 @@
-//! The page that imports keys. `console.js` reads the file and sends it in parts.
+//! The Import page. `console.js` reads the file and uploads it in chunks.
 
 use bytes::Bytes;
 
@@ -11,9 +11,9 @@ pub(crate) fn import(prefix: &Bytes) -> Html {
         "<div class=\"head\"><div><h1>Import keys</h1><p class=\"muted\">The file has a JSON object on each line, as \
          Export writes it: <code>{}</code></p></div></div><section class=\"card\"><form class=\"body\" \
          data-import=\"import\"><label>File<input type=\"file\" required data-first></label><label class=\"check\">\
-         <input type=\"checkbox\" name=\"replace\">also replace the values of keys that exist</label><p \
-         role=\"status\" data-result>Nothing is written before you have seen what will change.</p><progress max=\"1\" \
-         value=\"0\" hidden></progress><div class=\"row\"><button class=\"primary\">Look at the file</button><button \
+         <input type=\"checkbox\" name=\"replace\">overwrite existing keys</label><p \
+         role=\"status\" data-result>Nothing is written until you confirm the preview.</p><progress max=\"1\" \
+         value=\"0\" hidden></progress><div class=\"row\"><button class=\"primary\">Preview</button><button \
          type=\"button\" class=\"primary danger\" data-write hidden>Import</button><a class=\"button\" href=\"{}\">\
          Cancel</a></div></form></section>",
         "{\"key\": \"/a\", \"value\": \"1\"}",
@@ -21,7 +21,7 @@ pub(crate) fn import(prefix: &Bytes) -> Html {
     )
 }
 
-/// Returns a name for a file with these keys, without its ending.
+/// Returns the file stem for an export of `prefix`.
 pub(crate) fn file_name(prefix: &[u8]) -> String {
     let letter = |letter: char| if letter.is_ascii_alphanumeric() || letter == '.' { letter } else { '-' };
     let name: String = text::shown(prefix).chars().map(letter).take(60).collect();
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_export_is_named_after_its_keys() {
+    fn export_file_is_named_after_prefix() {
         assert_eq!(file_name(b"/app/config.jsonl"), "app-config.jsonl");
         assert_eq!(file_name(b""), "keys");
         assert_eq!(file_name(b"\"\r\n"), "r-n");

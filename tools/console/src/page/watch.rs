@@ -1,4 +1,4 @@
-//! Changes of keys while they happen. The page begins empty, and the server sends its rows.
+//! The Watch page. It starts empty, and the server streams a row for each watch event.
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -18,18 +18,17 @@ pub(crate) fn watch(prefix: &Bytes) -> Html {
         "<div class=\"head\"><div><h1>Watch</h1><p class=\"muted\" id=\"counts\">Waiting for changes…</p></div><div \
          class=\"row\"><button type=\"button\" data-pause aria-pressed=\"false\">Pause</button><button type=\"button\" \
          data-clear>Clear</button></div></div><form class=\"search\" role=\"search\" action=\"watch\"><input \
-         type=\"search\" name=\"prefix\" value=\"{}\" placeholder=\"keys that begin with…\" aria-label=\"Keys that \
-         begin with\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Watch</button><input \
+         type=\"search\" name=\"prefix\" value=\"{}\" placeholder=\"key prefix\" aria-label=\"Key prefix\" autocomplete=\"off\" spellcheck=\"false\" data-search><button>Watch</button><input \
          type=\"search\" placeholder=\"filter these rows\" aria-label=\"Filter these rows\" data-filter></form>\
          <section class=\"card\"><div class=\"scroll\"><table><thead><tr><th class=\"wide\">Time</th><th class=\"number\">\
-         Revision</th><th>Change</th><th>Key</th><th class=\"number wide\">Size</th></tr></thead><tbody id=\"events\">\
+         Revision</th><th>Event</th><th>Key</th><th class=\"number wide\">Size</th></tr></thead><tbody id=\"events\">\
          </tbody></table></div></section>{}",
         text::typed(prefix),
         for_key("watch --prefix", prefix).as_deref().map(command)
     )
 }
 
-/// Shows a change. `at` is when it arrived here, because etcd doesn't store times.
+/// Renders a watch event. `at` is its arrival time, because etcd stores no timestamps.
 pub(crate) fn row(event: &Event, at: Timestamp) -> Html {
     let pair = event.kv.clone().unwrap_or_default();
     let (class, change) = match (event.r#type(), pair.version) {
@@ -56,8 +55,8 @@ pub(crate) fn row(event: &Event, at: Timestamp) -> Html {
     )
 }
 
-/// Shows that changes may be missing, because there were too many of them, or because the connection was lost.
-/// `console.js` shows the first of several such rows.
+/// Renders the marker for events that may have been dropped, through overload or a lost connection. `console.js`
+/// collapses consecutive markers.
 pub(crate) fn gap() -> Html {
     html!("<tr data-gap><td colspan=\"5\" class=\"muted\">Changes may be missing here.</td></tr>")
 }
@@ -69,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_describes_the_change_of_the_key() {
+    fn row_shows_event_type_key_and_revision() {
         let pair = |version| KeyValue {
             key: "/<a>".into(),
             value: "<v>".into(),

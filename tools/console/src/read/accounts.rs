@@ -1,4 +1,4 @@
-//! Users and roles, and the rights of the console's own user.
+//! Reads users, roles and permissions.
 
 use std::path::Path;
 
@@ -26,12 +26,12 @@ pub(crate) struct Accounts {
     pub roles: Part<Permission>,
 }
 
-/// A page of names, each with what belongs to it.
+/// A page of users with their roles, or of roles with their permissions.
 #[derive(Clone, Debug)]
 pub(crate) struct Part<T> {
     /// All names, sorted.
     pub names: Vec<String>,
-    /// The name with which the page begins. It is empty for the first page.
+    /// The name at which the page starts. Empty for the first page.
     pub first: String,
     pub rows: Vec<(String, Vec<T>)>,
 }
@@ -48,7 +48,7 @@ impl<T> Part<T> {
         Self { names, first: first.to_owned(), rows: Vec::new() }
     }
 
-    /// Returns the names from the first one of the page on.
+    /// Returns the names on this page and all later pages.
     fn rest(&self) -> &[String] {
         &self.names[self.names.partition_point(|name| *name < self.first)..]
     }
@@ -64,8 +64,8 @@ impl<T> Part<T> {
     }
 }
 
-/// Reads the users and roles of the pages that begin with these names. Only `root` may do that while authentication is
-/// enabled.
+/// Reads a page of users and a page of roles, starting at the given names. Requires the `root` role if authentication
+/// is enabled.
 pub(crate) async fn accounts(cluster: &Cluster, first_user: &str, first_role: &str) -> Result<Accounts, Error> {
     let is_enabled = cluster.call(AuthStatusRequest {}).await?.enabled;
     let mut users = Part::new(cluster.call(AuthUserListRequest {}).await?.users, first_user);
@@ -83,7 +83,7 @@ pub(crate) async fn accounts(cluster: &Cluster, first_user: &str, first_role: &s
     Ok(Accounts { is_enabled, users, roles })
 }
 
-/// Reads what a user may do.
+/// Reads the permissions of all of a user's roles.
 pub(crate) async fn rights_of(cluster: &Cluster, user: &str) -> Result<Rights, Error> {
     let roles = cluster.call(AuthUserGetRequest { name: user.to_owned() }).await?.roles;
     if roles.iter().any(|role| role == ROOT) {
@@ -97,7 +97,7 @@ pub(crate) async fn rights_of(cluster: &Cluster, user: &str) -> Result<Rights, E
     Ok(Rights::Granted(grants))
 }
 
-/// Reads what the console's own user may do.
+/// Reads the permissions of the user that the console connects as.
 pub(crate) async fn own_rights(cluster: &Cluster, user: Option<&str>) -> Rights {
     if cluster.call(AuthStatusRequest {}).await.is_ok_and(|status| !status.enabled) {
         return Rights::Everything;
@@ -108,7 +108,7 @@ pub(crate) async fn own_rights(cluster: &Cluster, user: Option<&str>) -> Rights 
     }
 }
 
-/// Returns the name of the user that the cluster sees: from the password, the token or the certificate.
+/// Returns the user that the console authenticates as, from `--user`, the JWT or the client certificate's CN.
 pub(crate) fn user_name(globals: &Globals) -> Option<String> {
     match Credentials::from_flags(globals) {
         Some(Credentials::Password { name, .. }) => Some(name),
@@ -117,7 +117,7 @@ pub(crate) fn user_name(globals: &Globals) -> Option<String> {
     }
 }
 
-/// Returns the name in a JSON web token.
+/// Returns the `username` claim of a JWT.
 fn name_in(token: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_is_on_a_page() {
+    fn pagination_covers_every_name() {
         let all: Vec<String> = (0..=2 * ROWS).map(|number| format!("u{number:03}")).collect();
         let mut part = Part::<()>::new(all.iter().rev().cloned().collect(), "");
         let mut seen: Vec<String> = part.page().collect();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_names_its_user() {
+    fn user_name_is_read_from_jwt() {
         let claims = URL_SAFE_NO_PAD.encode(r#"{"username":"alice","revision":3}"#);
         assert_eq!(name_in(&format!("e30.{claims}.c2ln")).as_deref(), Some("alice"));
         assert_eq!(name_in("simple.17"), None);

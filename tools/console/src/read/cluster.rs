@@ -1,4 +1,4 @@
-//! Calls for many pages over one connection.
+//! The cluster client that all pages share.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,13 +13,13 @@ use tokio::time::Instant;
 
 use super::Listing;
 
-/// Time after which a page of keys is shown as far as it was read.
+/// Time after which listing stops and returns a partial page.
 const PATIENCE: Duration = Duration::from_millis(1500);
 
 /// A client that several pages can use at the same time.
 #[derive(Clone)]
 pub(crate) struct Cluster {
-    /// The client for the next call, which uses a clone. That shares the connection and the token of the last call.
+    /// Each RPC uses a clone, which shares the connection and auth token of the previous RPC.
     client: Rc<RefCell<Client>>,
 }
 
@@ -33,13 +33,13 @@ impl Cluster {
         self.client.borrow().clone()
     }
 
-    /// Makes a call within the command's time limit.
+    /// Sends an RPC with the deadline from `--command-timeout`.
     pub(crate) async fn call<C: Call>(&self, request: C) -> Result<C::Reply, Error> {
         let deadline = self.client.borrow().deadline();
         self.call_until(request, deadline).await
     }
 
-    /// Makes a call. If a member accepts it but doesn't respond in time, the next calls go to another endpoint.
+    /// Sends an RPC. If it times out, later RPCs fail over to the next endpoint.
     pub(super) async fn call_until<C: Call>(&self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
         let mut client = self.client();
         let reply = client.call_until(request, deadline).await;

@@ -1,4 +1,4 @@
-//! The few metrics of a member that the pages show.
+//! Scrapes the Prometheus metrics that the Overview page shows.
 
 use quorate_client as client;
 use quorate_client::globals::Globals;
@@ -7,12 +7,12 @@ use quorate_client::globals::Globals;
 pub(crate) struct Gauges {
     pub memory_bytes: Option<f64>,
     pub quota_bytes: Option<f64>,
-    /// Seconds that all syncs of the log have taken, and their number.
+    /// Sum, in seconds, and count of the WAL fsync histogram.
     pub syncs: Option<(f64, f64)>,
 }
 
 impl Gauges {
-    /// Asks a member. All values are missing if it serves no metrics at its client address.
+    /// Scrapes a member. All values are `None` if its client URL serves no metrics.
     pub(super) async fn read(globals: &Globals, address: &str) -> Self {
         client::fetch(globals, address, "/metrics").await.map(|text| Self::parse(&text)).unwrap_or_default()
     }
@@ -29,7 +29,7 @@ impl Gauges {
         }
     }
 
-    /// Returns how many milliseconds a sync of the log has taken since the earlier reading.
+    /// Returns the mean WAL fsync latency since the `earlier` scrape.
     pub(super) fn sync_ms(&self, earlier: &Self) -> Option<f64> {
         let ((seconds, count), (seconds_before, count_before)) = self.syncs.zip(earlier.syncs)?;
         (count > count_before).then(|| (seconds - seconds_before) / (count - count_before) * 1000.0)
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_sync_is_that_since_the_last_reading() {
+    fn fsync_latency_is_mean_since_previous_scrape() {
         let text = "# TYPE x y\nprocess_resident_memory_bytes \
                     2.5e+07\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"1\"} \
                     3\netcd_disk_wal_fsync_duration_seconds_sum 0.5\netcd_disk_wal_fsync_duration_seconds_count 100\n";

@@ -13,7 +13,7 @@ const ROWS: usize = 50;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
     pub id: i64,
-    /// Remaining time in seconds. It isn't positive if the lease has ended.
+    /// Remaining TTL in seconds. Zero or negative if the lease has expired.
     pub ttl_s: i64,
     pub granted_s: i64,
     pub keys: Vec<Bytes>,
@@ -21,7 +21,7 @@ pub(crate) struct Lease {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
-    /// Number of all leases.
+    /// Total number of leases.
     pub count: usize,
     pub rows: Vec<Lease>,
     /// The last id of this page, if there are more.
@@ -35,7 +35,7 @@ pub(super) async fn ids(cluster: &Cluster) -> Result<Vec<i64>, Error> {
     Ok(ids)
 }
 
-/// Reads a page of leases: those whose ids follow `after`, or the first ones.
+/// Reads the page of leases with IDs greater than `after`, or the first page.
 pub(crate) async fn leases(cluster: &Cluster, after: Option<i64>) -> Result<Leases, Error> {
     let ids = ids(cluster).await?;
     let (page, next) = page(&ids, after);
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_lease_is_on_a_page() {
+    fn pagination_covers_every_lease() {
         let ids: Vec<i64> = [i64::MIN, -7].into_iter().chain(1..=120).collect();
         let (mut seen, mut after) = (Vec::new(), None);
         loop {

@@ -1,9 +1,9 @@
-//! Splits the keys of a prefix at `/`, a page at a time.
+//! Paginated listing of a prefix, with keys grouped into directories at `/`.
 //!
-//! etcd has no such call, and it counts every key in the range of a read, whatever the limit. A read therefore costs as
-//! much as its range has keys. [`Listing`] asks for small ranges: after a directory, it looks for the next name near by
-//! first, and then further away. It makes no calls itself: [`Listing::question`] says what to read next, and
-//! [`Listing::take`] takes the reply.
+//! etcd has no such RPC, and a Range counts every key in its range regardless of the limit, so its cost is proportional
+//! to the range. [`Listing`] keeps ranges small: after a directory, it searches for the next entry in progressively
+//! wider ranges. It does no I/O: [`Listing::question`] returns the next request, and [`Listing::take`] handles the
+//! response.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -17,9 +17,9 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 
 /// Number of rows on a page.
 const ROWS: usize = 100;
-/// Number of changes that may add rows to an open page.
+/// Maximum number of rows that an open page can grow to through watch events.
 const ROWS_MAX: usize = 4 * ROWS;
-/// Number of keys that a read returns at most. Small directories need no further read then.
+/// The `limit` of each Range. Smaller directories need no separate count request.
 const KEYS_AT_ONCE: i64 = 256;
 /// Number of keys that a read may count without a noticeable cost.
 const CHEAP_KEYS: i64 = 20_000;
@@ -48,7 +48,7 @@ pub(crate) struct Listing {
     pub start: Bytes,
     /// The revision of all reads, or 0 before the first.
     revision: i64,
-    /// The revision at which the keys were as they are shown. Later changes raise it.
+    /// The revision that the rows reflect. Watch events advance it.
     pub shown_at: i64,
     /// Number of keys from `start` to the end of the prefix.
     pub keys: i64,
@@ -61,19 +61,19 @@ pub(crate) struct Listing {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Look for keys from `from` on, up to the nearest of the `horizons`.
+    /// Search from `from` up to the first of the candidate range ends in `horizons`.
     Search { from: Bytes, horizons: VecDeque<Bytes> },
     /// Count the keys of the last row, a directory.
     Count,
-    /// Read the keys after the last row, which is a directory, up to the end of the prefix. Their number also says how many
-    /// keys the directory has.
+    /// Read from after the last row, a directory, to the end of the prefix. The directory's key count follows by
+    /// subtraction.
     Rest,
     /// The page is complete. `next` is the first key of the next page.
     Done { next: Option<Bytes> },
 }
 
 impl Listing {
-    /// Begins a page at the key `start`, or at the prefix if that is empty.
+    /// Starts a page at the key `start`, or at the prefix if that is empty.
     pub(crate) fn new(prefix: Bytes, start: Bytes) -> Self {
         let KeyRange { key, range_end } = KeyRange::with_prefix(prefix.clone());
         let start = if start < key { key } else { start };
@@ -90,7 +90,7 @@ impl Listing {
         }
     }
 
-    /// Ends the page with the rows that it has.
+    /// Stops reading, and keeps only the complete rows.
     pub(crate) fn finish(&mut self) {
         let next = self.next_page();
         if matches!(self.stage, Stage::Count | Stage::Rest) {
@@ -99,7 +99,7 @@ impl Listing {
         self.stage = Stage::Done { next };
     }
 
-    /// Returns what to read next, or `None` if the page is complete.
+    /// Returns the next request, or `None` if the page is complete.
     pub(crate) fn question(&self) -> Option<RangeRequest> {
         let (key, range_end, count_only) = match &self.stage {
             Stage::Search { from, horizons } => (from.clone(), self.horizon(horizons), false),
@@ -124,7 +124,7 @@ impl Listing {
         })
     }
 
-    /// Takes the reply to the last question.
+    /// Handles the response to the last request.
     pub(crate) fn take(&mut self, reply: RangeResponse) {
         if self.revision == 0 {
             self.revision = reply.header.map(|header| header.revision).unwrap_or_default();
@@ -133,7 +133,6 @@ impl Listing {
         }
         match mem::replace(&mut self.stage, Stage::Done { next: None }) {
             Stage::Search { horizons, .. } => {
-                // This is the end of the range that was read.
                 let horizon = self.horizon(&horizons);
                 self.found(reply, horizon, horizons);
             }
@@ -202,7 +201,7 @@ impl Listing {
         None
     }
 
-    /// Returns the length that all keys on the page have in common, up to a slash.
+    /// Returns the length of the prefix up to and including its last slash.
     pub(crate) fn folder(&self) -> usize {
         folder(&self.prefix).len()
     }
@@ -211,7 +210,7 @@ impl Listing {
     fn row_of(&self, pair: &KeyValue) -> (Bytes, Kind) {
         let folder = self.folder();
         let name = pair.key.get(folder..).unwrap_or_default();
-        // A key may begin with slashes. They belong to the first name.
+        // Leading slashes belong to the first segment.
         let first = name.iter().position(|byte| *byte != b'/').unwrap_or(name.len());
         match name[first..].iter().position(|byte| *byte == b'/') {
             Some(length) => (pair.key.slice(..folder + first + length + 1), Kind::Directory { keys: 1 }),
@@ -252,7 +251,7 @@ impl Listing {
         *self.end == *b"\0" || *key < self.end
     }
 
-    /// Applies a later change of a key, so that an open page needn't be read again. Returns whether the page has
+    /// Applies a watch event, so that an open page needn't be read again. Returns whether the page has
     /// changed.
     pub(crate) fn apply(&mut self, event: &Event) -> bool {
         let Some(pair) = &event.kv else { return false };
@@ -293,14 +292,14 @@ impl Listing {
     }
 }
 
-/// Returns the beginning of a key up to its last slash.
+/// Returns `key` up to and including its last slash.
 pub(crate) fn folder(key: &[u8]) -> &[u8] {
     let end = key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
     &key[..end]
 }
 
-/// Returns ends for searches after a name, each further away: for the keys that share all but the last letters, and
-/// then for those with one of the next first letters. `folder` is the length that all names have in common.
+/// Returns progressively wider range ends for finding the entry after `name`: first by dropping its last 1, 2, 4, …
+/// bytes, then by raising its first byte. `folder` is the length of the parent directory.
 fn horizons(name: &[u8], folder: usize) -> VecDeque<Bytes> {
     let mut ends = VecDeque::new();
     let mut cut = 1;
@@ -327,7 +326,7 @@ mod tests {
 
     use super::*;
 
-    /// A member with these keys, which counts as etcd does.
+    /// A fake member that, like etcd, counts all keys in each requested range.
     struct Member {
         keys: BTreeSet<Bytes>,
         counted: usize,
@@ -362,7 +361,7 @@ mod tests {
             listing
         }
 
-        /// Returns the rows of all pages, and checks that each page is short.
+        /// Returns the rows of all pages, and checks that each page is within the page size.
         fn all(&mut self, prefix: &str) -> Vec<(String, i64)> {
             let (mut rows, mut start) = (Vec::new(), Bytes::new());
             loop {
@@ -400,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_are_counted_by_few_reads() {
+    fn large_prefix_is_listed_with_bounded_cost() {
         let keys = (0..200).flat_map(|tenant| (0..1000).map(move |key| format!("/t/tenant-{tenant:04}/{key:04}")));
         let mut member = Member::new(keys);
         let page = member.page("/t/", Bytes::new());
@@ -412,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn every_directory_is_found_whatever_its_name_and_size() {
+    fn listing_finds_directories_of_any_name_and_size() {
         let names = ["a", "ab", "abc", "b-", "b", "events", "é", "pods", "podtemplates", "z~", "zz"];
         let size = |at: usize| if at.is_multiple_of(2) { 9_000 } else { 3 };
         let keys =
@@ -424,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_takes_too_long_ends_early_and_loses_nothing() {
+    fn unfinished_directory_moves_to_next_page() {
         let keys = (0..2).flat_map(|folder| (0..500).map(move |key| format!("{folder}/{key}")));
         let mut member = Member::new(keys);
         let mut page = Listing::new(Bytes::new(), Bytes::new());
@@ -440,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_keep_an_open_page_as_a_new_one_would_be() {
+    fn watch_events_keep_listing_up_to_date() {
         let mut page = Member::new(["a/1", "a/2", "b", "c"].map(str::to_owned)).page("", Bytes::new());
         for (kind, key, revision, version, is_change) in [
             (EventType::Put, "a/1", 9, 1, false),

@@ -15,28 +15,28 @@ use super::leases::{ids, lease};
 use super::several::several;
 use crate::text;
 
-/// Number of leases among whose keys contenders are searched.
+/// Maximum number of leases to scan for contenders.
 const LEASES_MAX: usize = 1000;
-/// Number of leases that are read before their keys are counted.
+/// Number of leases to read between checks of [`KEYS_MAX`].
 const STEP: usize = 50;
-/// Number of keys of leases after which the search ends. Kubernetes attaches a thousand events to each of its leases.
+/// The scan stops after this many attached keys. Kubernetes attaches a thousand events to each of its leases.
 const KEYS_MAX: usize = 20_000;
-/// Number of names that are shown.
+/// Maximum number of locks shown.
 const LOCKS_MAX: usize = 100;
-/// Number of contenders for a name that are shown.
+/// Maximum number of contenders shown per lock.
 const CONTENDERS_MAX: i64 = 50;
 
-/// A name with its contenders. The first one holds the lock, or leads.
+/// A lock or election. The first contender is the holder or leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Lock {
     pub name: Bytes,
     pub contenders: Vec<KeyValue>,
-    /// Number of all contenders.
+    /// Total number of contenders.
     pub count: i64,
 }
 
 impl Lock {
-    /// Returns whether there is a contender. Any other prefix has keys too.
+    /// Returns whether any key is named `NAME/LEASE`, which distinguishes a lock from an ordinary prefix.
     pub(crate) fn is_held(&self) -> bool {
         self.contenders.iter().any(|pair| name_of(&pair.key, pair.lease).as_ref() == Some(&self.name))
     }
@@ -49,7 +49,7 @@ pub(crate) struct Locks {
     pub is_cut: bool,
 }
 
-/// Finds the names that have contenders, by the keys of leases.
+/// Discovers locks by scanning the keys attached to leases.
 pub(crate) async fn locks(cluster: &Cluster) -> Result<Locks, Error> {
     let ids = ids(cluster).await?;
     let (mut names, mut leases, mut keys) = (BTreeSet::new(), 0, 0);
@@ -68,7 +68,7 @@ pub(crate) async fn locks(cluster: &Cluster) -> Result<Locks, Error> {
     Ok(Locks { locks, is_cut })
 }
 
-/// Reads the contenders for a name in the order of their turns.
+/// Reads a lock's contenders, ordered by create revision.
 pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> {
     let KeyRange { key, range_end } = KeyRange::with_prefix([&name[..], b"/"].concat().into());
     let reply = cluster
@@ -84,7 +84,7 @@ pub(crate) async fn lock(cluster: &Cluster, name: Bytes) -> Result<Lock, Error> 
     Ok(Lock { name, contenders: reply.kvs, count: reply.count })
 }
 
-/// Returns the name for which this key of a lease contends, if it is the key of a contender.
+/// Returns `NAME` if `key` is `NAME/LEASE`.
 fn name_of(key: &Bytes, lease: i64) -> Option<Bytes> {
     let name = key.strip_suffix(format!("/{}", text::lease_id(lease)).as_bytes())?;
     (!name.is_empty()).then(|| key.slice(..name.len()))
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contenders_have_the_id_of_their_lease_in_their_key() {
+    fn contender_key_ends_with_lease_id() {
         assert_eq!(
             name_of(&"jobs/nightly/694d9b1a2c3d4e5f".into(), 0x694d_9b1a_2c3d_4e5f),
             Some("jobs/nightly".into())
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_are_not_a_lock() {
+    fn ordinary_prefix_is_not_lock() {
         let lock = |key: &'static str, lease| Lock {
             name: "/app".into(),
             contenders: vec![KeyValue { key: key.into(), lease, ..Default::default() }],

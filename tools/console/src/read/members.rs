@@ -1,4 +1,4 @@
-//! The state of all members, and how it was in the last minutes.
+//! Polls the status of all members and keeps a short history.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,18 +15,17 @@ use tokio::time::{Instant, timeout};
 use super::Cluster;
 use super::gauges::Gauges;
 
-/// Time limit for the response of a member.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Time for which readings are kept.
+/// How long samples are retained.
 pub(crate) const SPAN: Duration = Duration::from_secs(600);
-/// Number of leaders that are kept.
+/// Maximum length of the leader history.
 const REIGNS: usize = 50;
-/// The metrics are read once for this number of readings of the state, because members take longer to write them.
+/// Metrics are scraped only once per this many polls, because they cost a member more than a Status RPC.
 const GAUGES_EVERY: usize = 8;
-/// Number of readings at the start that include the metrics: the time of a sync is the difference of two.
+/// Number of initial polls that scrape metrics. Computing the fsync latency takes two scrapes.
 const GAUGES_FIRST: usize = 2;
 
-/// A member, and what it has answered.
+/// A member and the result of its latest probe.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
     pub id: u64,
@@ -37,7 +36,7 @@ pub(crate) struct Member {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Answer {
-    /// The address at which the member has answered.
+    /// The endpoint that responded.
     pub address: String,
     pub status: StatusResponse,
     pub took_ms: f64,
@@ -45,7 +44,7 @@ pub(crate) struct Answer {
     pub sync_ms: Option<f64>,
 }
 
-/// Values of a moment, for charts.
+/// The chart data of one poll.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sample {
     pub at: Timestamp,
@@ -56,14 +55,14 @@ pub(crate) struct Sample {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Point {
     pub took_ms: f64,
-    /// Number of log entries that the member hasn't applied.
+    /// Number of Raft entries that the member hasn't applied.
     pub behind: u64,
     pub sync_ms: Option<f64>,
     pub database_bytes: f64,
     pub memory_bytes: Option<f64>,
 }
 
-/// A member that leads or has led, and when that began.
+/// A term and its leader, with the time when they were first observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reign {
     pub since: Timestamp,
@@ -72,26 +71,26 @@ pub(crate) struct Reign {
     pub term: u64,
 }
 
-/// Everything that is known about the members.
+/// The members' current status and recent history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Picture {
-    /// Why the members can't be listed. Those that were listed before may still answer.
+    /// The error of the last MemberList RPC. Previously listed members may still be reachable.
     pub error: Option<String>,
     pub members: Vec<Member>,
-    /// The oldest first.
+    /// Ordered oldest first.
     pub samples: VecDeque<Sample>,
-    /// The oldest first. Its first entry is the leader when the console was started.
+    /// Ordered oldest first, starting with the leader at console startup.
     pub reigns: Vec<Reign>,
 }
 
 impl Picture {
-    /// Returns the responses of the members that have answered.
+    /// Returns the reachable members with their probe results.
     pub(crate) fn answers(&self) -> impl Iterator<Item = (&Member, &Answer)> {
         self.members.iter().filter_map(|member| Some((member, member.answer.as_ref().ok()?)))
     }
 
-    /// Returns the leader's id and the term, by the member that knows the latest one. A member that is cut off from the
-    /// others may have a later term, but no leader.
+    /// Returns the leader's ID and term, from the highest term that has a leader. A partitioned member may have a
+    /// higher term without one.
     pub(crate) fn leader(&self) -> (u64, u64) {
         let known =
             self.answers().map(|(_, Answer { status, .. })| (status.leader != 0, status.raft_term, status.leader));
@@ -99,8 +98,8 @@ impl Picture {
         (leader, term)
     }
 
-    /// Returns the alarms that any member reports. Asking for them would cost the cluster a write, as etcd sends that
-    /// question through its log.
+    /// Returns the alarms in the members' statuses. The Alarm RPC would cost a write, because etcd proposes it through
+    /// Raft.
     pub(crate) fn alarms(&self) -> Vec<AlarmMember> {
         let mut alarms = Vec::new();
         for alarm in self.answers().flat_map(|(_, answer)| &answer.status.errors).filter_map(|error| alarm_in(error)) {
@@ -121,7 +120,7 @@ impl Picture {
         self.samples.back().map(|last| last.revision).unwrap_or_default()
     }
 
-    /// Returns how many log entries a member is behind the newest one that any member knows.
+    /// Returns how far a member's applied index lags the highest Raft index of any member.
     pub(crate) fn behind(&self, status: &StatusResponse) -> u64 {
         let newest = self.answers().map(|(_, answer)| answer.status.raft_index).max().unwrap_or_default();
         newest.saturating_sub(status.raft_applied_index)
@@ -161,12 +160,12 @@ pub(crate) fn alarm_in(error: &str) -> Option<AlarmMember> {
     Some(AlarmMember { member_id: value("memberID:").unwrap_or("0").parse().ok()?, alarm: alarm.into() })
 }
 
-/// Asks the members again and again. Each has a connection of its own.
+/// Polls the members, each over its own connection.
 pub(crate) struct Survey {
     cluster: Cluster,
     globals: Globals,
     clients: BTreeMap<String, Client>,
-    /// The addresses at which members have answered. They are asked there again.
+    /// The last working endpoint of each member, which the next poll reuses.
     places: BTreeMap<u64, String>,
     gauges: BTreeMap<u64, (Gauges, Option<f64>)>,
     /// The id of the cluster, and its members when they were last listed.
@@ -189,7 +188,7 @@ impl Survey {
         }
     }
 
-    /// Asks all members, and returns the new picture.
+    /// Polls all members and returns the updated state.
     pub(crate) async fn next(&mut self) -> Picture {
         let request = MemberListRequest { linearizable: false };
         self.picture.error = match self.cluster.call_until(request, Instant::now() + PATIENCE).await {
@@ -223,7 +222,7 @@ impl Survey {
         let member = |listed: Listed| {
             let refusal_at = |address: &String| Some(format!("{} (at {address})", asked.refusals.get(place(address))?));
             let refusal = listed.client_ur_ls.iter().find_map(refusal_at);
-            let refusal = refusal.unwrap_or_else(|| "it has no address for clients".to_owned());
+            let refusal = refusal.unwrap_or_else(|| "it has no client URL".to_owned());
             let (gauges, sync_ms) = self.gauges.get(&listed.id).copied().unwrap_or_default();
             let answer = asked.answers.remove(&listed.id).ok_or(refusal);
             let answer = answer.map(|(address, status, took_ms)| Answer { address, status, took_ms, gauges, sync_ms });
@@ -233,7 +232,7 @@ impl Survey {
         self.picture.members.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
     }
 
-    /// Asks for the state at all these addresses at the same time.
+    /// Sends Status RPCs to all `addresses` concurrently.
     async fn ask_at(&mut self, addresses: BTreeSet<String>, cluster_id: u64, asked: &mut Asked) {
         let mut calls = Vec::new();
         for address in addresses {
@@ -247,7 +246,7 @@ impl Survey {
             match answer {
                 // An address such as `localhost` may be that of another cluster.
                 Ok((header, _)) if header.cluster_id != cluster_id => {
-                    asked.refuse(&address, "another cluster answers at its address".to_owned());
+                    asked.refuse(&address, "its client URL belongs to another cluster".to_owned());
                 }
                 Ok((header, status)) => {
                     self.places.insert(header.member_id, address.clone());
@@ -276,12 +275,12 @@ impl Survey {
     }
 }
 
-/// What members have answered in one round.
+/// The results of one poll.
 #[derive(Default)]
 struct Asked {
-    /// The address and the state of each member, and how many milliseconds its response took.
+    /// Endpoint, status and latency in milliseconds, by member ID.
     answers: BTreeMap<u64, (String, StatusResponse, f64)>,
-    /// Why there is no response at a [`place`].
+    /// Errors by [`place`].
     refusals: BTreeMap<String, String>,
 }
 
@@ -290,7 +289,7 @@ impl Asked {
         self.refusals.insert(place(address).to_owned(), reason);
     }
 
-    /// Returns the other addresses of the members that haven't answered yet.
+    /// Returns the untried client URLs of the members that haven't responded.
     fn others(&self, members: &[Listed]) -> BTreeSet<String> {
         let silent = members.iter().filter(|member| !self.answers.contains_key(&member.id));
         let addresses = silent.flat_map(|member| &member.client_ur_ls);
@@ -334,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_of_leaders_is_remembered_once() {
+    fn each_leader_change_is_recorded_once() {
         let mut picture = Picture { members: vec![member(1, 1, 2, 100), member(2, 1, 2, 97)], ..Picture::default() };
         picture.remember(Timestamp::UNIX_EPOCH);
         picture.remember(Timestamp::UNIX_EPOCH);
@@ -351,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_has_the_last_minutes_only() {
+    fn samples_expire_after_retention() {
         let mut picture = Picture { members: vec![member(1, 1, 2, 100)], ..Picture::default() };
         for second in [0, 300, 601, 4000] {
             picture.remember(Timestamp::from_second(second).unwrap());
@@ -367,13 +366,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_cut_off_hides_no_leader() {
+    fn partitioned_member_with_higher_term_does_not_hide_leader() {
         let members = vec![member(1, 2, 5, 100), member(2, 2, 5, 100), member(3, 0, 90, 100)];
         assert_eq!(Picture { members, ..Picture::default() }.leader(), (2, 5));
     }
 
     #[test]
-    fn alarms_are_read_from_the_state_of_the_members() {
+    fn alarms_are_parsed_from_status_errors() {
         let mut members = vec![member(1, 1, 2, 100), member(2, 1, 2, 100)];
         for member in &mut members {
             let errors =
@@ -385,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_is_asked_once_at_each_place() {
+    fn unreachable_member_is_probed_once_per_endpoint() {
         let listed = |id, addresses: &[&str]| Listed {
             id,
             client_ur_ls: addresses.iter().map(|address| (*address).to_owned()).collect(),

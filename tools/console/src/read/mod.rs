@@ -1,11 +1,10 @@
-//! Reads what the pages show. Everything is read in parts, so that a page costs little however many keys there are.
+//! Fetches the data for pages. Reads are paginated, so a page stays cheap however many keys exist.
 //!
-//! - [`Cluster`]: makes the calls. [`listing`]: splits keys at `/`. [`versions`]: the history of a key.
-//! - [`members`]: asks all members for their state, and keeps the responses of the last minutes. [`gauges`]: reads their
-//!   metrics.
-//! - [`rights`]: says what a user may do. [`accounts`]: users and roles.
+//! - [`Cluster`]: the shared client. [`listing`]: splits keys at `/`. [`versions`]: the history of a key.
+//! - [`members`]: polls member status and keeps recent samples. [`gauges`]: scrapes their metrics.
+//! - [`rights`]: evaluates permissions. [`accounts`]: users and roles.
 //! - [`leases`], [`locks`]: leases with their keys, and the contenders for locks.
-//! - [`mod@several`]: makes many calls, a few at a time.
+//! - [`mod@several`]: runs RPCs with bounded concurrency.
 
 pub(crate) mod accounts;
 mod cluster;

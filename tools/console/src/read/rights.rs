@@ -1,4 +1,4 @@
-//! What a user may do with keys, by the permissions of its roles. Adjacent ranges count as one, as in etcd.
+//! Evaluates a user's RBAC permissions on keys. Adjacent ranges are merged, as in etcd.
 
 use quorate_client::key_range::KeyRange;
 use quorate_proto::authpb::Permission;
@@ -7,7 +7,6 @@ use quorate_proto::authpb::permission::Type;
 /// The role that may do everything.
 pub(crate) const ROOT: &str = "root";
 
-/// Reading or writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
     Read,
@@ -43,13 +42,13 @@ impl Grant {
     }
 }
 
-/// The rights of a user.
+/// A user's effective permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rights {
     /// The user has the role `root`, or there is no authentication.
     Everything,
     Granted(Vec<Grant>),
-    /// The console doesn't know them. The cluster refuses what isn't allowed.
+    /// The permissions couldn't be read. The console offers everything, and the cluster enforces them.
     Unknown,
 }
 
@@ -62,7 +61,7 @@ impl Rights {
         }
     }
 
-    /// Returns the keys that the user may read, unless those are all.
+    /// Returns the ranges that the user may read. Empty if access is unrestricted or unknown.
     pub(crate) fn readable(&self) -> Vec<KeyRange> {
         let Self::Granted(grants) = self else { return Vec::new() };
         let mut ranges: Vec<KeyRange> =
@@ -72,7 +71,7 @@ impl Rights {
         ranges
     }
 
-    /// Takes rights that were read later. If they couldn't be read, the known ones stay.
+    /// Replaces the permissions with `later`, unless that is `Unknown`.
     pub(crate) fn update(&mut self, later: Self) {
         if later != Self::Unknown {
             *self = later;
@@ -87,7 +86,7 @@ impl Rights {
         }
     }
 
-    /// Returns whether the user may manage the cluster, such as compact it or move its leadership.
+    /// Returns whether the user may run maintenance actions, such as compaction or leadership transfer.
     pub(crate) fn allow_management(&self) -> bool {
         !matches!(self, Self::Granted(_))
     }
@@ -99,7 +98,7 @@ pub(crate) fn covering<'a>(grants: &'a [Grant], right: Right, range: &KeyRange) 
     let (mut next, end) = (range.key.clone(), range.end());
     loop {
         let has_next = |grant: &&Grant| grant.has(right) && grant.range.includes(&KeyRange::single(next.clone()));
-        // The one that reaches furthest. `None` is after all keys.
+        // Pick the grant that extends furthest. An end of `None` is unbounded.
         let best = grants.iter().filter(has_next).max_by_key(|grant| {
             let end = grant.range.end();
             (end.is_none(), end)
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_may_be_covered_by_several_grants() {
+    fn adjacent_grants_together_cover_range() {
         let rights = Rights::Granted(vec![
             grant(Type::Readwrite, "/a/", "/a0"),
             grant(Type::Read, "/b", ""),
@@ -155,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_for_all_keys_covers_each() {
+    fn grant_for_all_keys_covers_any_range() {
         let rights = Rights::Granted(vec![grant(Type::Read, "\0", "\0")]);
         assert!(rights.allow(Right::Read, &KeyRange::with_prefix("".into())));
         assert!(rights.allow(Right::Read, &KeyRange::single("a".into())));
     }
 
     #[test]
-    fn a_cluster_that_does_not_answer_gives_no_rights() {
+    fn failed_refresh_keeps_known_permissions() {
         let mut rights = Rights::Granted(Vec::new());
         rights.update(Rights::Unknown);
         assert!(!rights.allow_some_writes());

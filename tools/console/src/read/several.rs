@@ -1,12 +1,12 @@
-//! Makes many calls, a few at a time.
+//! Runs RPCs with bounded concurrency.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::Error;
 
-/// Number of calls that run together, so that a page delays no other client of the cluster.
+/// Kept low so that loading a page doesn't slow down the cluster's other clients.
 const AT_ONCE: usize = 8;
 
-/// Makes a call for each item, and returns the replies in the order of the items. The first error ends it.
+/// Runs `call` for each item and returns the responses in order. Stops at the first error.
 pub(super) async fn several<T, R, F>(
     items: impl IntoIterator<Item = T>,
     call: impl FnMut(T) -> F,
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn few_calls_run_together_and_their_replies_are_in_order() {
+    async fn concurrency_is_bounded_and_order_preserved() {
         let (running, most) = (&Cell::new(0), &Cell::new(0));
         let call = |item: usize| async move {
             running.set(running.get() + 1);

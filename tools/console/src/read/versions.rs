@@ -1,5 +1,5 @@
-//! The versions of a key, as far as they aren't compacted. etcd has no call for that: each version says at which
-//! revision it was written, so the one before it can be read at the revision before.
+//! Reads a key's MVCC history back to the last compaction. etcd has no RPC for it, so each version is read at the mod
+//! revision of its successor minus one.
 
 use bytes::Bytes;
 use quorate_client::Error;
@@ -8,7 +8,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::Cluster;
 
-/// Size of the values that are read for a history, in bytes. The value that exceeds it is the last one.
+/// Reading stops once the values reach this total size.
 const BYTES: usize = 2 << 20;
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
@@ -25,7 +25,7 @@ pub(crate) enum End {
     #[default]
     Created,
     Compacted,
-    /// The next one can be read at this revision.
+    /// Older versions exist, starting at this revision.
     More(i64),
 }
 
@@ -68,12 +68,12 @@ pub(crate) async fn last_before(cluster: &Cluster, key: &Bytes, revision: i64) -
     Ok(search.found)
 }
 
-/// Goes back in growing steps until the key exists, and then searches for its end between two revisions.
+/// Finds a deleted key's last revision: an exponential search backwards until the key exists, then a binary search.
 struct Search {
     start: i64,
     /// Number of revisions from `start` to the next one to read.
     step: i64,
-    /// At this revision, the key exists or can't be read any more. It is 0 until there is such a revision.
+    /// A revision that has the key or is compacted, or 0 until one is found.
     low: i64,
     /// At this revision, the key doesn't exist.
     high: i64,
@@ -91,7 +91,7 @@ impl Search {
         (at > self.low && at < self.high).then_some(at)
     }
 
-    /// Takes what was read. `None` means that the revision is compacted.
+    /// Records the result of a read at revision `at`. `None` means that the revision is compacted.
     fn take(&mut self, at: i64, read: Option<Option<KeyValue>>) {
         match read {
             Some(Some(pair)) => (self.low, self.found) = (at, Some(pair)),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_key_is_found_by_few_reads() {
+    fn deleted_key_is_found_in_logarithmic_reads() {
         let (found, reads) = search(20_000..500_000, 0, 1_000_000);
         assert_eq!(found, Some(499_999));
         assert!(reads < 45, "{reads}");
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_ends_at_the_compacted_revisions() {
+    fn search_stops_at_compacted_revision() {
         assert_eq!(search(1..100, 99, 1000).0, None);
         assert_eq!(search(1..100, 50, 1000).0, Some(99));
         assert_eq!(search(0..0, 0, 1).0, None);

@@ -1,4 +1,4 @@
-//! Answers to browsers.
+//! Builds HTTP responses.
 
 use std::convert::Infallible;
 use std::io;
@@ -20,14 +20,13 @@ use crate::page::frame::redirection;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-/// The kinds of content.
+/// Content types.
 pub(super) const HTML: &str = "text/html; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 pub(super) const EVENTS: &str = "text/event-stream";
 pub(super) const BYTES: &str = "application/octet-stream";
 
-/// What all answers say to browsers. Pages may only use what the console serves, no other page may show them, and
-/// nothing is stored.
+/// Security headers of every response: same-origin resources only (CSP), no framing, no caching.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -36,7 +35,7 @@ const HEADERS: [(&str, &str); 6] = [
     ),
     ("x-content-type-options", "nosniff"),
     ("x-frame-options", "DENY"),
-    // Without any referrer, browsers would also hide the origin of forms, which the guard checks.
+    // With `no-referrer`, browsers would also hide the `Origin` of form posts, which the CSRF check needs.
     ("referrer-policy", "same-origin"),
     ("cache-control", "no-store"),
     ("cross-origin-resource-policy", "same-origin"),
@@ -51,19 +50,18 @@ pub(super) fn page(status: StatusCode, page: Html) -> Response<Body> {
     content(status, HTML, page.into_string())
 }
 
-/// Answers with everything that the channel receives. An error ends the connection, so that the browser knows that the
-/// rest is missing.
+/// Streams the channel's chunks as the body. An error aborts the connection, so the browser notices the truncation.
 pub(super) fn stream(kind: &'static str, content: mpsc::Receiver<io::Result<Bytes>>) -> Response<Body> {
     let frames = ReceiverStream::new(content).map(|chunk| chunk.map(Frame::data));
     with_headers(StatusCode::OK, kind, StreamBody::new(frames).boxed_unsync())
 }
 
-/// Makes the browser load another page after a change.
+/// Redirects with 303 See Other after a POST.
 pub(super) fn see(link: &Link) -> Response<Body> {
     with_header(content(StatusCode::SEE_OTHER, HTML, ""), header::LOCATION, &link.to_string())
 }
 
-/// Makes the browser store the content in a file.
+/// Marks the response as a file download.
 pub(super) fn as_file(response: Response<Body>, name: &str) -> Response<Body> {
     with_header(response, header::CONTENT_DISPOSITION, &format!("attachment; filename=\"{name}\""))
 }
@@ -86,20 +84,20 @@ fn with_headers(status: StatusCode, kind: &'static str, body: Body) -> Response<
     response
 }
 
-/// Lets the browser in: it stores the cookie, and then loads the pages. A redirection would fail if the link was on a
-/// page of another site, because the browser would not send the cookie.
+/// Sets the session cookie and redirects with a meta refresh. After a link from another site, an HTTP redirect would
+/// fail, because the browser would withhold the `SameSite=Strict` cookie.
 pub(super) fn enter(cookie: &str, folder: &str) -> Response<Body> {
     with_header(page(StatusCode::OK, redirection(folder)), header::SET_COOKIE, cookie)
 }
 
 pub(super) fn refuse(refusal: Refusal) -> Response<Body> {
     let (status, text) = match refusal {
-        Refusal::Host => (StatusCode::MISDIRECTED_REQUEST, "This isn't an address of the etcd console."),
-        Refusal::Origin => (StatusCode::FORBIDDEN, "Another page can't use the etcd console."),
+        Refusal::Host => (StatusCode::MISDIRECTED_REQUEST, "The Host header doesn't match the etcd console's address."),
+        Refusal::Origin => (StatusCode::FORBIDDEN, "The etcd console rejects cross-origin requests."),
         Refusal::Token => {
-            (StatusCode::FORBIDDEN, "This address was used before, or is wrong. The terminal shows the next one.")
+            (StatusCode::FORBIDDEN, "This URL's token is invalid or already used. Open the latest URL from the terminal.")
         }
-        Refusal::Cookie => (StatusCode::UNAUTHORIZED, "Open the address that the terminal shows."),
+        Refusal::Cookie => (StatusCode::UNAUTHORIZED, "Open the URL that the terminal shows."),
     };
     content(status, "text/plain; charset=utf-8", text)
 }

@@ -1,5 +1,4 @@
-//! Answers requests that change the cluster. Browsers send them with the console's own origin, which the guard has
-//! checked.
+//! Handlers for POST requests, which modify the cluster. The guard has already checked them for CSRF.
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
@@ -18,7 +17,7 @@ use crate::write::key::{Written, put};
 use crate::write::transfer::{Mode, import};
 
 impl Site {
-    /// Makes the change that a form or a script has sent to this page.
+    /// Dispatches a POST to the route `name`.
     pub(super) async fn change(&self, name: &str, fields: &Fields, body: Bytes, theme: &str) -> Response<Body> {
         let mode = match (name, fields.text("mode")) {
             ("import", "add") => Mode::Add,
@@ -27,7 +26,7 @@ impl Site {
         };
         let is_look = name == "import" && mode == Mode::Look;
         if let Some(reason) = self.read_only().filter(|_| !is_look) {
-            return self.show(StatusCode::FORBIDDEN, &failure("Nothing can be changed", &reason), theme);
+            return self.show(StatusCode::FORBIDDEN, &failure("The console is read-only", &reason), theme);
         }
         let changed = match name {
             "edit" => self.save(fields, &Fields::parse(&body), theme).await,
@@ -37,7 +36,7 @@ impl Site {
         };
         changed.unwrap_or_else(|error| {
             let title =
-                if error.is_uncertain() { "It isn't certain whether this was done" } else { "This wasn't done" };
+                if error.is_uncertain() { "The action may or may not have taken effect" } else { "The action failed" };
             self.show(StatusCode::BAD_GATEWAY, &failure(title, &error.explanation()), theme)
         })
     }
@@ -46,7 +45,7 @@ impl Site {
         answer::page(status, frame(page, &self.connection(), theme))
     }
 
-    /// Saves a key, and then shows it. If that isn't possible, shows the form again with the user's text.
+    /// Saves a key and redirects to it. On failure, renders the form again with the user's input.
     async fn save(&self, fields: &Fields, form: &Fields, theme: &str) -> Result<Response<Body>, Error> {
         let is_new = !fields.has("key");
         let key = Bytes::copy_from_slice(if is_new { form.bytes("key") } else { fields.bytes("key") });
@@ -54,7 +53,7 @@ impl Site {
         let value = form.text("value").replace("\r\n", "\n");
         let expected = fields.number("expected");
         if key.is_empty() {
-            let refusal = Some(Refusal::Error("A key needs at least one letter."));
+            let refusal = Some(Refusal::Error("The key must not be empty."));
             let draft = Draft { key: &key, is_new: true, value: &value, expected: 0, refusal };
             return Ok(self.show_draft(&draft, theme));
         }
@@ -93,7 +92,7 @@ impl Site {
         Ok(self.show(StatusCode::OK, &page, theme))
     }
 
-    /// Imports a part of a file, and responds with the number of its keys.
+    /// Imports one chunk of a file, and responds with the key counts as JSON.
     async fn import(&self, lines: &[u8], mode: Mode, revision: i64) -> Response<Body> {
         let imported = import(&self.cluster, &String::from_utf8_lossy(lines), mode, revision).await;
         answer::content(StatusCode::OK, JSON, imported.to_json())

@@ -1,8 +1,8 @@
-//! Decides which requests may see the cluster.
+//! Authenticates requests, and protects against CSRF and DNS rebinding.
 //!
-//! Every program and every web page on this machine can connect to the console's port. So a browser first shows a
-//! token, which the terminal has printed and which is valid once. It gets a cookie for it. The address of the pages
-//! begins with a random directory, because browsers send a cookie to all ports of a host, but only below its directory.
+//! Any local process or web page can connect to the console's port. A browser therefore first exchanges a one-time
+//! token, printed in the terminal, for a session cookie. Pages are served under a random base path, because browsers
+//! scope cookies by path but not by port.
 
 use std::cell::RefCell;
 
@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use crate::link::Fields;
 
-/// The name of the cookie.
+/// Name of the session cookie.
 const COOKIE: &str = "console";
 /// Number of random bytes in a secret.
 const SECRET_BYTES: usize = 32;
@@ -21,9 +21,9 @@ const FOLDER_BYTES: usize = 8;
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The `Host` isn't the console's address. Another name may point to this machine to deceive browsers.
+    /// The `Host` header isn't the console's address, which may indicate DNS rebinding.
     Host,
-    /// Another page makes the request.
+    /// The request is cross-origin.
     Origin,
     /// The token is wrong, or was used before.
     Token,
@@ -31,21 +31,21 @@ pub(super) enum Refusal {
     Cookie,
 }
 
-/// What a request may have.
+/// The access granted to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Access {
-    /// The page with this name.
+    /// Serve the route with this name.
     Page(String),
-    /// A cookie with this value, and then the pages.
+    /// Start a session with this `Set-Cookie` value.
     Cookie(String),
 }
 
 pub(super) struct Guard {
-    /// The values of `Host` that are the console's.
+    /// Accepted values of the `Host` header.
     hosts: Vec<String>,
     folder: String,
     cookie: String,
-    /// The next token.
+    /// The currently valid one-time token.
     token: RefCell<String>,
 }
 
@@ -61,13 +61,13 @@ impl Guard {
         }
     }
 
-    /// Returns the address that opens the console once.
+    /// Returns the one-time login URL.
     pub(super) fn address(&self) -> String {
         let host = self.hosts.first().map(String::as_str).unwrap_or_default();
         format!("http://{host}/?token={}", self.token.borrow())
     }
 
-    /// Returns the path of the pages, with a slash at its end.
+    /// Returns the base path of all pages, with a trailing slash.
     pub(super) fn folder(&self) -> String {
         format!("/{}/", self.folder)
     }
@@ -80,13 +80,13 @@ impl Guard {
         }
         let query = Fields::parse(uri.query().unwrap_or_default().as_bytes());
         if uri.path() == "/" && method == Method::GET && query.has("token") {
-            // The link may be on any page, such as that of a terminal in a browser.
+            // No origin check: the link may come from any page, such as a web terminal.
             return self.exchange(query.text("token"));
         }
         let is_own = |origin: &str| origin.strip_prefix("http://") == Some(host);
         let origin = text(header::ORIGIN);
         let site = headers.get("sec-fetch-site").and_then(|value| value.to_str().ok());
-        // Browsers send the origin with each change, and the site with everything.
+        // Browsers send `Origin` with every POST, and `Sec-Fetch-Site` with every request.
         let is_foreign = origin.is_some_and(|origin| !is_own(origin))
             || site.is_some_and(|site| !matches!(site, "same-origin" | "none"))
             || (method != Method::GET && origin.is_none());
@@ -114,7 +114,7 @@ impl Guard {
     }
 }
 
-/// Compares hashes, so that the time says nothing about the secret.
+/// Compares hashes, so that timing leaks nothing about the secret.
 fn is_same(given: &str, secret: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(secret)
 }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_opens_the_pages_once() {
+    fn token_is_exchanged_for_cookie_only_once() {
         let (guard, page, cookie) = opened();
         let cookie = ("cookie", cookie.as_str());
         assert_eq!(check(&guard, Method::GET, &page, &[HOST, cookie]), Ok(Access::Page("keys".to_owned())));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn other_hosts_and_origins_are_refused() {
+    fn foreign_host_and_origin_are_rejected() {
         let (guard, page, cookie) = opened();
         let cookie = ("cookie", cookie.as_str());
         let own = ("origin", "http://127.0.0.1:4000");
@@ -174,7 +174,7 @@ mod tests {
         for site in ["same-site", "cross-site"] {
             assert_eq!(get(&[HOST, cookie, ("sec-fetch-site", site)]), Err(Refusal::Origin), "{site}");
         }
-        assert_eq!(post(&[HOST, cookie]), Err(Refusal::Origin), "a change without an origin");
+        assert_eq!(post(&[HOST, cookie]), Err(Refusal::Origin), "POST without Origin");
         assert!(post(&[HOST, cookie, own]).is_ok() && get(&[HOST, cookie, ("sec-fetch-site", "none")]).is_ok());
         assert!(Guard::new(80).address().starts_with("http://127.0.0.1/?token="));
     }

@@ -1,4 +1,4 @@
-//! Accepts connections from this machine.
+//! The HTTP listener on the loopback interface.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,15 +18,15 @@ use tokio::task::{JoinSet, LocalSet, spawn_local};
 use super::site::Site;
 use crate::browser;
 
-/// Number of connections at the same time. A browser has six at most.
+/// Maximum number of concurrent connections. A browser opens at most six.
 const CONNECTIONS: usize = 64;
-/// Delays after a connection couldn't be accepted, for example because there are too many open files.
+/// Backoff after `accept` fails, for example with too many open files.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// Settings of the console.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// What the pages call the cluster. If it is empty, they show its endpoints.
+    /// The cluster's display name. If empty, pages show the endpoints.
     pub name: String,
     /// The port, or 0 for any free one.
     pub port: u16,
@@ -36,14 +36,14 @@ pub struct Options {
     pub opens_browser: bool,
 }
 
-/// A console that has a port, but doesn't respond yet.
+/// A console that has bound its port but isn't serving yet.
 pub(crate) struct Listener {
     listener: TcpListener,
     site: Rc<Site>,
 }
 
 impl Listener {
-    /// Opens the port and connects to the cluster.
+    /// Binds the port and connects to the cluster.
     pub(crate) async fn open(globals: Globals, options: &Options) -> Result<Self, Failure> {
         let failed = |error: io::Error| {
             Failure::new(Exit::Error, format!("could not listen on 127.0.0.1:{}: {error}", options.port))
@@ -57,17 +57,17 @@ impl Listener {
         Ok(Self { listener, site: Rc::new(site) })
     }
 
-    /// Returns the address that opens the console in a browser, once.
+    /// Returns the one-time login URL.
     pub(crate) fn address(&self) -> String {
         self.site.guard.address()
     }
 
-    /// Opens a browser, if the user has one. Otherwise, the user still has the address in the terminal.
+    /// Tries to open a browser. Failure is harmless, because the URL is also printed.
     pub(crate) fn open_browser(&self) {
         *self.site.lead.borrow_mut() = browser::open(&self.address()).ok();
     }
 
-    /// Answers until the future is dropped. Everything runs in one thread, because one person uses the console.
+    /// Serves requests until the future is dropped. Everything runs in one thread, because one person uses the console.
     pub(crate) async fn serve(self) {
         LocalSet::new().run_until(self.accept()).await;
     }

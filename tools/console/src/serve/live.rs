@@ -1,5 +1,7 @@
-//! Sends the later changes of an open page, as server-sent events. `main` is the page's new content, `rows` are new
-//! rows of the page Watch, and `trouble` says why there are no more changes. After that, the browser connects again.
+//! Live updates of open pages, as server-sent events (SSE).
+//!
+//! A `main` event carries the re-rendered page, `rows` carries new rows for the Watch page, and `trouble` carries the
+//! error that ended the stream, after which the browser reconnects.
 
 use std::io;
 use std::rc::Rc;
@@ -28,26 +30,26 @@ use crate::page::overview::overview;
 use crate::page::watch;
 use crate::read::Listing;
 
-/// Number of events that wait for the browser.
+/// Number of SSE events buffered per browser.
 const WAITING: usize = 8;
-/// Shortest time between two events. Changes that come together are sent together.
+/// Watch events within this window are batched into one update.
 const PAUSE: Duration = Duration::from_millis(400);
-/// Number of changes that are sent together.
+/// Maximum number of watch events in a batch.
 const CHANGES: usize = 10_000;
-/// Number of rows that are sent at once. If there are more changes, the oldest are left out.
+/// Maximum number of rows per update. The oldest are dropped.
 const ROWS: usize = 200;
-/// Rest after a page was read, as a multiple of the time which that took. A page that must be read again and again then
-/// takes a tenth of a member's time at most.
+/// Delay before reloading a page, as a multiple of its load time. This limits a constantly changing page to a tenth of
+/// a member's time.
 const REST: u32 = 9;
-/// The same for leases, which are read without a reason.
+/// Like [`REST`], but larger because leases are polled even if nothing has changed.
 const LEASES_REST: u32 = 99;
-/// Shortest time between two readings of leases.
+/// Minimum interval between polls of leases.
 const LEASES_PAUSE: Duration = Duration::from_secs(10);
 
-/// The browser that receives the events.
+/// The sending half of a browser's SSE stream.
 type Browser = mpsc::Sender<io::Result<Bytes>>;
 
-/// Why a page gets no more changes.
+/// The error that ends a page's live updates.
 #[derive(Debug, PartialEq, Eq)]
 struct Trouble(String);
 
@@ -57,7 +59,7 @@ impl From<Error> for Trouble {
     }
 }
 
-/// Answers with the changes of a page.
+/// Responds with the SSE stream of a page.
 pub(super) fn stream(site: Rc<Site>, page: String, fields: Fields) -> Response<Body> {
     let (browser, events) = mpsc::channel(WAITING);
     spawn_local(async move {
@@ -95,7 +97,7 @@ async fn send(browser: &Browser, kind: &str, content: &str) -> bool {
     browser.send(Ok(event(kind, content).into())).await.is_ok()
 }
 
-/// Returns an event. A carriage return would end its line too, and what follows could be another event.
+/// Encodes an SSE event. A bare CR also ends a line in SSE, so it is split on too, to prevent event injection.
 fn event(kind: &str, content: &str) -> String {
     let content = content.replace("\r\n", "\n");
     let lines: String = content.split(['\n', '\r']).map(|line| format!("data: {line}\n")).collect();
@@ -117,7 +119,7 @@ async fn follow_members(site: &Site, browser: &Browser) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// Reads the page once, and then applies the changes of its keys.
+/// Lists the keys once, then updates the listing from watch events.
 async fn follow_keys(site: &Site, prefix: Bytes, start: Bytes, browser: &Browser) -> Result<(), Trouble> {
     let range = KeyRange::with_prefix(prefix.clone());
     let may_write = site.may_write(&range);
@@ -138,7 +140,7 @@ async fn follow_keys(site: &Site, prefix: Bytes, start: Bytes, browser: &Browser
     }
 }
 
-/// Applies changes until the page differs. Returns false if some are missing, so that the page must be read again.
+/// Applies watch events until the listing changes. Returns false if events were dropped and it must be reloaded.
 async fn apply_next(listing: &mut Listing, changes: &mut Receiver<Change>) -> Result<bool, Trouble> {
     let mut is_changed = false;
     while !is_changed {
@@ -179,7 +181,7 @@ async fn follow_range(
     }
 }
 
-/// Reads the leases again and again, because their clients renew them and no watch reports that.
+/// Polls the leases, because no watch reports keepalives.
 async fn follow_leases(site: &Site, fields: &Fields, browser: &Browser) -> Result<(), Trouble> {
     loop {
         let begun = Instant::now();
@@ -194,7 +196,7 @@ async fn follow_leases(site: &Site, fields: &Fields, browser: &Browser) -> Resul
 
 async fn follow_changes(site: &Site, prefix: Bytes, browser: &Browser) -> Result<(), Trouble> {
     let mut changes = site.watches.subscribe(&site.cluster, KeyRange::with_prefix(prefix.clone())).await?;
-    // An empty event tells the page that the watch has begun.
+    // An empty event tells the page that the watch has started.
     let mut is_open = send(browser, "rows", "").await;
     while is_open {
         let batch = next(&mut changes).await;
@@ -219,15 +221,15 @@ async fn follow_changes(site: &Site, prefix: Bytes, browser: &Browser) -> Result
     Ok(())
 }
 
-/// Changes that have come together.
+/// Watch events received within one batch window.
 #[derive(Debug, PartialEq)]
 struct Batch {
     events: Vec<Event>,
-    /// Whether there were no others.
+    /// False if events were dropped.
     is_complete: bool,
 }
 
-/// Waits for changes, and then a moment longer for those that come together with them.
+/// Waits for a watch event, then collects more until the batch window closes.
 async fn next(changes: &mut Receiver<Change>) -> Result<Batch, Trouble> {
     let mut batch = Batch { events: Vec::new(), is_complete: true };
     let mut received = changes.recv().await;
@@ -237,7 +239,7 @@ async fn next(changes: &mut Receiver<Change>) -> Result<Batch, Trouble> {
             Ok(Change::Events(events)) => batch.events.extend(events.iter().cloned()),
             Ok(Change::End(reason)) => return Err(Trouble(reason)),
             Err(RecvError::Lagged(_)) => batch.is_complete = false,
-            Err(RecvError::Closed) => return Err(Trouble("the watch has ended".to_owned())),
+            Err(RecvError::Closed) => return Err(Trouble("the watch was closed".to_owned())),
         }
         let surplus = batch.events.len().saturating_sub(CHANGES);
         if surplus > 0 {
@@ -262,13 +264,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_value_can_end_an_event() {
+    fn line_breaks_cannot_inject_sse_events() {
         assert_eq!(event("main", "a\r\nb\revent: x\n"), "event: main\ndata: a\ndata: b\ndata: event: x\ndata: \n\n");
         assert_eq!(event("rows", ""), "event: rows\ndata: \n\n");
     }
 
     #[tokio::test]
-    async fn changes_are_collected_and_the_end_of_a_watch_keeps_its_reason() {
+    async fn watch_events_are_batched_and_cancel_reason_is_kept() {
         let (watch, mut changes) = broadcast::channel(8);
         let events = |count| Change::Events(Rc::new(vec![Event::default(); count]));
         watch.send(events(1)).unwrap();

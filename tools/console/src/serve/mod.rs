@@ -1,10 +1,10 @@
-//! Serves the pages to browsers on this machine.
+//! The console's HTTP server.
 //!
-//! - [`listener`]: accepts connections. [`guard`]: refuses requests of other pages and other users.
-//! - [`route`]: finds the response to a request. [`site`]: what all requests share.
-//! - [`pages`] and [`changes`]: answer requests for pages, and those that change the cluster.
-//! - [`live`]: sends later changes to open pages. [`watches`]: the watches behind that, which pages share.
-//! - [`answer`]: responds with the headers that restrict what a page can do.
+//! - [`listener`]: accepts connections. [`guard`]: authentication and CSRF protection.
+//! - [`route`]: dispatches requests. [`site`]: state shared by all requests.
+//! - [`pages`] and [`changes`]: GET and POST handlers.
+//! - [`live`]: live updates of open pages. [`watches`]: the shared watches that drive them.
+//! - [`answer`]: builds responses with security headers.
 
 mod answer;
 mod changes;
@@ -19,7 +19,7 @@ mod watches;
 pub(crate) use listener::Listener;
 pub use listener::Options;
 
-/// Uses the console as a browser does, over loopback, with a cluster that has only keys.
+/// Tests the console over HTTP, against a fake member that implements only the KV service.
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -47,14 +47,14 @@ mod tests {
 
     use super::{Listener, Options};
 
-    /// A member that reads and writes keys, and compares their revisions.
+    /// A fake member that supports Range, and Txn with a mod revision comparison.
     #[derive(Default)]
     struct Member {
-        /// The keys with the revisions at which they were written.
+        /// Mod revision and value, by key.
         keys: Mutex<BTreeMap<Bytes, (i64, Bytes)>>,
-        /// Whether it accepts calls and doesn't answer them.
+        /// Whether it accepts RPCs but never responds.
         is_silent: bool,
-        /// Notified of each call that it leaves without a response.
+        /// Notified for each RPC that is left hanging.
         ignored: Arc<Notify>,
     }
 
@@ -110,7 +110,7 @@ mod tests {
             Ok(Response::new(self.read(request.get_ref())))
         }
 
-        /// Writes the first operation if the first comparison is true. It must be that of a revision.
+        /// Applies the first operation if the first comparison, which must be on the mod revision, holds.
         async fn txn(&self, request: tonic::Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
             self.wait().await;
             let pb::TxnRequest { compare, success, .. } = request.into_inner();
@@ -156,11 +156,11 @@ mod tests {
     struct Answer {
         code: u16,
         headers: HeaderMap,
-        /// The complete content, or the first event of a stream that continues.
+        /// The whole body, or the first event of an open SSE stream.
         content: String,
     }
 
-    /// A browser that has opened the console.
+    /// An HTTP client with a session cookie.
     struct Browser {
         host: String,
         folder: String,
@@ -231,7 +231,7 @@ mod tests {
         let console = Listener::open(globals, &options).await.unwrap();
         let address = console.address();
         tokio::select! {
-            () = console.serve() => panic!("the console has ended"),
+            () = console.serve() => panic!("the console has exited"),
             () = test(address) => {}
         }
     }
@@ -240,7 +240,7 @@ mod tests {
         [("/app/<i>", "<script>alert(1)</script>"), ("/app/a", "1"), ("/b", "2"), ("/binary", "\0")];
 
     #[tokio::test]
-    async fn pages_show_keys_as_text_and_restrict_what_a_browser_may_do() {
+    async fn pages_escape_keys_and_set_content_security_policy() {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let page = browser.get("keys?prefix=/app/", "text/html").await;
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_of_others_are_refused() {
+    async fn unauthenticated_and_cross_origin_requests_are_rejected() {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let (host, path) = address.strip_prefix("http://").unwrap().split_once('/').unwrap();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_is_saved_only_if_the_key_is_as_it_was() {
+    async fn save_succeeds_only_if_mod_revision_matches() {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let stale = browser.post("edit?key=/app/a&expected=1", "value=mine").await;
@@ -302,13 +302,13 @@ mod tests {
             let export = browser.get("export?prefix=/app/", "*/*").await.content;
             assert!(export.ends_with("{\"key\":\"/app/a\",\"value\":\"a\\nb\"}\n"), "{export}");
             let binary = browser.get("edit?key=/binary", "text/html").await.content;
-            assert!(!binary.contains("<textarea"), "a form would damage the value: {binary}");
+            assert!(!binary.contains("<textarea"), "a form would corrupt the value: {binary}");
         })
         .await;
     }
 
     #[tokio::test]
-    async fn a_read_only_console_changes_nothing() {
+    async fn read_only_console_rejects_writes() {
         let options = Options { is_read_only: true, ..Options::default() };
         serve(&KEYS, options, async |address| {
             let browser = Browser::open(&address).await;
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_import_keeps_keys_that_were_written_after_the_user_saw_its_plan() {
+    async fn import_skips_keys_modified_after_preview() {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let lines = "{\"key\":\"/b\",\"value\":\"mine\"}\n{\"key\":\"/new\",\"value\":\"1\"}\n";
@@ -339,10 +339,11 @@ mod tests {
         .await;
     }
 
-    /// No test reaches this time limit, except by [`expire`].
+    /// Long enough to elapse only through [`expire`].
     const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
 
-    /// Skips the time limit of the next ignored call. The clock runs until then, because a paused one doesn't wait for sockets.
+    /// Waits for a hanging RPC, then advances the clock past its timeout. Pausing the clock earlier would auto-advance
+    /// it during socket I/O.
     async fn expire(ignored: &Notify) {
         ignored.notified().await;
         time::pause();
@@ -351,7 +352,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_does_not_answer_delays_one_page_only() {
+    async fn console_fails_over_after_member_times_out() {
         let silent = Member { is_silent: true, ..Member::default() };
         let ignored = silent.ignored.clone();
         let endpoints = vec![start(silent).await, start(Member::with(&KEYS)).await];
@@ -359,15 +360,15 @@ mod tests {
         serve_at(globals, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let (late, ()) = tokio::join!(browser.get("keys", "text/html"), expire(&ignored));
-            assert!(late.code == 502 && late.content.contains("answer in time"), "{} {}", late.code, late.content);
+            assert!(late.code == 502 && late.content.contains(" in time"), "{} {}", late.code, late.content);
             assert_eq!(browser.get("keys", "text/html").await.code, 200);
         })
         .await;
     }
 
     #[tokio::test]
-    async fn a_cluster_that_does_not_answer_does_not_delay_the_start() {
-        // The system accepts connections to it.
+    async fn unresponsive_cluster_does_not_delay_startup() {
+        // The kernel accepts connections, but nothing serves them.
         let cluster = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoints = vec![cluster.local_addr().unwrap().to_string()];
         let open = async { Listener::open(Globals { endpoints, ..Globals::default() }, &Options::default()).await };
@@ -375,24 +376,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_answer_is_not_reported_as_a_refusal() {
+    async fn write_timeout_is_reported_as_unknown_outcome() {
         let endpoints = vec![start(Member { is_silent: true, ..Member::default() }).await];
         let globals = Globals { endpoints, command_timeout: Duration::from_millis(300), ..Globals::default() };
         serve_at(globals, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
             let saved = browser.post("edit?expected=0", "key=/a&value=mine").await.content;
-            assert!(saved.contains("certain that it was saved") && saved.contains("\nmine</textarea>"), "{saved}");
-            assert!(browser.post("act?do=delete&key=/a&revision=1", "").await.content.contains("certain whether"));
+            assert!(saved.contains("may not have been saved") && saved.contains("\nmine</textarea>"), "{saved}");
+            assert!(browser.post("act?do=delete&key=/a&revision=1", "").await.content.contains("may not have taken effect"));
             assert_eq!(browser.get("export?prefix=/a", "*/*").await.code, 502, "a download would end without a reason");
         })
         .await;
     }
 
     #[tokio::test]
-    async fn a_page_says_why_it_gets_no_changes() {
+    async fn event_stream_reports_watch_error() {
         serve(&KEYS, Options::default(), async |address| {
             let browser = Browser::open(&address).await;
-            // The member has no watches.
+            // The fake member doesn't implement the Watch service.
             let events = browser.get("watch?prefix=/app/", "text/event-stream").await.content;
             assert!(events.starts_with("event: rows\ndata: \n\n") && events.contains("Changes may be missing here"));
             assert!(events.contains("event: trouble\ndata: rpc error: code = Unimplemented"), "{events}");

@@ -1,4 +1,4 @@
-//! Answers requests for pages: reads what they show, and makes them.
+//! Handlers for GET requests: they fetch a page's data and render it.
 
 use std::io;
 
@@ -34,19 +34,18 @@ use crate::{read, text};
 
 /// Number of versions of a key on its page.
 const VERSIONS: usize = 10;
-/// What the console says about links that it doesn't know.
-pub(super) const NO_PAGE: &str = "There is no such page";
-/// The response of etcd to users without a permission.
+/// Title of the 404 page.
+pub(super) const NO_PAGE: &str = "Page not found";
 const DENIED: &str = "etcdserver: permission denied";
-/// Number of parts of an export that wait for the browser.
+/// Number of export chunks buffered for the browser.
 const WAITING: usize = 2;
 
-/// Returns a page that stays as it is.
+/// Returns a page without live updates.
 pub(super) fn page(title: impl Into<String>, section: &'static str, main: Html) -> Page {
     Page { title: title.into(), section, is_live: false, main }
 }
 
-/// Replaces the error of a user without a permission by a page that explains it.
+/// Replaces a permission-denied error with the page from `explain`.
 fn or_denied(made: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Result<Page, Error> {
     match made {
         Err(error) if error.message() == Some(DENIED) => Ok(explain()),
@@ -55,7 +54,7 @@ fn or_denied(made: Result<Page, Error>, explain: impl FnOnce() -> Page) -> Resul
 }
 
 impl Site {
-    /// Makes the page with this name. Returns `None` if there is no such page.
+    /// Renders the page with this name. Returns `None` if there is no such page.
     pub(super) async fn page(&self, name: &str, fields: &Fields) -> Option<Result<Page, Error>> {
         let prefix = Bytes::copy_from_slice(fields.bytes("prefix"));
         Some(match name {
@@ -157,7 +156,7 @@ impl Site {
             let found = lock(&self.cluster, Bytes::copy_from_slice(name)).await?;
             Locks { locks: Some(found).filter(Lock::is_held).into_iter().collect(), is_cut: false }
         };
-        // There is no watch for all locks, because their names can begin with anything.
+        // There is no watch for all locks, because they share no prefix.
         Ok(Page { is_live: !name.is_empty(), ..page("Locks", "locks", locks(&found, name)) })
     }
 
@@ -188,7 +187,7 @@ impl Site {
         }))
     }
 
-    /// Answers with the bytes of a value.
+    /// Serves a raw value as a download.
     pub(super) async fn value(&self, fields: &Fields) -> Result<Response<Body>, Error> {
         let name = Bytes::copy_from_slice(fields.bytes("key"));
         let (found, _) = self.cluster.get(&name, fields.number("revision")).await?;
@@ -199,11 +198,11 @@ impl Site {
         })
     }
 
-    /// Answers with all keys of a prefix.
+    /// Streams all keys under `prefix` as a JSON Lines download.
     pub(super) async fn export(&self, prefix: &[u8]) -> Result<Response<Body>, Error> {
         let name = file_name(prefix);
         let (cluster, prefix) = (self.cluster.clone(), Bytes::copy_from_slice(prefix));
-        // The browser shows no reason if a download ends early, so the most frequent ones are found before it.
+        // Browsers don't show why a download was aborted, so catch the common errors before it starts.
         cluster.first_keys(&prefix, 1).await?;
         let (out, content) = mpsc::channel(WAITING);
         spawn_local(async move {
@@ -215,7 +214,7 @@ impl Site {
     }
 }
 
-/// Says what went wrong.
+/// Renders an error page.
 pub(super) fn failure(title: &str, reason: &str) -> Page {
     let main = html!(
         "<div class=\"head\"><h1>{}</h1></div><section class=\"note bad\" role=\"alert\"><p>{}</p><div class=\"row\"><a \

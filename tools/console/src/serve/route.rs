@@ -1,4 +1,4 @@
-//! Finds the response to a request.
+//! Routes HTTP requests.
 
 use std::rc::Rc;
 
@@ -16,11 +16,11 @@ use super::pages::{NO_PAGE, failure};
 use super::site::{Site, theme};
 use crate::link::Fields;
 
-/// Maximum size of a request's content, in bytes. etcd accepts values of 1.5 MiB by default, and a form can need six
-/// bytes for one of them.
+/// Maximum size of a request body. etcd accepts values of 1.5 MiB by default, and form encoding can expand one byte to
+/// six.
 const BODY_BYTES_MAX: usize = 10 << 20;
 
-/// Files that all pages use: name, kind and content.
+/// Static assets: name, content type and content.
 const FILES: [(&str, &str, &[u8]); 3] = [
     ("console.css", "text/css; charset=utf-8", include_bytes!("../assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_bytes!("../assets/console.js")),
@@ -34,7 +34,7 @@ impl Site {
             Ok(Access::Page(name)) => name,
             Ok(Access::Cookie(cookie)) => {
                 drop(self.lead.take());
-                // If the terminal is closed, there is no other browser to help.
+                // A closed terminal must not fail the login.
                 let _ = write_line(&format!("Opened. For another browser: {}", self.guard.address()));
                 return answer::enter(&cookie, &self.guard.folder());
             }
@@ -48,7 +48,7 @@ impl Site {
             Method::GET => self.get(&name, &fields, theme).await,
             Method::POST => match Limited::new(body, BODY_BYTES_MAX).collect().await {
                 Ok(body) => self.change(&name, &fields, body.to_bytes(), theme).await,
-                Err(_) => self.show(StatusCode::PAYLOAD_TOO_LARGE, &failure("This is too large", ""), theme),
+                Err(_) => self.show(StatusCode::PAYLOAD_TOO_LARGE, &failure("Request too large", ""), theme),
             },
             _ => answer::content(StatusCode::METHOD_NOT_ALLOWED, answer::HTML, ""),
         }
@@ -57,7 +57,7 @@ impl Site {
     async fn get(&self, name: &str, fields: &Fields, theme: &str) -> Response<Body> {
         if let Some(&(_, kind, content)) = FILES.iter().find(|(file, _, _)| *file == name) {
             let file = answer::content(StatusCode::OK, kind, Bytes::from_static(content));
-            // The address has the directory of this process, so it never has another content.
+            // The base path is unique to this process, so the content at this URL never changes.
             return answer::with_header(file, header::CACHE_CONTROL, "private, max-age=86400, immutable");
         }
         let refused = |error: Error| {

@@ -1,4 +1,4 @@
-//! What all requests share: the connection to the cluster, the rights of its user, and the state of the members.
+//! State shared by all requests: the cluster client, the user's permissions and the members' status.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,15 +24,14 @@ use crate::read::accounts::{own_rights, user_name};
 use crate::read::members::{Picture, SPAN, Survey};
 use crate::read::rights::{Right, Rights};
 
-/// Pause between two readings of the members' state while a page shows it.
+/// Interval between status polls while an Overview page is visible.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The same while no page shows it. The charts and the leaders of the last minutes are there when a page is opened.
+/// Interval between status polls otherwise, so that the charts have recent history when the page is opened.
 const LONG_PAUSE: Duration = Duration::from_secs(20);
-/// Time that a page waits for a new reading.
+/// How long a request waits for a fresh poll.
 const PATIENCE: Duration = Duration::from_millis(300);
-/// Time limit for reading the user's rights. The first page waits for them, and so do the next states of the members.
+/// Timeout for reading the user's permissions, which blocks the first page and the next status poll.
 const RIGHTS_PATIENCE: Duration = Duration::from_secs(2);
-/// Time after which the user's rights are read again.
 const RIGHTS_AGE: Duration = Duration::from_secs(60);
 
 pub(super) struct Site {
@@ -40,27 +39,27 @@ pub(super) struct Site {
     pub cluster: Cluster,
     pub globals: Globals,
     pub watches: Watches,
-    /// The file that leads the browser to the first page. It is removed when a browser has entered.
+    /// The file that redirects the browser to the login URL. It is removed after the first login.
     pub lead: RefCell<Option<NamedTempFile>>,
     name: String,
     is_read_only: bool,
     flags: Flags,
     user: Option<String>,
     rights: RefCell<Rights>,
-    /// Whether the rights were read.
+    /// Whether the first attempt to read the permissions has finished.
     has_rights: watch::Sender<bool>,
     pictures: watch::Sender<Rc<Picture>>,
-    /// Ends the pause before the next reading.
+    /// Triggers an immediate poll.
     hurry: Notify,
     read_at: Cell<Timestamp>,
-    /// When a page has last been requested, or has shown the members' state.
+    /// When a page was last requested, or the Overview page was last visible.
     used_at: Cell<Instant>,
-    /// Whether the members aren't asked until the next request.
+    /// Whether polling is suspended until the next request.
     is_asleep: Cell<bool>,
 }
 
 impl Site {
-    /// Prepares the pages. Only a password needs a response of the cluster here: the pages can report everything else.
+    /// Creates the shared state. Contacts the cluster only for a password login; pages report all other errors.
     pub(super) async fn open(port: u16, globals: Globals, options: &Options) -> Result<Self, Error> {
         Ok(Self {
             guard: Guard::new(port),
@@ -82,7 +81,7 @@ impl Site {
         })
     }
 
-    /// Asks the members for their state again and again, while the console is used.
+    /// Polls the members' status while the console is in use.
     pub(super) async fn look(&self) {
         let mut survey = Survey::new(self.cluster.clone(), self.globals.clone());
         let mut rights_read_at: Option<Instant> = None;
@@ -99,7 +98,7 @@ impl Site {
                 self.used_at.set(Instant::now());
             }
             match pause(is_shown, self.used_at.get().elapsed()) {
-                // Both the end of the pause and a hurry lead to the next reading.
+                // Poll again on either the timeout or a notification.
                 Some(pause) => {
                     let _ = timeout(pause, self.hurry.notified()).await;
                 }
@@ -118,18 +117,18 @@ impl Site {
         self.has_rights.send_replace(true);
     }
 
-    /// Notes that a browser uses the console, and waits until the user's rights were read for the first time.
+    /// Records activity, resumes polling, and waits for the first read of the user's permissions.
     pub(super) async fn wake(&self) {
         self.used_at.set(Instant::now());
         if self.is_asleep.get() {
             self.hurry.notify_one();
         }
         let mut has_rights = self.has_rights.subscribe();
-        // An error would mean that the sender is gone, which exists as long as the site.
+        // Can't fail: `self` owns the sender.
         let _ = has_rights.wait_for(|is_read| *is_read).await;
     }
 
-    /// Returns the state of the members. An old one is read again, if that doesn't take long.
+    /// Returns the cluster state. If it is stale, waits briefly for a new poll.
     pub(super) async fn picture(&self) -> Rc<Picture> {
         let age = Timestamp::now().duration_since(self.read_at.get());
         if age.unsigned_abs() > 2 * PAUSE {
@@ -140,13 +139,13 @@ impl Site {
         self.pictures.borrow().clone()
     }
 
-    /// Returns the states that follow. While the receiver exists, the members are asked more often.
+    /// Subscribes to the cluster state. Polling is more frequent while a receiver exists.
     pub(super) fn pictures(&self) -> watch::Receiver<Rc<Picture>> {
         self.hurry.notify_one();
         self.pictures.subscribe()
     }
 
-    /// Returns why nothing can be changed, or `None` if something can.
+    /// Returns why the console is read-only, or `None` if it isn't.
     pub(super) fn read_only(&self) -> Option<String> {
         if self.is_read_only {
             return Some("the console was started with --read-only".to_owned());
@@ -165,7 +164,7 @@ impl Site {
         self.read_only().is_none() && self.rights.borrow().allow_management()
     }
 
-    /// Returns the keys that the user may read, if those aren't all.
+    /// Returns the ranges that the user may read. Empty if access is unrestricted or unknown.
     pub(super) fn readable(&self) -> Vec<KeyRange> {
         self.rights.borrow().readable()
     }
@@ -177,8 +176,8 @@ impl Site {
     }
 }
 
-/// Returns the pause before the members are asked again, or `None` if the console wasn't used for so long that the
-/// charts would be empty anyway. `is_shown` says whether a page shows their state.
+/// Returns the delay before the next poll, or `None` once the console has been idle for longer than samples are
+/// retained. `is_shown` is whether an Overview page is visible.
 fn pause(is_shown: bool, unused_for: Duration) -> Option<Duration> {
     if is_shown { Some(PAUSE) } else { (unused_for < SPAN).then_some(LONG_PAUSE) }
 }
@@ -200,13 +199,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unused_console_asks_no_member() {
+    fn idle_console_stops_polling() {
         let hour = Duration::from_secs(3600);
         assert_eq!([pause(true, hour), pause(false, PAUSE), pause(false, hour)], [Some(PAUSE), Some(LONG_PAUSE), None]);
     }
 
     #[test]
-    fn a_theme_is_found_among_the_cookies_of_other_pages() {
+    fn theme_is_parsed_among_unrelated_cookies() {
         let theme = |cookies: &'static str| {
             let headers = HeaderMap::from_iter([(header::COOKIE, header::HeaderValue::from_static(cookies))]);
             theme(&headers)

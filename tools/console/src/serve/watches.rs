@@ -1,4 +1,4 @@
-//! Watches of the cluster that open pages share. All of them use one connection, and a watch ends with its last page.
+//! Watches shared between open pages. They use one connection, and each is cancelled when its last page closes.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,26 +13,26 @@ use tokio::task::spawn_local;
 
 use crate::read::Cluster;
 
-/// Number of responses that wait for a page. A slower page misses changes.
+/// Number of watch responses buffered per page. A page that lags further misses events.
 const WAITING: usize = 256;
 
-/// What a watch reports.
+/// A message from a watch to its subscribers.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
     Events(Rc<Vec<Event>>),
-    /// The server has ended the watch, for this reason.
+    /// The watch failed or was cancelled, for this reason.
     End(String),
 }
 
 #[derive(Default)]
 pub(super) struct Watches {
-    /// A watch keeps its channel open itself.
+    /// The senders are weak, because each forwarding task owns its channel.
     open: RefCell<Vec<(KeyRange, broadcast::WeakSender<Change>)>>,
 }
 
 impl Watches {
-    /// Returns the changes of a range. They may include changes of other keys. If the caller reads the range after this
-    /// call, the changes continue from there without a gap.
+    /// Subscribes to events in `range`. A shared watch may also deliver events for other keys. If the caller reads the
+    /// range after this call, it misses no event.
     pub(super) async fn subscribe(
         &self,
         cluster: &Cluster,
@@ -41,7 +41,7 @@ impl Watches {
         if let Some(shared) = self.find(&range) {
             return Ok(shared);
         }
-        // The watch begins before the next read of the caller.
+        // Pin the start revision before the caller's next read.
         let (_, revision) = cluster.get(&range.key, 0).await?;
         let KeyRange { key, range_end } = range.clone();
         let mut stream = WatchStream::patient(cluster.client());
@@ -62,7 +62,7 @@ impl Watches {
     }
 }
 
-/// Sends what the server reports, until no page is interested.
+/// Broadcasts watch responses until no subscriber is left.
 async fn forward(mut stream: WatchStream, changes: broadcast::Sender<Change>) {
     loop {
         let happening = tokio::select! {

@@ -1,25 +1,24 @@
-//! Compares two texts line by line.
+//! Line-based diffs.
 
 use std::time::{Duration, Instant};
 
 use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline};
 
-/// Time in which the shortest comparison is searched. After that, the remaining lines count as replaced.
+/// Time allowed for finding a minimal diff. After that, the remaining lines count as replaced.
 const SEARCH_LIMIT: Duration = Duration::from_millis(100);
 /// Number of equal lines that are shown around a change.
 const CONTEXT: usize = 3;
 
-/// A line of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Line<'a> {
     Same(&'a str),
     Removed(&'a str),
     Added(&'a str),
-    /// This number of equal lines is left out.
+    /// A run of this many unchanged lines, collapsed.
     Gap(usize),
 }
 
-/// Returns the changes from one text to another, with some lines around them.
+/// Returns the diff from `old` to `new`, with context lines.
 pub(crate) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
     let (old, new): (Vec<&str>, Vec<&str>) = match old != new && old.lines().eq(new.lines()) {
         // Only the line breaks differ, so they must count.
@@ -36,7 +35,7 @@ pub(crate) fn diff<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
     fold(&lines.collect::<Vec<_>>())
 }
 
-/// Leaves out equal lines that are far from a change.
+/// Collapses unchanged lines outside the context of any change.
 fn fold<'a>(lines: &[Line<'a>]) -> Vec<Line<'a>> {
     let is_change = |line: &Line<'_>| !matches!(line, Line::Same(_));
     let is_near = |at: usize| {
@@ -61,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_stand_among_the_lines_around_them() {
+    fn diff_keeps_context_and_collapses_other_lines() {
         let old = "1\n2\n3\n4\n5\na\nb\n6\n";
         let new = "1\n2\n3\n4\n5\nb\nc\n6\n";
         let wanted = [
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_and_empty_texts_are_compared_too() {
+    fn diff_handles_equal_and_empty_inputs() {
         assert_eq!(diff("a\nb", "a\nb"), [Line::Gap(2)]);
         assert_eq!(diff("a", "a\n"), [Line::Same("a"), Line::Added("")]);
         assert_eq!(diff("", "a"), [Line::Added("a")]);
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_with_little_in_common_are_compared_in_bounded_time() {
+    fn diff_of_large_dissimilar_inputs_takes_bounded_time() {
         let text = |step: u64| (0..100_000).map(|line| format!("{}\n", line * line * step % 1009)).collect::<String>();
         let (old, new, begun) = (text(3), text(7), Instant::now());
         assert!(diff(&old, &new).iter().any(|line| matches!(line, Line::Added(_))));

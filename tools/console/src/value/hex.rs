@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_has_sixteen_bytes() {
+    fn hex_dump_has_sixteen_bytes_per_line() {
         let dump = dump(b"0123456789abcdef\0\xff z");
         let wanted = "00000000  30 31 32 33 34 35 36 37 38 39 61 62 63 64 65 66  0123456789abcdef\n00000010  00 ff 20 \
                       7a                                      .. z\n";

@@ -1,6 +1,6 @@
-//! Lays out JSON without changing its strings and numbers.
+//! Pretty-prints JSON without changing its strings and numbers.
 
-/// Returns valid JSON with a line for each field and entry.
+/// Indents `json`, which must be valid, with one field or element per line.
 pub(super) fn pretty(json: &str) -> String {
     let mut out = String::with_capacity(json.len() * 2);
     let mut depth = 0_usize;
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_stay_as_they_are() {
+    fn pretty_printing_preserves_strings() {
         let json = r#" { "a\"{,": "x: \\" , "b" : [ ] } "#;
         assert_eq!(pretty(json), "{\n  \"a\\\"{,\": \"x: \\\\\",\n  \"b\": []\n}");
     }

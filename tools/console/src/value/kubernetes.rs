@@ -12,7 +12,7 @@ use super::schema::{self, Form};
 const MAGIC: &[u8] = b"k8s\0";
 /// The first bytes of an object that the API server has encrypted.
 const ENCRYPTED: &[u8] = b"k8s:enc:";
-/// Depth of messages within messages. Real objects have fewer than 20 levels.
+/// Maximum nesting depth. Real objects have fewer than 20 levels.
 const DEPTH_MAX: usize = 64;
 
 pub(super) fn is_encrypted(value: &[u8]) -> bool {
@@ -46,7 +46,7 @@ pub(super) fn decode(value: &[u8]) -> Option<Value> {
     Some(Value::Mapping(object))
 }
 
-/// The content of a field.
+/// A protobuf field's value on the wire.
 enum Part<'a> {
     Number(u64),
     Bytes(&'a [u8]),
@@ -78,7 +78,7 @@ fn text_of(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Adds the fields of a message to `object`. Skips fields that the table doesn't have, and returns `None` for a
+/// Adds the fields of a message to `object`. Skips fields that the schema doesn't have, and returns `None` for a
 /// malformed message.
 fn read(name: &str, mut message: &[u8], object: &mut Mapping, depth: usize) -> Option<()> {
     let inner = depth.checked_sub(1)?;
@@ -102,7 +102,7 @@ fn read(name: &str, mut message: &[u8], object: &mut Mapping, depth: usize) -> O
                 }
             }
             (_, part) => match value_of(field.kind, part, inner)? {
-                // The API server also writes texts and times that aren't set.
+                // The API server also serialises unset strings and timestamps.
                 Value::Null => {}
                 Value::String(text) if text.is_empty() => {}
                 value => drop(object.insert(field.name.into(), value)),
@@ -135,7 +135,7 @@ fn value_of(kind: &str, part: Part<'_>, depth: usize) -> Option<Value> {
     })
 }
 
-/// Returns a message. Some of them have a shorter form in JSON.
+/// Decodes a nested message. Some types, such as `Time` and `Quantity`, have a special JSON representation.
 fn message_of(kind: &str, message: &[u8], depth: usize) -> Option<Value> {
     match kind {
         "meta/v1.Time" | "meta/v1.MicroTime" => time(message),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_reads_as_kubectl_shows_it() {
+    fn decoded_object_matches_kubectl_yaml() {
         let label = bytes(11, &[bytes(1, b"app"), bytes(2, b"web")].concat());
         let created = bytes(8, &number(1, 1_700_000_000));
         let metadata = bytes(1, &[bytes(1, b"web"), bytes(2, b""), created, label].concat());
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_not_an_object_stays_unchanged() {
+    fn decode_rejects_unknown_and_truncated_values() {
         assert_eq!(decode(b"text"), None);
         assert_eq!(decode(&stored("example.com/v1", "Widget", b"")), None);
         let cut = stored("v1", "Pod", &bytes(1, b"abc"));

@@ -1,10 +1,9 @@
-//! Marks the names and values of JSON and YAML for colours. The marks may be wrong in texts of several lines, which
-//! harms nothing.
+//! Syntax highlighting for JSON and YAML. It works line by line, so multi-line strings may be coloured wrongly.
 
 use super::Form;
 use crate::html::{Html, html};
 
-/// Returns the text with marks: `n` for names, `q` for quoted values, `v` for numbers and words of the language.
+/// Wraps tokens in spans with CSS classes: `n` for names, `q` for quoted strings, `v` for numbers, booleans and null.
 pub(crate) fn mark(text: &str, form: Form) -> Html {
     match form {
         Form::Text | Form::Hex => html!("{}", text),
@@ -20,7 +19,7 @@ fn line(line: &str) -> Html {
             let (name, tail) = rest.split_at(end);
             html!("{}<span class=\"n\">{}</span>:{}", indent, name, value(&tail[1..]))
         }
-        // What looked like the mark of a list can be a negative number.
+        // A leading `-` may be a minus sign rather than a list marker.
         None => html!("{}{}", indent, value(rest)),
     }
 }
@@ -53,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_values_are_marked() {
+    fn names_and_values_are_highlighted() {
         for (text, marked) in [
             ("  \"a\": 1,\n", "  <span class=\"n\">&quot;a&quot;</span>: <span class=\"v\">1</span>,\n"),
             ("- b: 'x'\n", "- <span class=\"n\">b</span>: <span class=\"q\">&#39;x&#39;</span>\n"),
@@ -66,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn no_letter_gets_lost() {
+    fn highlighting_preserves_every_character() {
         for text in ["", "-", ":", ": ", "\"", "\"\": \"", "- - :\n\n", "é: ,", "a:", "a: ,,", " -5,"] {
             let marked = mark(text, Form::Json).into_string();
             let plain: String =

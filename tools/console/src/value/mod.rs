@@ -1,7 +1,7 @@
-//! Shows values as text, JSON, YAML or hex. Objects of Kubernetes are decoded first.
+//! Formats values as text, JSON, YAML or hex. Kubernetes objects are decoded first.
 //!
-//! [`Content`] says what a value is, and in which forms it can be shown. [`mod@diff`] compares two versions, [`mod@mark`] adds
-//! colours.
+//! [`Content`] detects a value's type and its display formats. [`mod@diff`] compares two versions, and [`mod@mark`]
+//! adds syntax highlighting.
 
 mod diff;
 mod hex;
@@ -18,10 +18,10 @@ use super::text;
 
 /// Number of bytes of a value that a page shows. The rest can be downloaded.
 pub(crate) const SHOWN_BYTES: usize = 256 << 10;
-/// Floating-point numbers below this one have all digits before their point.
+/// An `f64` represents all integers below this exactly.
 const EXACT_BELOW: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// A form in which a value can be shown.
+/// A display format for values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Text,
@@ -31,7 +31,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// Returns the form's name in links and on pages.
+    /// Returns the format's query parameter value and its label.
     pub(crate) fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Text => ("text", "Text"),
@@ -42,10 +42,10 @@ impl Form {
     }
 }
 
-/// What a value is.
+/// The detected content type of a value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Content {
-    /// An object of Kubernetes in protobuf.
+    /// A Kubernetes object in protobuf.
     Kubernetes(Tree),
     /// An object that Kubernetes' API server has encrypted.
     Encrypted,
@@ -73,7 +73,7 @@ impl Content {
         }
     }
 
-    /// Returns the possible forms, the best one first.
+    /// Returns the applicable formats, the default first.
     pub(crate) fn forms(&self) -> &'static [Form] {
         match self {
             Self::Kubernetes(_) => &[Form::Yaml, Form::Json, Form::Hex],
@@ -83,24 +83,23 @@ impl Content {
         }
     }
 
-    /// Returns the form with this name, or the best one.
+    /// Returns the applicable format with this name, or the default.
     pub(crate) fn form(&self, name: &str) -> Form {
         let forms = self.forms();
         let best = forms.first().copied().unwrap_or(Form::Hex);
         forms.iter().copied().find(|form| form.names().0 == name).unwrap_or(best)
     }
 
-    /// Returns whether the value can be changed as text. A form would change single carriage returns.
+    /// Returns whether the value can be edited as text. A text area wouldn't preserve carriage returns.
     pub(crate) fn is_editable(&self, value: &[u8]) -> bool {
         matches!(self, Self::Json(_) | Self::Text) && !value.contains(&b'\r')
     }
 
-    /// Returns the value in a form.
     pub(crate) fn show(&self, value: &[u8], form: Form) -> String {
         let plain = || String::from_utf8_lossy(value).into_owned();
         match (self, form) {
             (Self::Json(_), Form::Json) => json::pretty(&plain()),
-            // JSON is YAML too, and keeps its digits.
+            // JSON is valid YAML, and showing it as is avoids rounding.
             (Self::Json(tree), Form::Yaml) if has_rounded_number(tree) => json::pretty(&plain()),
             (Self::Kubernetes(tree), Form::Json) => serde_json::to_string_pretty(tree).unwrap_or_else(|_| plain()),
             (Self::Kubernetes(tree) | Self::Json(tree), Form::Yaml) => {
@@ -112,7 +111,7 @@ impl Content {
     }
 }
 
-/// Returns whether the tree has a number that may have lost digits before its point.
+/// Returns whether parsing may have rounded the integer part of a number.
 fn has_rounded_number(tree: &Tree) -> bool {
     match tree {
         Tree::Number(number) => number.is_f64() && number.as_f64().is_some_and(|number| number.abs() >= EXACT_BELOW),
@@ -122,14 +121,14 @@ fn has_rounded_number(tree: &Tree) -> bool {
     }
 }
 
-/// Returns a line of at most `length` letters for a value: its beginning, or the kind and name of an object of Kubernetes.
+/// Summarises a value in at most `length` characters: its start, or the kind and name of a Kubernetes object.
 pub(crate) fn summary(value: &[u8], length: usize) -> String {
     let Some(object) = kubernetes::decode(value) else { return text::beginning(value, length) };
     let words = [&object["kind"], &object["metadata"]["name"]].map(|word| word.as_str().unwrap_or_default());
     text::beginning(words.join(" ").as_bytes(), length)
 }
 
-/// Returns a value in each of its forms, as text and as HTML. It is there for the fuzzer.
+/// Renders a value in each applicable format, as plain text and as HTML. Exported for the fuzzer.
 pub fn in_all_forms(value: &[u8]) -> Vec<(String, String)> {
     let content = Content::of(value);
     let show = |form: &Form| {
@@ -149,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_shown_in_the_forms_that_fit_it() {
+    fn default_format_follows_content_type() {
         for (value, best) in [
             (&b"hello"[..], Form::Text),
             (b"two\nlines\t", Form::Text),
             (b"{\"a\": 1}", Form::Json),
             (b"{no json}", Form::Text),
             (b"12", Form::Text),
-            // Some letters of Persian, and some pictures, are joined by letters without a shape.
+            // Persian text and emoji sequences contain zero-width joiners and non-joiners.
             ("می\u{200c}خواهم 👩\u{200d}🚀".as_bytes(), Form::Text),
             (b"\xff\x00", Form::Hex),
             (b"k8s:enc:secretbox:v1:key1:abc", Form::Hex),
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_order_and_its_numbers() {
+    fn json_keeps_key_order_and_number_precision() {
         let value = r#"{"b":1.10,"a":[123456789012345678901234567890,{}]}"#;
         let pretty = "{\n  \"b\": 1.10,\n  \"a\": [\n    123456789012345678901234567890,\n    {}\n  ]\n}";
         assert_eq!(shown(value, Form::Json), pretty);

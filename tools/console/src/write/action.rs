@@ -1,4 +1,4 @@
-//! Actions that need a confirmation: what they will do, and doing it.
+//! Previews and executes the actions that need confirmation.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -30,17 +30,17 @@ pub(crate) enum Action {
     Compact,
     /// Defragments this member.
     Defragment(u64),
-    /// Makes this member the leader.
+    /// Transfers leadership to this member.
     Lead(u64),
     /// Disarms all alarms.
     Disarm,
     /// Deletes a key.
     Delete(Bytes),
-    /// Deletes all keys with a prefix, which isn't empty: no click may empty a cluster.
+    /// Deletes all keys under a prefix. The prefix is never empty, so that a click can't wipe the cluster.
     Remove(Bytes),
     Revoke {
         lease: i64,
-        /// The [`fingerprint`] of the keys that the user has seen.
+        /// The [`fingerprint`] of the attached keys at the time of the preview.
         seen: u64,
     },
 }
@@ -54,7 +54,7 @@ pub(crate) struct Context<'a> {
 }
 
 impl Action {
-    /// Reads the action from the fields of a link.
+    /// Parses the action from query parameters.
     pub(crate) fn parse(fields: &Fields) -> Option<Self> {
         let bytes = |name| Bytes::copy_from_slice(fields.bytes(name));
         let number = |name| u64::from_str_radix(fields.text(name), 16).ok();
@@ -74,7 +74,7 @@ impl Action {
         })
     }
 
-    /// Returns the page of the navigation to which the action belongs.
+    /// Returns the navigation entry that the action belongs to.
     pub(crate) fn section(&self) -> &'static str {
         match self {
             Self::Delete(_) | Self::Remove(_) => "keys",
@@ -84,7 +84,7 @@ impl Action {
     }
 }
 
-/// Returns what an action will do.
+/// Builds the preview of an action.
 pub(crate) async fn plan(context: Context<'_>, action: &Action) -> Result<Plan, Error> {
     Ok(match action {
         Action::Compact => plan_compaction(context.cluster.get(&Bytes::from_static(b"\0"), 0).await?.1),
@@ -97,7 +97,7 @@ pub(crate) async fn plan(context: Context<'_>, action: &Action) -> Result<Plan, 
     })
 }
 
-/// Returns a plan without keys, for the page of the cluster.
+/// Returns the plan of a maintenance action, which deletes no keys and links back to the overview.
 fn of_cluster(act: &str, title: String, effects: Vec<String>, command: String, button: &'static str) -> Plan {
     Plan {
         title,
@@ -118,7 +118,7 @@ fn plan_compaction(revision: i64) -> Plan {
             "Versions that were replaced or deleted before revision {shown} are removed. The current keys and values \
              stay."
         ),
-        "Histories, watches and reads can't begin earlier afterwards.".to_owned(),
+        "Earlier revisions can no longer be read or watched.".to_owned(),
         "The database files keep their size until the members are defragmented.".to_owned(),
     ];
     let command = format!("etcdctl compaction {revision}");
@@ -133,17 +133,17 @@ fn answer_of(picture: &Picture, id: u64) -> Option<&Answer> {
 fn plan_defragmentation(picture: &Picture, id: u64) -> Plan {
     let name = picture.name(id);
     let mut effects =
-        vec![format!("{name} copies its database without the unused space, and answers nothing until that is done.")];
+        vec![format!("{name} copies its database without the unused space, and serves no requests until that is done.")];
     let mut command = "etcdctl defrag".to_owned();
     if let Some(answer) = answer_of(picture, id) {
         let [all, used] =
             [answer.status.db_size, answer.status.db_size_in_use].map(|size| format_size(size.unsigned_abs()));
-        effects.push(format!("The database has {all}, of which {used} are in use."));
+        effects.push(format!("The database size is {all}, of which {used} are in use."));
         command = format!("etcdctl --endpoints={} defrag", answer.address);
     }
     if picture.leader().0 == id {
         effects.push(
-            "It leads the cluster: all writes wait. Make another member the leader first, if there is one.".to_owned(),
+            "It is the leader, so all writes will block. Transfer leadership first, if there is another member.".to_owned(),
         );
     }
     let plan = of_cluster("defragment", format!("Defragment {name}"), effects, command, "Defragment");
@@ -158,7 +158,7 @@ fn plan_leader(picture: &Picture, id: u64) -> Plan {
         answer_of(picture, id).map(|answer| picture.behind(&answer.status)).filter(|behind| *behind > 1000)
     {
         effects.push(format!(
-            "{name} is {} log entries behind: writes wait until it has caught up.",
+            "{name} lags by {} Raft entries: writes wait until it has caught up.",
             text::grouped(behind)
         ));
     }
@@ -174,7 +174,7 @@ fn plan_disarming(picture: &Picture) -> Plan {
     let owner = |id| if id == 0 { "the cluster".to_owned() } else { picture.name(id) };
     let mut effects: Vec<String> = alarms
         .iter()
-        .map(|alarm| format!("The alarm {} of {} ends.", alarm.alarm().as_str_name(), owner(alarm.member_id)))
+        .map(|alarm| format!("The {} alarm of {} is disarmed.", alarm.alarm().as_str_name(), owner(alarm.member_id)))
         .collect();
     if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace) {
         effects.push(
@@ -183,7 +183,7 @@ fn plan_disarming(picture: &Picture) -> Plan {
         );
     }
     if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt) {
-        effects.push("The cluster serves clients again, also with data that differs between its members.".to_owned());
+        effects.push("The cluster serves clients again, even if data differs between its members.".to_owned());
     }
     let is_possible = !effects.is_empty();
     if !is_possible {
@@ -227,14 +227,14 @@ async fn plan_removal(cluster: &Cluster, prefix: &Bytes) -> Result<Plan, Error> 
     let revision = found.header.map(|header| header.revision).unwrap_or_default();
     let effects = vec![
         format!(
-            "This deletes {}, in steps, so that other clients can write meanwhile.",
+            "This deletes {}, in batches, so that other clients can write meanwhile.",
             text::counted(found.count, "key")
         ),
         format!("Keys that were written after revision {} stay.", text::grouped(revision)),
         "The only way back is a backup, or each key's history until the next compaction.".to_owned(),
     ];
     Ok(Plan {
-        title: format!("Delete all keys that begin with {}", text::shown(prefix)),
+        title: format!("Delete all keys with the prefix {}", text::shown(prefix)),
         effects,
         keys: found.kvs.into_iter().map(|pair| pair.key).collect(),
         key_count: found.count,
@@ -252,7 +252,7 @@ async fn plan_revocation(cluster: &Cluster, id: i64) -> Result<Plan, Error> {
     Ok(Plan {
         title: format!("Revoke the lease {}", text::lease_id(id)),
         effects: vec![
-            "The lease ends now, and its keys are deleted. Its client may take this for a lost connection.".to_owned(),
+            "The lease is revoked and its keys are deleted. Its client may treat this as a lost connection.".to_owned(),
         ],
         target: revocation(id).with("seen", format!("{:x}", fingerprint(&found.keys))),
         keys: found.keys.into_iter().take(shown).collect(),
@@ -268,7 +268,7 @@ fn revocation(id: i64) -> Link {
     Link::to("act").with("do", "revoke").with("lease", text::lease_id(id))
 }
 
-/// Returns a number that differs for other keys. Members list the keys of a lease in any order.
+/// Returns an order-independent hash of `keys`, because members list a lease's keys in any order.
 fn fingerprint(keys: &[Bytes]) -> u64 {
     let mut sorted: Vec<&Bytes> = keys.iter().collect();
     sorted.sort_unstable();
@@ -277,7 +277,7 @@ fn fingerprint(keys: &[Bytes]) -> u64 {
     hasher.finish()
 }
 
-/// Takes an action that the user has confirmed. `revision` is that of the plan.
+/// Executes a confirmed action. `revision` is the revision of its preview.
 pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -> Result<Outcome, Error> {
     let Context { cluster, globals: _, picture } = context;
     let overview = (Link::to("overview"), "Overview");
@@ -290,7 +290,7 @@ pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -
     Ok(match action {
         Action::Compact => {
             match cluster.call(CompactionRequest { revision, physical: false }).await {
-                // An earlier compaction has done the work.
+                // Already compacted to this revision.
                 Err(error) if error.message() == Some(COMPACTED) => {}
                 Err(error) => return Err(error),
                 Ok(_) => {}
@@ -304,11 +304,11 @@ pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -
             client_of(context, *id)?
                 .call_until(DefragmentRequest {}, tokio::time::Instant::now() + quorate_client::globals::UNLIMITED)
                 .await?;
-            done(format!("{} is defragmented", picture.name(*id)), "It answers again.")
+            done(format!("{} is defragmented", picture.name(*id)), "It is serving requests again.")
         }
         Action::Lead(id) => {
             client_of(context, picture.leader().0)?.call(MoveLeaderRequest { target_id: *id }).await?;
-            done(format!("{} leads", picture.name(*id)), "The other members follow it.")
+            done(format!("{} is the leader", picture.name(*id)), "The other members follow it.")
         }
         Action::Disarm => {
             for alarm in picture.alarms() {
@@ -323,14 +323,14 @@ pub(crate) async fn take(context: Context<'_>, action: &Action, revision: i64) -
     })
 }
 
-/// Revokes a lease if it still has the keys that the user has seen.
+/// Revokes a lease, unless its keys have changed since the preview.
 async fn revoke(cluster: &Cluster, id: i64, seen: u64) -> Result<Outcome, Error> {
     if fingerprint(&lease(cluster, id).await?.keys) != seen {
         return Ok(Outcome {
             is_good: false,
             title: format!("The lease {} wasn't revoked", text::lease_id(id)),
-            explanation: "It has other keys than those that you have seen.".to_owned(),
-            next: (revocation(id), "Look at its keys"),
+            explanation: "Its attached keys have changed since the preview.".to_owned(),
+            next: (revocation(id), "Review its keys"),
         });
     }
     cluster.call(LeaseRevokeRequest { id }).await?;
@@ -342,7 +342,7 @@ async fn revoke(cluster: &Cluster, id: i64, seen: u64) -> Result<Outcome, Error>
     })
 }
 
-/// Returns a client for one member, because others can't take its place for some calls.
+/// Returns a client pinned to one member, as Defragment and MoveLeader require.
 fn client_of(context: Context<'_>, id: u64) -> Result<Client, Error> {
     let answer = answer_of(context.picture, id).ok_or(Error::NoEndpoint)?;
     Ok(context.cluster.client().at(Endpoint::parse(&answer.address, context.globals)?))
@@ -357,7 +357,7 @@ fn deleted(key: &Bytes, written: Written) -> Outcome {
             Outcome { is_good: true, title: format!("{name} is deleted"), explanation, next }
         }
         Written::Changed(_) => {
-            let explanation = "Another client has changed it since you looked. Look at the new value first.".to_owned();
+            let explanation = "Another client has modified it since the preview. Review the new value first.".to_owned();
             let next = (Link::to("key").with("key", key), "Show the key");
             Outcome { is_good: false, title: format!("{name} wasn't deleted"), explanation, next }
         }
@@ -366,16 +366,16 @@ fn deleted(key: &Bytes, written: Written) -> Outcome {
 
 fn removed(prefix: &Bytes, removal: Removal) -> Outcome {
     let Removal { removed, left, is_complete, error } = removal;
-    let again = (Link::to("act").with("do", "remove").with("prefix", prefix), "Look at the rest");
+    let again = (Link::to("act").with("do", "remove").with("prefix", prefix), "Review the remaining keys");
     let keys = (Link::to("keys").with("prefix", prefix), "Show the keys");
     let is_good = left == 0 && error.is_none();
     let (explanation, next) = match error {
-        Some(error) => (format!("Then there was an error, and the rest is left: {error}."), again),
+        Some(error) => (format!("An error stopped the deletion: {error}."), again),
         None if left == 0 => ("No keys are left.".to_owned(), keys),
         None if is_complete => {
-            (format!("Still there: {}, written after you had looked.", text::counted(left, "key")), again)
+            (format!("Remaining: {}, written after the preview.", text::counted(left, "key")), again)
         }
-        None => (format!("Still there: {}. A step takes 20 seconds at most.", text::counted(left, "key")), again),
+        None => (format!("Remaining: {}. Each run stops after 20 seconds.", text::counted(left, "key")), again),
     };
     Outcome { is_good, title: format!("Deleted {}", text::counted(removed, "key")), explanation, next }
 }
@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_name_their_action() {
+    fn action_is_parsed_from_query() {
         let parse = |query: &str| Action::parse(&Fields::parse(query.as_bytes()));
         assert_eq!(parse("do=compact"), Some(Action::Compact));
         assert_eq!(parse("do=lead&member=8e9e05c52164694d"), Some(Action::Lead(0x8e9e_05c5_2164_694d)));
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_belongs_to_the_page_from_which_the_user_comes() {
+    fn action_maps_to_navigation_section() {
         for (action, section) in [
             (Action::Remove("/a/".into()), "keys"),
             (Action::Revoke { lease: 1, seen: 0 }, "leases"),
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_can_only_move_to_another_member_that_answers() {
+    fn plan_has_no_button_when_action_is_impossible() {
         let plan = plan_leader(&Picture::default(), 7);
         assert_eq!((plan.button, plan.command.as_deref()), (None, Some("etcdctl move-leader 7")));
         assert_eq!(plan_disarming(&Picture::default()).button, None);
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_removal_leads_back_to_its_plan() {
+    fn partial_prefix_deletion_links_back_to_plan() {
         let removal = Removal { removed: 1, left: 3, is_complete: true, error: None };
         let outcome = removed(&"/a/".into(), removal.clone());
         assert!(outcome.title == "Deleted 1 key" && outcome.explanation.contains("3 keys,"), "{outcome:?}");
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_with_another_key_has_another_fingerprint() {
+    fn fingerprint_depends_on_keys_but_not_order() {
         let [a, b] = ["/a", "/b"].map(Bytes::from);
         assert_eq!(fingerprint(&[a.clone(), b.clone()]), fingerprint(&[b.clone(), a.clone()]));
         assert_ne!(fingerprint(&[a.clone(), b]), fingerprint(&[a]));

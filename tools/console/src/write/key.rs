@@ -1,4 +1,4 @@
-//! Writes and deletes a key, if it is still as the user has seen it.
+//! Puts and deletes a key with compare-and-swap on its mod revision.
 
 use bytes::Bytes;
 use quorate_client::Error;
@@ -11,22 +11,20 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::read::Cluster;
 
-/// The result of a change.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Written {
     Done,
-    /// Another client has changed the key, which is this one at present, or has deleted it.
+    /// Another client modified the key. Holds its current version, or `None` if it was deleted.
     Changed(Option<KeyValue>),
 }
 
-/// Writes a value if the key was last written at the revision `expected`, or doesn't exist if that is 0. A lease stays
-/// attached.
+/// Puts a value if the key's mod revision is `expected`, where 0 means that it must not exist. Keeps its lease.
 pub(crate) async fn put(cluster: &Cluster, key: Bytes, value: Bytes, expected: i64) -> Result<Written, Error> {
     let put = PutRequest { key: key.clone(), value, ignore_lease: expected > 0, ..Default::default() };
     change(cluster, key, expected, Request::RequestPut(put)).await
 }
 
-/// Deletes a key if it was last written at the revision `expected`.
+/// Deletes a key if its mod revision is `expected`.
 pub(crate) async fn delete(cluster: &Cluster, key: Bytes, expected: i64) -> Result<Written, Error> {
     let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
     change(cluster, key, expected, Request::RequestDeleteRange(delete)).await
@@ -44,7 +42,7 @@ async fn change(cluster: &Cluster, key: Bytes, expected: i64, request: Request) 
     Ok(Written::Changed(current))
 }
 
-/// Returns a transaction that makes the change, or else reads the key.
+/// Returns a transaction that runs `request` if the mod revision matches, and otherwise reads the key.
 fn conditional(key: Bytes, expected: i64, request: Request) -> TxnRequest {
     let is_as_expected = Compare {
         result: CompareResult::Equal.into(),

@@ -1,7 +1,7 @@
-//! Changes of the cluster. They never overwrite a change that the user hasn't seen.
+//! Writes to the cluster. They never overwrite a change that the user hasn't seen.
 //!
 //! - [`key`]: writes and deletes single keys. [`prefix`]: deletes many of them.
-//! - [`action`]: plans and takes the actions that need a confirmation.
+//! - [`action`]: previews and executes the actions that need a confirmation.
 //! - [`transfer`]: exports and imports keys.
 
 pub(crate) mod action;

@@ -13,11 +13,11 @@ use quorate_proto::mvccpb::KeyValue;
 use super::key::is_unchanged;
 use crate::read::Cluster;
 
-/// Number of keys that are read at once. etcd counts all later keys for each read, so there should be few reads.
+/// Keys per Range. etcd counts all remaining keys on each read, so reads should be few.
 const KEYS_READ: i64 = 10_000;
-/// Number of keys that are deleted at once.
+/// Keys deleted per transaction.
 const KEYS_AT_ONCE: usize = 500;
-/// Time after which the user is asked whether to continue. The request of a browser must not take much longer.
+/// Time after which deletion stops and the user must confirm again, so that the HTTP request doesn't time out.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Result of a deletion: the deleted keys and the remaining ones.
@@ -25,9 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub(super) struct Removal {
     pub removed: i64,
     pub left: i64,
-    /// Whether all keys that are left were written after the user had seen the plan.
+    /// Whether the whole prefix was scanned, so that all remaining keys are newer than the preview.
     pub is_complete: bool,
-    /// Why it has ended early.
+    /// The error that stopped the deletion.
     pub error: Option<String>,
 }
 
@@ -69,7 +69,7 @@ async fn remove_some(cluster: &Cluster, prefix: &Bytes, revision: i64, removal: 
     Ok(())
 }
 
-/// Splits keys into ranges without those that were written after `revision`.
+/// Groups `keys` into ranges to delete, excluding keys modified after `revision`.
 fn runs(keys: &[KeyValue], revision: i64) -> Vec<KeyRange> {
     let is_old = |pair: &KeyValue| pair.mod_revision <= revision;
     let runs = keys.chunk_by(|one, next| is_old(one) == is_old(next)).filter(|run| run.iter().all(is_old));
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newer_key_stays_and_protects_no_other() {
+    fn delete_ranges_exclude_only_newer_keys() {
         let pair = |key: &'static str, mod_revision| KeyValue { key: key.into(), mod_revision, ..Default::default() };
         let keys = [pair("a", 5), pair("b", 7), pair("c", 8), pair("d", 1)];
         let run = |key: &'static str, end: &'static str| KeyRange { key: key.into(), range_end: end.into() };

@@ -1,4 +1,4 @@
-//! Exports keys as lines of JSON, and imports them.
+//! Exports and imports keys as JSON Lines.
 
 use std::io;
 
@@ -17,15 +17,14 @@ use tokio::sync::mpsc;
 use super::key::is_unchanged;
 use crate::read::Cluster;
 
-/// Wanted size of a read for an export, in bytes. Reads have as many keys as fit in it, by the sizes of the last ones.
+/// Target size of each export batch. The key limit adapts to the size of the previous batch.
 const READ_BYTES: usize = 1 << 20;
-/// Number of keys of the first read. Each value may have more than a megabyte.
+/// Key limit of the first batch. It is small because each value may exceed a megabyte.
 const FIRST_KEYS: i64 = 8;
 const KEYS_MAX: i64 = 5000;
-/// Number of keys that are written at the same time.
 const WRITES_AT_ONCE: usize = 32;
 
-/// Returns a key and its value as a line. Bytes that aren't text are in base64.
+/// Encodes a key-value pair as a JSON line. Bytes that aren't UTF-8 are base64-encoded.
 fn line(pair: &KeyValue) -> String {
     let field = |bytes: &[u8]| match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),
@@ -43,7 +42,7 @@ fn parse(line: &str) -> Option<(Bytes, Bytes)> {
     Some((field("key").filter(|key| !key.is_empty())?, field("value")?))
 }
 
-/// Sends all keys with a prefix as they are at one revision, until the receiver is gone.
+/// Streams all keys under `prefix` at a single revision. Stops if the receiver is dropped.
 pub(crate) async fn export(cluster: Cluster, prefix: Bytes, out: mpsc::Sender<io::Result<Bytes>>) -> Result<(), Error> {
     let KeyRange { mut key, range_end } = KeyRange::with_prefix(prefix);
     let (mut revision, mut limit) = (0, FIRST_KEYS);
@@ -70,27 +69,27 @@ fn next_limit(limit: i64, bytes: usize) -> i64 {
 /// How an import treats keys that exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Only counts.
+    /// Counts the keys without writing.
     Look,
     Add,
     Replace,
 }
 
-/// What an import has done, or will do.
+/// The result of an import or its dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Imported {
     pub new: usize,
     pub same: usize,
-    /// Keys that have another value.
+    /// Keys that exist with a different value.
     pub other: usize,
-    /// Keys that were written after the user had looked, and stay as they are.
+    /// Keys skipped because they were modified after the preview.
     pub kept: usize,
     pub bad_lines: usize,
-    /// Number of the first of these lines, counted from 1.
+    /// The 1-based number of the first malformed line.
     pub first_bad_line: Option<usize>,
-    /// The revision at which the first key was read. Later changes are those that the user hasn't seen.
+    /// The lowest revision of any read. The preview may not reflect later changes.
     pub revision: i64,
-    /// Why the rest of the lines is missing.
+    /// The error that stopped the import.
     pub error: Option<String>,
 }
 
@@ -153,7 +152,7 @@ pub(crate) async fn import(cluster: &Cluster, lines: &str, mode: Mode, revision:
     imported
 }
 
-/// What an import finds or does with a key.
+/// The outcome of importing one key.
 enum Effect {
     New,
     Same,
@@ -194,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_and_value_comes_back() {
+    fn export_line_round_trips_arbitrary_bytes() {
         for (key, value) in [(&b"/a"[..], &b"{\"b\":\n1}"[..]), (b"\xff\0", b"\xc3"), ("é".as_bytes(), b"")] {
             let pair = KeyValue {
                 key: Bytes::copy_from_slice(key),
@@ -212,9 +211,9 @@ mod tests {
         }
     }
 
-    /// A key that another client writes while the file is looked at must not be overwritten.
+    /// A key that another client writes during the preview must not be overwritten.
     #[test]
-    fn an_import_counts_its_effects_and_remembers_the_first_revision() {
+    fn import_summary_counts_effects_and_keeps_lowest_revision() {
         let mut imported = Imported::default();
         for written in [(Effect::New, 105), (Effect::Same, 103), (Effect::Other, 110)] {
             imported.add(written);
@@ -223,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_grow_while_values_are_small() {
+    fn export_batch_grows_while_values_are_small() {
         assert_eq!(next_limit(8, 800), 32);
         assert_eq!(next_limit(8, 8 << 20), 1);
         assert_eq!(next_limit(4000, 4000), KEYS_MAX);
