@@ -1,4 +1,4 @@
-//! Reads amounts from the command line. With an amount of 0, a benchmark would measure nothing.
+//! Parsers for positive command-line numbers. With 0, a benchmark would measure nothing.
 
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_above_zero() {
+    fn parsers_accept_only_positive_numbers() {
         assert_eq!(["0", "1", "1.5", "x"].map(|text| count::<u32>(text).ok()), [None, Some(1), None, None]);
         assert_eq!(["0", "0.1", "-1", "inf"].map(|text| factor(text).ok()), [None, Some(0.1), None, None]);
     }

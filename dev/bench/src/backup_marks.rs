@@ -1,5 +1,5 @@
-//! Measures backups, restores and migrations on the tests' Kubernetes: how much a backup slows clients, how long each operation takes, and
-//! how many seconds of writes a disaster would lose.
+//! Measures backups, restores and migrations on the Kubernetes test cluster: how much a backup slows clients, how long each operation takes, and
+//! the recovery point (RPO).
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -22,15 +22,15 @@ use crate::report::statistics::percentile;
 
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 const LIMIT: Duration = Duration::from_secs(600);
-/// Number of clients, and the time between two puts of each. Together they put about 500 values per second.
+/// Number of clients, and each client's interval between puts. Together they put about 500 values per second.
 const CLIENTS: usize = 8;
 const PACE: Duration = Duration::from_millis(14);
 const UNDISTURBED: Duration = Duration::from_secs(20);
-/// Number of measurements of the recorder, and the time between two of them.
+/// Number of samples of the recorder's lag, and the interval between them.
 const LOOKS: usize = 30;
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Backs up, restores and migrates a cluster on the tests' Kubernetes, and prints how long it takes.
+/// Backs up, restores and migrates a cluster on the Kubernetes test cluster, and prints how long it takes.
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the cluster.
@@ -129,7 +129,7 @@ async fn backup(site: &Operated, name: &str) -> Result<f64, Error> {
     }
 }
 
-/// Returns the greatest age, in seconds, of the newest change in the object store while clients write.
+/// Measures the RPO: the maximum age, in seconds, of the newest change in the object store while clients write.
 async fn recovery_point(site: &mut Operated, dial: &Dial) -> Result<f64, Error> {
     let spec = json!({"clusterName": "sample", "schedule": "0 0 1 1 *", "store": bucket::store(), "recorder": {}});
     make(site, "EtcdBackupSchedule", "recorded", &spec).await?;
@@ -145,7 +145,7 @@ async fn recovery_point(site: &mut Operated, dial: &Dial) -> Result<f64, Error> 
         let url = format!("http://{address}:8081/status");
         let said = inside.run(async move { get(&url).await }).await??;
         let time = said["recordedTo"]["time"].as_str().and_then(seconds_of);
-        // The first half of the measurements doesn't count, because the recorder must catch up first.
+        // The first half of the samples is a warm-up, in which the recorder catches up.
         if look >= LOOKS {
             let now = time::OffsetDateTime::now_utc();
             most = most.max(time.map_or(f64::INFINITY, |time| (now - time).as_seconds_f64()));
@@ -169,8 +169,8 @@ async fn get(url: &str) -> Result<Value, Error> {
     serde_json::from_slice(&body.to_bytes()).map_err(|error| failed(&error))
 }
 
-/// Migrates upstream's cluster to a new one. Returns the seconds from the last write to the old cluster until the first successful write to
-/// the new one, and the number of revisions by which the new cluster lagged before the switch.
+/// Migrates an etcd cluster to Quorate. Returns the write downtime of the cutover in seconds, and the mirror's lag in
+/// revisions just before it.
 async fn take_over(site: &mut Operated) -> Result<(f64, Value), Error> {
     let image = Image::UpstreamEtcd.name();
     let (repository, tag) = image.rsplit_once(':').unwrap_or((&image, "latest"));
@@ -204,11 +204,11 @@ async fn take_over(site: &mut Operated) -> Result<(f64, Value), Error> {
         }
     };
     let rest = tokio::time::timeout(LIMIT, inside.run(first)).await;
-    rest.map_err(|_| Error::Answer { what: "the new cluster".into(), answer: "it takes no writes".into() })?
+    rest.map_err(|_| Error::Answer { what: "the new cluster".into(), answer: "it accepts no writes".into() })?
         .map(|rest| (rest, lag))
 }
 
-/// Measurement of the peak memory of processes whose command line contains a given text.
+/// Tracks the peak RSS of processes whose command line contains a given string.
 struct Memory {
     task: JoinHandle<u64>,
     stop: Arc<AtomicBool>,

@@ -1,4 +1,4 @@
-//! Measures how long a new member takes to catch up while the cluster takes writes, and how much this slows the writes.
+//! Measures how long a new member takes to catch up while the cluster serves writes, and how much this slows the writes.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::driver::pace::steadily;
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
-/// Duration of the first writes, which aren't measured. Meanwhile the disk finishes the writes of the previous round.
+/// Duration of the unmeasured warm-up, during which the disk flushes the previous round's writes.
 const SETTLING: Duration = Duration::from_secs(10);
 /// Duration of the writes that are measured before the new member starts.
 const UNDISTURBED: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(900);
 const CONNECTIONS: usize = 8;
 const KEYS: usize = 1000;
 
-/// Adds a learner to upstream's cluster and to ours under load, alternately, and prints how long it takes to catch up.
+/// Adds a learner to etcd and Quorate under load, alternately, and prints how long it takes to catch up.
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values that the new member must receive.
@@ -115,7 +115,7 @@ async fn add_one(flavour: Flavour, cluster: &mut Cluster, name: &str, rate: u32,
     member.start(&list)?;
     let mut rss_most = rss_before;
     let caught_up = async {
-        wait::until("the new member's catching up", LIMIT, async || {
+        wait::until("the new member to catch up", LIMIT, async || {
             member.running()?.must_run()?;
             rss_most = rss_most.max(rss(cluster).await?);
             let wanted = revision(&mut client).await? - i64::from(rate) / 4;

@@ -1,8 +1,8 @@
-//! Measures how long a cluster takes no writes when its leader is killed or stopped.
+//! Measures write downtime during leader failover.
 //!
-//! Upstream's cluster and ours run at the same time, and their leaders are ended alternately. Clients of the other two members try a put
-//! every few milliseconds. After a kill, the time until the first successful put counts. During a stop, the longest time between two
-//! successful puts counts.
+//! An etcd cluster and a Quorate cluster run side by side and lose their leaders alternately. Clients of the other two
+//! members try a put every few milliseconds. After SIGKILL, downtime is the time to the first successful put. For a
+//! graceful shutdown, it is the longest gap between successful puts.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -19,12 +19,12 @@ use quorate_e2e::cluster::Cluster;
 use crate::report::publish::publish;
 use crate::report::statistics::{median, percentile};
 
-/// Time between two puts.
+/// Interval between puts.
 const PACE: Duration = Duration::from_millis(5);
 /// Time without a successful write after which a cluster counts as broken.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Ends the leaders of upstream's cluster and of ours, and prints how long no write succeeded.
+/// Kills and stops the leaders of etcd and Quorate, and prints how long no write succeeded.
 #[derive(Args)]
 pub struct Arguments {
     /// Number of leaders to kill, and of leaders to stop, for each cluster and timing.
@@ -76,14 +76,14 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, arguments.output.as_deref())
 }
 
-/// Ends the leader and returns how long no write succeeded. Restarts the member before it returns.
+/// Kills or stops the leader and returns how long no write succeeded. Restarts the member before it returns.
 async fn end_leader(cluster: &mut Cluster, end: End) -> Result<Duration, Error> {
     let leader = cluster.leader().await?;
     let mut clients = Vec::new();
     for at in (0..3).filter(|at| *at != leader) {
         let mut client = cluster.members()[at].client().await?;
         // The first put opens the connection before the measurement starts.
-        client.put("failover", "before", None).await.map_err(Error::client("a put before the leader ends"))?;
+        client.put("failover", "before", None).await.map_err(Error::client("a put before the failover"))?;
         clients.push(client);
     }
     let started = Instant::now();

@@ -1,4 +1,4 @@
-//! Measures how costs grow with the number of keys, on one of upstream's members and one of ours.
+//! Measures how costs grow with the number of keys, on one etcd member and one Quorate member.
 //!
 //! For each number of keys, both members start without data, are filled, and are measured in turns.
 
@@ -32,7 +32,7 @@ const MEANING: &str = "One member of each server; the keys have 64 bytes, and th
 - a start: from the start of the process until the member is healthy
 - a snapshot: `etcdctl snapshot save`
 - a compaction: removes one old version of 10,000 keys
-- lease checks: processor time per second while no client calls and there is a lease for every ten keys
+- lease checks: CPU time per second while no client calls and there is a lease for every ten keys
 - a watch: receives the last 10,000 changes
 - a count: counts all keys
 - memory per key: resident memory after filling, divided by the number of keys
@@ -104,7 +104,7 @@ async fn measure_size(keys: u64, rounds: usize) -> Result<Vec<Row>, Error> {
     Ok(vec![start, snapshot, compaction, checks, watch, count, memory, resting])
 }
 
-/// Returns a key of 64 bytes that looks like one of Kubernetes.
+/// Returns a 64-byte key in the style of Kubernetes.
 fn key(number: usize) -> String {
     let random = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
     format!("/registry/pods/namespace-{:04}/deployment-{number:010}-{random:012x}", number / 10_000)
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_has_a_column_for_each_number_of_keys() {
+    fn table_has_column_per_key_count() {
         let mut panels = Vec::new();
         for keys in numbers(1_000_000) {
             let row = Row { upstream: vec![keys as f64 / 1e4], quorate: vec![2.0], ..Row::new("a start", "ms") };

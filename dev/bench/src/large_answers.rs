@@ -31,7 +31,7 @@ const QUOTA: &str = "--quota-backend-bytes=8589934592";
 const KEY: &str = "fill/";
 const KEY_END: &str = "fill0";
 
-/// Puts while another client receives a large response, on upstream's server and on ours, and prints the slowest puts.
+/// Puts while another client receives a large response, on etcd and Quorate, and prints the slowest puts.
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the large response.
@@ -123,7 +123,7 @@ async fn time_puts(cluster: &Cluster, beside: Beside, arguments: &Arguments) -> 
     let other = on_a_thread(async move {
         match beside {
             Beside::Nothing => tokio::time::sleep(Duration::from_secs(1)).await,
-            // About as long as a compaction: the longer the time, the longer is the longest put.
+            // A baseline about as long as a compaction, because the maximum latency grows with the sample size.
             Beside::NothingForLong => tokio::time::sleep(Duration::from_secs(15)).await,
             Beside::Compaction => compact(&endpoint, revision).await?,
             _ => read(&endpoint, beside, bytes).await?,

@@ -1,4 +1,4 @@
-//! Measures a million keys on three of upstream's members and three of ours: memory, disk, and the calls whose cost
+//! Measures a million keys on three etcd members and three Quorate members: memory, disk, and the calls whose cost
 //! could grow with the store.
 //!
 //! Both clusters run at the same time. Each measurement is taken from one cluster and then from the other, and the
@@ -22,7 +22,7 @@ use crate::report::rows::table;
 /// Number of keys on a page, as kube-apiserver requests them.
 const PAGE: i64 = 500;
 
-/// Fills three of upstream's members and three of ours with keys, and prints durations, memory and disk use.
+/// Fills three etcd members and three Quorate members with keys, and prints durations, memory and disk use.
 #[derive(Args)]
 pub struct Arguments {
     /// Number of keys. Each has 64 bytes and a value of 256 bytes.
@@ -43,7 +43,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         pair.once("filling it", "s", async |cluster| fill(cluster, keys).await).await?,
         pair.once("memory of the largest member, filled", "MiB", async |cluster| figures::resident_mib(cluster))
             .await?,
-        pair.once("data folder of a member", "MiB", async |cluster| figures::folder_mib(cluster)).await?,
+        pair.once("data directory of a member", "MiB", async |cluster| figures::folder_mib(cluster)).await?,
         pair.rounds("counting all keys", "ms", async |cluster| Ok(1000.0 * figures::count(cluster, keys).await?))
             .await?,
         pair.rounds("a page of 500 keys", "ms", async |cluster| Ok(1000.0 * page(cluster, keys).await?)).await?,

@@ -1,4 +1,4 @@
-//! Measures many leases on three of upstream's members and three of ours.
+//! Measures many leases on three etcd members and three Quorate members.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -16,12 +16,12 @@ use crate::driver::workload::Summary;
 use crate::report::publish::publish;
 use crate::report::rows::table;
 
-/// Time to live of the leases. They must not expire before the end.
+/// TTL of the leases. They must not expire before the end.
 const SECONDS: i64 = 6 * 3600;
 /// Number of renewals in a run.
 const RENEWALS: u32 = 100_000;
 
-/// Grants leases in upstream's cluster and in ours, and prints what they cost.
+/// Grants leases in etcd and Quorate, and prints what they cost.
 #[derive(Args)]
 pub struct Arguments {
     /// Number of leases. Each has a key.
@@ -42,11 +42,11 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
         pair.once("granting the leases and putting their keys", "s", async |cluster| grant(cluster, leases).await)
             .await?,
         pair.once("memory of the largest member", "MiB", async |cluster| figures::resident_mib(cluster)).await?,
-        pair.once("processor time of all members at rest", "ms/s", async |cluster| figures::at_rest(cluster).await)
+        pair.once("CPU time of all members at rest", "ms/s", async |cluster| figures::at_rest(cluster).await)
             .await?,
         pair.rounds("listing all leases", "ms", async |cluster| list(cluster, leases).await).await?,
         pair.rounds("renewals by 1,000 clients", "/s", async |cluster| Ok(renew(cluster).await?.0)).await?,
-        pair.rounds("processor time of 1,000 renewals", "ms", async |cluster| Ok(renew(cluster).await?.1)).await?,
+        pair.rounds("CPU time of 1,000 renewals", "ms", async |cluster| Ok(renew(cluster).await?.1)).await?,
         pair.rounds("restart of all three to healthy", "s", async |cluster| figures::restart(cluster).await).await?,
         pair.once("revoking the leases", "s", async |cluster| revoke(cluster, leases).await).await?,
     ];

@@ -54,6 +54,7 @@ enum Bench {
     Growth(growth::Arguments),
     Hardship(hardship::Arguments),
     Kubernetes(kubernetes::Arguments),
+    #[command(name = "large-answers")]
     LargeAnswers(large_answers::Arguments),
     LargeStore(large_store::Arguments),
     Leases(leases::Arguments),
@@ -105,8 +106,8 @@ impl Bench {
         builder
     }
 
-    /// Measures until the time limit or Ctrl-C. Then all processes end and their directories are removed, as after a
-    /// complete measurement.
+    /// Runs the benchmark, aborting on timeout or Ctrl-C. Processes are stopped and their directories removed either
+    /// way.
     async fn finish(self, minutes: u32) -> Result<(), Error> {
         let unfinished = |why: String| Err(Error::Answer { what: "the measurement is unfinished".into(), answer: why });
         tokio::select! {
@@ -125,7 +126,7 @@ impl Bench {
             Self::Console(arguments) => console::measure(&arguments).await,
             Self::Failover(arguments) => failover::measure(&arguments).await,
             Self::FanOut(arguments) => {
-                let meaning = "A request is an event; its latency begins with the answer to the put.";
+                let meaning = "A request is an event; its latency begins with the response to the put.";
                 side_by_side::measure(&arguments, &FAN_OUT, meaning).await
             }
             Self::Growth(arguments) => growth::measure(&arguments).await,

@@ -1,4 +1,4 @@
-//! Measures how long changes of an `EtcdCluster` take on the tests' Kubernetes, and how they affect clients.
+//! Measures how long changes of an `EtcdCluster` take on the Kubernetes test cluster, and how they affect clients.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -17,16 +17,16 @@ use crate::report::statistics::{median, percentile};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
-/// Number of clients, and the time between two puts of each.
+/// Number of clients, and each client's interval between puts.
 const CLIENTS: usize = 4;
 const PACE: Duration = Duration::from_millis(10);
 /// Duration of the writes without a change, for comparison.
 const UNDISTURBED: Duration = Duration::from_secs(10);
 
-/// Changes a cluster through the operator on the tests' Kubernetes, and prints how long each change takes.
+/// Changes a cluster through the operator on the Kubernetes test cluster, and prints how long each change takes.
 #[derive(Args)]
 pub struct Arguments {
-    /// Number of rounds. Each round makes all changes on a new Kubernetes.
+    /// Number of rounds. Each round makes all changes on a new Kubernetes cluster.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
     /// Also writes the table to this file.

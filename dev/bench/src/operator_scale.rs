@@ -1,5 +1,5 @@
-//! Measures what the operator uses for many clusters that don't change: memory, CPU time, and calls of the API
-//! server. Then gives it a default image that doesn't exist, which must cost only one cluster, and at last one that all clusters get.
+//! Measures the operator's memory, CPU time and API requests with many idle clusters. Then rolls out a nonexistent
+//! default image, which must affect only the canary cluster, and finally a working image.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -20,7 +20,7 @@ const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/etcdclusters";
 /// Number of clusters that are created at the same time.
 const BATCH: usize = 10;
 const LIMIT: Duration = Duration::from_secs(900);
-/// Another name of the members' image.
+/// A second tag of the members' image, to trigger a rolling update.
 const NEXT: &str = "ghcr.io/quorate/quorate:v3.7.3";
 const MISSING: &str = "quorate.test/missing:e2e";
 /// Where the operator serves its metrics, in the control plane's network.
@@ -28,7 +28,7 @@ const METRICS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 808
 /// Time limit for the updates of all clusters.
 const UPDATED: Duration = Duration::from_secs(7200);
 
-/// Measures the operator with many idle clusters of one member each, on the tests' Kubernetes.
+/// Measures the operator with many idle clusters of one member each, on the Kubernetes test cluster.
 #[derive(Args)]
 pub struct Arguments {
     #[arg(long, default_value_t = 200, value_parser = crate::amount::count::<usize>)]
@@ -63,7 +63,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     let mut table = String::from("| | |\n|---|---:|\n");
     let _ = writeln!(table, "| clusters at rest | {} |", arguments.clusters);
     let _ = writeln!(table, "| resident memory | {:.1} MiB |", later.rss_bytes as f64 / f64::from(1 << 20));
-    let _ = writeln!(table, "| processor time, of one core | {busy:.2} % |");
+    let _ = writeln!(table, "| CPU time, of one core | {busy:.2} % |");
     let [called, written] = [called, written].map(|count| count / arguments.clusters as f64 / hours);
     let _ = writeln!(table, "| API calls per cluster and hour | {called:.2} |");
     let _ = writeln!(table, "| writes among them | {written:.2} |");
@@ -73,7 +73,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, arguments.output.as_deref())
 }
 
-/// Gives the operator a default image that doesn't exist, and waits until all clusters know of the failure. Returns a row for the table.
+/// Gives the operator a default image that doesn't exist, and waits until all clusters report the failure. Returns a row for the table.
 async fn fail(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     site.kill().await?;
     site.launch_with(MISSING)?;
@@ -87,7 +87,7 @@ async fn fail(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     Ok(format!("| a default image that doesn't exist: clusters that restart | {begun} |\n"))
 }
 
-/// Lets all clusters get another default image. Returns rows for the table.
+/// Rolls out a new default image to all clusters. Returns rows for the table.
 async fn update(site: &mut Operated, clusters: usize) -> Result<String, Error> {
     let before = writes(site).await?;
     site.kill().await?;
@@ -136,7 +136,7 @@ async fn until(
     .await
 }
 
-/// Returns the number of clusters with a wanted status.
+/// Counts the clusters whose status matches the predicate.
 fn count(list: &Value, is_wanted: impl Fn(&Value) -> bool) -> usize {
     list["items"].as_array().into_iter().flatten().filter(|cluster| is_wanted(&cluster["status"])).count()
 }
@@ -152,7 +152,7 @@ async fn calls(site: &Operated) -> Result<f64, Error> {
     Ok(sum(text.lines().filter(|line| line.starts_with("quorate_operator_api_requests_total{"))))
 }
 
-/// Adds the values of lines of metrics.
+/// Sums the values of Prometheus sample lines.
 fn sum<'a>(lines: impl Iterator<Item = &'a str>) -> f64 {
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }

@@ -16,7 +16,7 @@ use crate::report::statistics::median;
 
 const STEP_LIMIT: Duration = Duration::from_secs(900);
 
-/// Restores a snapshot of upstream's server with upstream's programs and with ours, alternately.
+/// Restores an etcd snapshot with etcd's binaries and with Quorate's, alternately.
 #[derive(Args)]
 pub struct Arguments {
     /// MiB of values in the snapshot.
@@ -39,7 +39,7 @@ struct Seen {
 }
 
 pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
-    let folder = tempfile::tempdir().map_err(Error::io("making a temporary folder"))?;
+    let folder = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
     let snapshot = folder.path().join("snapshot.db");
     save(arguments.mib, &snapshot).await?;
     let mut seen = [Seen::default(), Seen::default()];

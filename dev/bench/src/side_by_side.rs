@@ -1,4 +1,4 @@
-//! Runs etcd's load generator against three of upstream's members and three of ours, alternately on one machine.
+//! Runs etcd's load generator against three etcd members and three Quorate members, alternately on one machine.
 //!
 //! Both clusters run all the time, and one is idle while the other is measured. The order changes from run to run, so
 //! that a machine that becomes slower affects both. The members' CPU time comes from `/proc`, because the
@@ -19,12 +19,11 @@ use crate::driver::workload::{KEY, Summary, Workload};
 use crate::report::publish::publish;
 use crate::report::statistics::median;
 
-/// Time limit of a run.
 const RUN_LIMIT: Duration = Duration::from_secs(1800);
 /// Minimum number of requests in a run. With fewer requests, the generator doesn't report the 99th percentile.
 const REQUESTS_AT_LEAST: u64 = 1000;
 
-/// Runs etcd's load generator against upstream's cluster and ours, alternately, and prints a table.
+/// Runs etcd's load generator against etcd and Quorate, alternately, and prints a table.
 #[derive(Args)]
 pub struct Arguments {
     /// Number of rounds. The table shows medians.
@@ -33,7 +32,7 @@ pub struct Arguments {
     /// Factor for the number of requests of every run.
     #[arg(long, default_value_t = 1.0, value_parser = crate::amount::factor)]
     scale: f64,
-    /// Runs only workloads whose name contains this text.
+    /// Runs only workloads whose name contains this string.
     #[arg(long, default_value = "")]
     only: String,
     /// Also writes the table to this file.
@@ -57,7 +56,7 @@ struct Series {
     samples: Vec<Sample>,
 }
 
-/// Measures all `workloads`. `meaning` says in the table what a request is.
+/// Measures all `workloads`. `meaning` is the caption that defines a request.
 pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &str) -> Result<(), Error> {
     let chosen = || workloads.iter().copied().filter(|workload| workload.name.contains(&arguments.only));
     if chosen().next().is_none() {
@@ -79,7 +78,7 @@ pub async fn measure(arguments: &Arguments, workloads: &[Workload], meaning: &st
         .collect();
     for round in 0..arguments.rounds {
         for (at, workload) in chosen().enumerate() {
-            // Each workload runs first on one server and then on the other in every second round.
+            // Alternate which server goes first.
             let first = if (round + at).is_multiple_of(2) { Flavour::Upstream } else { Flavour::Quorate };
             clusters.sort_by_key(|(flavour, _)| *flavour != first);
             for (flavour, cluster) in &mut clusters {

@@ -1,4 +1,4 @@
-//! Measures how puts are slowed by a token, by the JSON gateway, and by a flood of logins with wrong passwords.
+//! Measures how puts are slowed by token authentication, by the JSON gateway, and by a flood of logins with wrong passwords.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use crate::report::statistics::{median, percentile};
 
 const USER: &str = "root";
 const PASSWORD: &str = "a root's password";
-/// Time between two puts of the client that is measured during a flood.
+/// Interval between puts of the client that is measured during a flood.
 const PACE: Duration = Duration::from_millis(5);
 
 /// Measures puts with and without a token, through gRPC and through the gateway, and during a flood of wrong passwords.
@@ -31,7 +31,7 @@ pub struct Arguments {
     /// Duration of each measurement in seconds.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<u64>)]
     seconds: u64,
-    /// Number of clients that put as fast as the server answers, each on its own connection.
+    /// Number of clients that put as fast as the server responds, each on its own connection.
     #[arg(long, default_value_t = 32, value_parser = crate::amount::count::<usize>)]
     clients: usize,
     /// Number of callers that try wrong passwords.
@@ -52,7 +52,7 @@ struct Seen {
     flooded_p99_ms: Vec<f64>,
 }
 
-/// Two clusters of one member each: `open` has no authentication, `closed` has.
+/// Two single-member clusters, without and with authentication.
 struct Pair {
     open: Cluster,
     closed: Cluster,
@@ -136,7 +136,7 @@ fn ratio(values: &[f64], to: &[f64]) -> f64 {
     median(values.iter().zip(to).map(|(value, to)| value / to).collect())
 }
 
-/// Returns the puts per second of clients that put as fast as the server answers.
+/// Returns the puts per second of clients that put as fast as the server responds.
 async fn puts_per_second(pair: &Pair, with_token: bool, arguments: &Arguments) -> Result<f64, Error> {
     let mut clients = Vec::new();
     for number in 0..arguments.clients {
@@ -219,8 +219,8 @@ impl Flood {
                         break;
                     }
                     let guess = format!("{caller}, {attempt}");
-                    // Every attempt fails. The caller then waits before the next one, as client libraries do. The time is random, so that
-                    // the callers don't all retry at the same moment.
+                    // Every attempt fails. Back off as client libraries do, with jitter so that the callers don't retry
+                    // in lockstep.
                     if client.auth_client().authenticate(USER.to_owned(), guess).await.is_err() {
                         tokio::time::sleep(Duration::from_millis(rand::random_range(250..750))).await;
                     }
@@ -230,7 +230,7 @@ impl Flood {
         Ok(Flood { stop, callers: tasks })
     }
 
-    /// Ends the callers, and returns when the server accepts logins again.
+    /// Stops the callers, and returns when the server accepts logins again.
     async fn end(self, pair: &Pair) -> Result<(), Error> {
         self.stop.store(true, Ordering::Relaxed);
         for caller in self.callers {

@@ -1,4 +1,4 @@
-//! The figures, and the table.
+//! Runs the console benchmark and prints its table.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,20 +19,19 @@ use crate::driver::pair::Pair;
 use crate::report::publish::publish;
 use crate::report::rows::{Row, table};
 
-/// Pages with all keys, and with a hundred of the directories that they are in.
+/// The root Keys page, and a page that lists 100 prefixes.
 const ALL: &str = "keys";
 const FOLDERS: &str = "keys?prefix=/tenants/";
-/// Number of keys in a directory.
 const KEYS_PER_FOLDER: usize = 1000;
 /// Number of consoles, or of watches, that run at once. One alone needs too little CPU time to be measured.
 const AT_ONCE: usize = 20;
-/// Time after which the watches have begun.
+/// Time allowed for the watches to start.
 const SETTLING: Duration = Duration::from_secs(5);
 /// Duration of a measurement with puts.
 const SPAN: Duration = Duration::from_secs(20);
 const MIB: f64 = (1 << 20) as f64;
 
-/// Fills three of upstream's members and three of ours with keys, and measures the console beside `etcdctl watch`.
+/// Fills three etcd members and three Quorate members with keys, and measures the console beside `etcdctl watch`.
 #[derive(Args)]
 pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000, value_parser = crate::amount::count::<usize>)]
@@ -54,7 +53,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     pair.once("filling", "keys", async |cluster| put_keys(cluster, keys).await).await?;
     let started = pair.rounds("start", "ms", async |cluster| Ok(Console::start(cluster).await?.started_ms)).await?;
     let all = pair.rounds("first page of the keys", "ms", async |cluster| paint(cluster, ALL).await).await?;
-    let folders = pair.rounds("page of 100 folders", "ms", async |cluster| paint(cluster, FOLDERS).await).await?;
+    let folders = pair.rounds("page of 100 prefixes", "ms", async |cluster| paint(cluster, FOLDERS).await).await?;
     let memory = pair.rounds("memory after both pages", "MiB", async |cluster| memory(cluster).await).await?;
     let unit = "µs/s";
     let watch = pair.rounds("members' time for a watch", unit, async |cluster| watches(cluster, puts).await).await?;
@@ -71,7 +70,7 @@ pub async fn measure(arguments: &Arguments) -> Result<(), Error> {
     publish(&table, output.as_deref())
 }
 
-/// Returns what the visible overview costs, as a part of what the watch costs.
+/// Returns the CPU cost of a visible Overview page relative to that of a watch.
 fn share(console: &Row, watch: &Row) -> Row {
     let [upstream, quorate] = [0, 1].map(|server| vec![console.medians()[server] / watch.medians()[server]]);
     Row { upstream, quorate, ..Row::new("visible overview / watch", "x") }
@@ -110,7 +109,7 @@ async fn watches(cluster: &mut Cluster, puts: u32) -> Result<f64, Error> {
     Ok((with - before) / AT_ONCE as f64)
 }
 
-/// Returns the same for one console, whose overview is visible or was visible once.
+/// Returns the members' CPU time, in microseconds per second, for one console with a visible or hidden Overview page.
 async fn consoles(cluster: &mut Cluster, is_visible: bool) -> Result<f64, Error> {
     let before_ms = figures::at_rest(cluster).await?;
     let mut consoles = Vec::new();
@@ -142,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_share_is_that_of_the_medians() {
+    fn relative_cost_is_ratio_of_medians() {
         let row = |upstream, quorate| Row { upstream, quorate, ..Row::new("", "") };
         let share = share(&row(vec![1.0, 9.0, 2.0], vec![3.0]), &row(vec![4.0], vec![2.0]));
         assert_eq!(share.medians(), [0.5, 1.5]);

@@ -1,4 +1,4 @@
-//! Measures `etcdctl console`: how soon its pages are there, and what it costs the members.
+//! Measures `etcdctl console`: page load times, and the CPU cost on the members.
 
 mod measure;
 mod program;

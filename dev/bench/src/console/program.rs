@@ -1,4 +1,4 @@
-//! A console, and how a browser uses it.
+//! Runs a console process and loads its pages.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -15,11 +15,10 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Look};
 
-/// Time between two looks at the output of a console that starts.
+/// Interval for polling a starting console's output.
 const STEP: Duration = Duration::from_millis(1);
-/// Time limit for a page.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Returns the milliseconds from the request to the first content on the screen.
+/// A script that returns the time to first contentful paint, in milliseconds.
 const PAINTED: &str = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? null";
 
 /// Starts etcdctl for a cluster. Its output is in a file of its own.
@@ -33,9 +32,9 @@ pub fn etcdctl(cluster: &Cluster, arguments: &[&str]) -> Result<Process, Error> 
 /// A running console.
 pub struct Console {
     pub process: Process,
-    /// The address that lets one browser in.
+    /// The one-time login URL.
     address: String,
-    /// Time from the start of the process to the address, in milliseconds.
+    /// Time from process start until the URL was printed.
     pub started_ms: f64,
 }
 
@@ -52,12 +51,12 @@ impl Console {
         }
     }
 
-    /// Opens pages in a new browser after the overview, and returns the milliseconds until the user sees the last one.
-    /// The address lets in no second browser.
+    /// Opens `pages` in a new browser and returns the last one's time to first paint in milliseconds. Works only once,
+    /// because it uses up the login URL.
     pub async fn paint(&self, pages: &[&str]) -> Result<f64, Error> {
         let browser = Browser::start(1280, 1040).await?;
         browser.open(&self.address).await?;
-        browser.shows(" reached").await?;
+        browser.shows(" reachable").await?;
         let overview = browser.run("return location.href").await?;
         let mut painted_ms = f64::NAN;
         for page in pages {
@@ -71,7 +70,7 @@ impl Console {
         Ok(painted_ms)
     }
 
-    /// Loads the overview as a browser does. If it stays visible, a task receives its changes until the console ends.
+    /// Loads the overview as a browser does. If it stays visible, a task receives its live updates until the console exits.
     pub async fn visit(&self, stays_visible: bool) -> Result<(), Error> {
         let entered = get(&self.address, "text/html", "").await?;
         let cookie = entered.headers().get(header::SET_COOKIE).and_then(|cookie| cookie.to_str().ok());
@@ -88,7 +87,7 @@ impl Console {
     }
 }
 
-/// Returns the address in the console's output, if that is complete.
+/// Extracts the URL from the console's output, once its line is complete.
 fn address_in(output: &str) -> Option<String> {
     let (line, _) = output.split_once("\nCtrl-C")?;
     line.split_whitespace().find(|word| word.starts_with("http://")).map(str::to_owned)
@@ -108,8 +107,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_counts_when_its_line_is_complete() {
-        let output = "The console is at http://127.0.0.1:4000/?token=ab\nCtrl-C ends it.\n";
+    fn url_is_parsed_only_from_complete_line() {
+        let output = "The console is at http://127.0.0.1:4000/?token=ab\nCtrl-C stops it.\n";
         assert_eq!(address_in(output).as_deref(), Some("http://127.0.0.1:4000/?token=ab"));
         assert_eq!(address_in(&output[..40]), None);
     }

@@ -1,4 +1,4 @@
-//! Clients that put at a steady pace during a change, and record how it affects them.
+//! Background clients that record put latency and failures while a cluster is being changed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

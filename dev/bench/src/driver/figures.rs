@@ -1,4 +1,4 @@
-//! Measures single figures of a running cluster.
+//! Measurements that several benchmarks take of a running cluster.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,15 +12,14 @@ use quorate_e2e::cost::Cost;
 
 /// Quota above the default of 2 GiB, so that ten million keys fit.
 pub const QUOTA: &str = "--quota-backend-bytes=8589934592";
-/// Time limit of a step.
 pub const STEP_LIMIT: Duration = Duration::from_secs(1800);
 const MIB: f64 = (1 << 20) as f64;
-/// Time before a measurement at rest, in which the cluster finishes work that earlier steps have caused.
+/// Delay before an idle measurement, so that background work from earlier steps can finish.
 const SETTLING: Duration = Duration::from_secs(5);
-/// Duration of a measurement at rest. The kernel counts CPU time in steps of 10 ms.
+/// Duration of an idle measurement. The kernel counts CPU time in steps of 10 ms.
 const REST: Duration = Duration::from_secs(20);
 
-/// Returns the sum of all members' costs.
+/// Returns the total CPU time and RSS of all members.
 pub fn costs(cluster: &mut Cluster) -> Result<Cost, Error> {
     let mut sum = Cost::default();
     for at in 0..cluster.members().len() {
@@ -31,7 +30,7 @@ pub fn costs(cluster: &mut Cluster) -> Result<Cost, Error> {
     Ok(sum)
 }
 
-/// Returns the resident memory of the member that uses most, in MiB.
+/// Returns the highest RSS of any member, in MiB.
 pub fn resident_mib(cluster: &mut Cluster) -> Result<f64, Error> {
     let mut largest = 0;
     for at in 0..cluster.members().len() {
@@ -40,7 +39,7 @@ pub fn resident_mib(cluster: &mut Cluster) -> Result<f64, Error> {
     Ok(largest as f64 / MIB)
 }
 
-/// Returns the CPU time in milliseconds that all members use per second while no client calls.
+/// Returns the idle cluster's CPU time in milliseconds per second.
 pub async fn at_rest(cluster: &mut Cluster) -> Result<f64, Error> {
     tokio::time::sleep(SETTLING).await;
     let before = costs(cluster)?;
@@ -101,8 +100,7 @@ pub async fn compact(endpoint: &str, revision: i64) -> Result<(), Error> {
     client.compact(revision, Some(physical)).await.map(drop).map_err(Error::client("a compaction"))
 }
 
-/// Connects to a member without a time limit for calls. With many keys, some calls take longer than the limit of the
-/// harness's clients.
+/// Connects without an RPC timeout. With many keys, some RPCs exceed the harness's default.
 async fn patient(endpoint: &str) -> Result<Client, Error> {
     Client::connect([endpoint.to_owned()], None).await.map_err(Error::client("connecting"))
 }

@@ -9,11 +9,10 @@ use quorate_e2e::member::connect;
 use rand::Rng;
 
 const VALUE_BYTES: usize = 4 << 10;
-/// Number of these values in a transaction.
+/// Number of 4 KiB values per transaction.
 const VALUES: usize = 32;
 /// Maximum number of operations in a transaction.
 const OPERATIONS: usize = 128;
-/// Number of concurrent transactions.
 const AT_A_TIME: usize = 32;
 /// Number of concurrent calls that grant or revoke leases, and of connections for them.
 const LEASES_AT_A_TIME: usize = 512;

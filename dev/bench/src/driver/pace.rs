@@ -1,4 +1,5 @@
-//! Sends calls at a steady rate, even if earlier calls haven't finished.
+//! An open-loop load generator: sends requests at a fixed rate even if earlier ones haven't finished, which avoids
+//! coordinated omission.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use quorate_e2e::Error;
 /// Maximum number of concurrent calls. Further calls wait.
 const UNDER_WAY: usize = 2000;
 
-/// Finished calls.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Calls {
     /// Latency of each successful call, from the time when it was due. It includes the time that the call waited to be
@@ -17,7 +18,7 @@ pub struct Calls {
     pub millis: Vec<f64>,
     /// Time from the first call to the end.
     pub seconds: f64,
-    /// Error of the last call that failed. It has no latency.
+    /// The last error. Failed calls contribute no latency.
     pub failure: Option<Error>,
 }
 
@@ -26,7 +27,7 @@ impl Calls {
         self.millis.len() as f64 / self.seconds
     }
 
-    /// Returns an error if a call failed. Without its latency, the figures would be too good.
+    /// Returns an error if any call failed, because omitting its latency would flatter the results.
     pub fn complete(mut self) -> Result<Calls, Error> {
         self.failure.take().map_or(Ok(self), Err)
     }
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn calls_continue_until_the_end_and_failed_ones_have_no_latency() {
+    async fn load_runs_until_stopped_and_omits_latency_of_failures() {
         let sent = Cell::new(0);
         let until = async {
             while sent.get() < 10 {

@@ -1,4 +1,4 @@
-//! Two running clusters, one of upstream's members and one of ours, on which each figure is measured in turns.
+//! An etcd cluster and a Quorate cluster that are measured alternately.
 
 use quorate_e2e::Error;
 use quorate_e2e::binaries::Flavour;

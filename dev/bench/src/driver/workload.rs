@@ -9,14 +9,14 @@ pub struct Workload {
     pub to_leader: bool,
     /// Arguments between the endpoints and `total_flag`.
     pub arguments: &'static [&'static str],
-    /// Flag for the number of calls, and this number in a run with scale 1.
+    /// The flag that sets the number of calls. `total` is its value at scale 1.
     pub total_flag: &'static str,
     pub total: u64,
     /// Number of requests that the generator counts for each call. A put counts once for each of its watchers.
     pub answers: u64,
 }
 
-/// A workload whose calls go to the leader and count once.
+/// Defaults for workloads: calls go to the leader and count once.
 const CALLS: Workload =
     Workload { name: "", to_leader: true, arguments: &[], total_flag: "--total", total: 100_000, answers: 1 };
 
@@ -98,8 +98,7 @@ pub struct Summary {
 
 impl Summary {
     /// Parses the generator's report, which has lines such as `Requests/sec: 123.4`, `50% in 0.0012 secs.` and
-    /// `99% in 0.0034 secs.` If it has several summaries, the last one counts: the one about events follows that about
-    /// their puts.
+    /// `99% in 0.0034 secs.` If it has several summaries, the last one counts: `watch-latency` reports puts first, then events.
     pub fn parse(report: &str) -> Option<Summary> {
         let (_, last) = report.rsplit_once("\nSummary:\n")?;
         let after = |label: &str| {
@@ -119,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_understood() {
+    fn parse_reads_last_summary_of_report() {
         let report = "\nSummary:\n  Total:\t1.0 secs.\n  Requests/sec:\t4321.5\n\nLatency distribution:\n  \
             50% in 0.0012 secs.\n  99% in 0.0340 secs.\n  99.9% in 0.1 secs.\n";
         let summary = Summary { requests_per_second: 4321.5, p50_ms: 1.2, p99_ms: 34.0 };

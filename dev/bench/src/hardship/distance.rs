@@ -1,4 +1,4 @@
-//! Measures elections, writes and reads in a cluster whose members are far apart. The clients are near their members.
+//! Measures elections, writes and reads with WAN latency between members. Clients have no added latency.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::load::{DEADLINE, VALUE_BYTES, millis};
 
-/// Round trips between all members: zones of a region or nearby regions, a continent, and two continents.
+/// Round-trip times between members: nearby regions, across a continent, and between continents.
 pub const ROUND_TRIPS_MS: [u64; 3] = [30, 130, 300];
 /// The calls that are measured, in the order of the table.
 pub const SERIES: [(Call, Role); 4] = [
@@ -20,7 +20,7 @@ pub const SERIES: [(Call, Role); 4] = [
     (Call::Read, Role::Leader),
     (Call::Read, Role::Follower),
 ];
-/// Time without calls at the beginning. Only heartbeats keep the leader in office then, for two election timeouts.
+/// Initial idle period of two election timeouts, in which only heartbeats maintain leadership.
 const IDLE: Duration = Duration::from_secs(2);
 /// Number of calls in each series, and the time between two of them.
 const CALLS: u32 = 400;
@@ -41,10 +41,10 @@ pub enum Role {
     Follower,
 }
 
-/// Measurements of one server at one distance.
+/// Measurements of one server at one round-trip time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Seen {
-    /// Number of terms that have begun.
+    /// Increase of the Raft term.
     pub elections: u64,
     /// Latency of each call of each of the [`SERIES`], from when it was due. `None` if the call failed.
     pub latencies_ms: [Vec<Option<f64>>; 4],
@@ -82,7 +82,7 @@ pub async fn run(round_trip_ms: u64, flavour: Flavour) -> Result<Seen, Error> {
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| {
         let (call, role) = SERIES[at];
         let client = if role == Role::Leader { &leader } else { &follower };
-        // The series take turns, so that their calls don't arrive together.
+        // Stagger the series, so that their calls don't arrive together.
         series(client, call, begun + PACE / 4 * at as u32)
     });
     let latencies_ms = tokio::join!(a, b, c, d).into();
@@ -98,7 +98,7 @@ async fn term(cluster: &Cluster) -> Result<u64, Error> {
     Ok(term)
 }
 
-/// Makes each call when it is due, even if earlier ones haven't finished. Doesn't repeat a call that fails.
+/// Sends each call on schedule, even if earlier ones haven't finished. Failed calls aren't retried.
 async fn series(client: &Client, call: Call, first: Instant) -> Vec<Option<f64>> {
     join_all((0..CALLS).map(|number| async move {
         let (mut client, due) = (client.clone(), first + PACE * number);

@@ -1,4 +1,4 @@
-//! Table that compares both servers at each distance. Its figures cover the calls of all rounds together.
+//! Compares both servers at each round-trip time, pooling the calls of all rounds.
 
 use std::fmt::Write as _;
 
@@ -17,7 +17,7 @@ fn succeeded(seen: &Seen, call: Call) -> f64 {
     100.0 * calls.iter().filter(|latency| latency.is_some()).count() as f64 / calls.len() as f64
 }
 
-/// Returns a percentile of the latencies of a series. A failed call counts with its full time limit.
+/// Returns a percentile of the latencies of a series. A failed call counts as the full timeout.
 fn latency_ms(seen: &Seen, series: usize, percent: usize) -> f64 {
     let latencies = seen.latencies_ms[series].iter().map(|latency| latency.unwrap_or(millis(DEADLINE)));
     percentile(&latencies.collect::<Vec<_>>(), percent)
@@ -38,7 +38,7 @@ fn title((call, role): (Call, Role)) -> String {
     format!("{} at {place}", noun(call))
 }
 
-/// Returns the names of the figures in which our server is worse.
+/// Returns the names of the figures in which Quorate is worse.
 fn worse(upstream: &Seen, ours: &Seen) -> Vec<String> {
     let mut worse = Vec::new();
     if ours.elections > upstream.elections {
@@ -59,7 +59,7 @@ fn worse(upstream: &Seen, ours: &Seen) -> Vec<String> {
     worse
 }
 
-/// Formats the table. Each row has a round trip in ms, and the measurements of upstream's server and of ours.
+/// Formats the table. Each row has a round trip in ms, and the measurements of etcd and Quorate.
 pub fn table(rows: &[(u64, [Seen; 2])]) -> String {
     let latencies = SERIES.map(|series| format!("{}, p50 / p99 ms", title(series))).join(" | ");
     let mut text = format!(
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn each_figure_can_make_ours_worse() {
+    fn regression_in_any_metric_is_reported() {
         let upstream = steady([130.0, 260.0, 130.0, 260.0]);
         assert!(worse(&upstream, &steady([160.0, 130.0, 130.0, 260.0])).is_empty());
         assert_eq!(worse(&upstream, &Seen { elections: 1, ..upstream.clone() }), ["elections"]);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_or_a_failure_in_one_round_shows_in_the_table() {
+    fn table_includes_elections_and_failures_of_all_rounds() {
         let mut seen = steady([30.0, 60.0, 30.0, 60.0]);
         seen.add(Seen { elections: 2, latencies_ms: [vec![None; 25], vec![], vec![], vec![]] });
         assert_eq!(cells(&seen), "2 | 80.0 % | 100.0 % | 30 / 5000 | 60 / 60 | 30 / 30 | 60 / 60");

@@ -1,4 +1,4 @@
-//! Causes the faults that are measured.
+//! Fault injection.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::rows::{Fault, Members};
 use crate::driver::fill;
 
-/// Time to live of the leases that must not expire during the measurement.
+/// TTL of the leases that must not expire during the measurement.
 const STAYING_SECONDS: i64 = 3600;
-/// Time to live of the leases that must expire during the measurement. They are granted last, and the load starts
+/// TTL of the leases that must expire during the measurement. They are granted last, and the load starts
 /// before they expire.
 const EXPIRING_SECONDS: i64 = 20;
-/// Remaining time of the first of these leases when the load starts.
+/// Remaining TTL of the first expiring lease when the load starts.
 const REMAINING_SECONDS: i64 = 5;
 
 /// Prepares the cluster for the fault before clients connect.
@@ -36,7 +36,7 @@ pub async fn prepare(fault: Fault, cluster: &mut Machines, leader: usize) -> Res
     }
 }
 
-/// Causes the fault and returns after `time`. A fault without an end of its own stays in effect.
+/// Injects the fault and returns after `time`. Faults without a duration of their own stay in effect.
 pub async fn endure(fault: Fault, cluster: &mut Machines, leader: usize, time: Duration) -> Result<(), Error> {
     let end = Instant::now() + time;
     let others: Vec<usize> = (0..cluster.size()).filter(|at| *at != leader).collect();
@@ -98,8 +98,8 @@ async fn make_leases(leader: &str, all: usize, expiring: usize) -> Result<(), Er
     fill::attach(&clients[0], expiring).await?;
     let mut client = clients[0].clone();
     let limit = Duration::from_secs(EXPIRING_SECONDS as u64);
-    wait::until("the end of the first lease's time", limit, async || {
-        let lease = client.lease_time_to_live(first, None).await.map_err(Error::client("asking for a lease's time"))?;
+    wait::until("the first lease to near its expiry", limit, async || {
+        let lease = client.lease_time_to_live(first, None).await.map_err(Error::client("reading a lease's TTL"))?;
         let left = lease.ttl();
         Ok(if left <= REMAINING_SECONDS { Look::Yes(()) } else { Look::NotYet(format!("{left} s are left")) })
     })

@@ -16,12 +16,12 @@ use quorate_e2e::wait::{self, Look};
 
 use crate::report::statistics::percentile;
 
-/// Time between two writes, over all clients.
+/// Interval between writes, over all clients.
 const PACE: Duration = Duration::from_millis(10);
-/// Time limit of a write, from when it is due. Clients of etcd usually wait this long.
+/// Timeout of a write, from its scheduled time. This is a typical timeout for etcd clients.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 const CLIENTS: usize = 4;
-/// Pause of a client after all members have refused its write. Without it, retries would add load.
+/// Backoff after a write has failed on every member, so that retries add little load.
 const REST: Duration = Duration::from_millis(200);
 const KEYS: usize = 1000;
 pub const VALUE_BYTES: usize = 100;
@@ -29,7 +29,7 @@ pub const VALUE_BYTES: usize = 100;
 const WARM: usize = 300;
 const WARM_LIMIT: Duration = Duration::from_secs(60);
 
-/// A write that was due. All times are relative to the creation of the load.
+/// A scheduled write. All times are relative to the creation of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Write {
     pub due: Duration,
@@ -37,14 +37,14 @@ pub struct Write {
     pub succeeded: Option<Duration>,
 }
 
-/// Figures about the writes in a span of time.
+/// Statistics of the writes in a time span.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
     /// Longest time without a successful write.
     pub gap_ms: f64,
     /// Percentage of the due writes that succeeded.
     pub succeeded: f64,
-    /// 99th percentile of latency, from when a write was due. A failed write counts with its full time limit.
+    /// 99th percentile of latency, from when a write was due. A failed write counts as the full timeout.
     pub p99_ms: f64,
 }
 
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_that_wait_for_the_end_of_a_stall_show_it() {
+    fn stall_shows_in_gap_and_p99() {
         // A write is due every 100 ms. Those between 1.2 s and 1.7 s all succeed at 1.7 s.
         let writes: Vec<Write> = (0..30)
             .map(|at| at * 100)
@@ -175,20 +175,20 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_fails_counts_with_its_deadline() {
+    fn failed_write_counts_as_full_timeout() {
         let writes = [write(1000, Some(1001)), write(1400, None), write(1800, Some(1803))];
         let figures = Figures::of(&writes, &SPAN);
         assert_eq!((figures.succeeded.round(), figures.p99_ms), (67.0, 5000.0));
     }
 
     #[test]
-    fn without_a_success_the_gap_is_the_whole_span() {
+    fn gap_is_whole_span_without_successful_write() {
         let writes = [write(900, Some(999)), write(1000, None), write(1900, Some(2000))];
         assert_eq!(Figures::of(&writes, &SPAN).gap_ms, 1000.0);
     }
 
     #[test]
-    fn a_write_from_before_the_span_ends_a_gap_in_it_but_is_not_counted() {
+    fn write_due_before_span_ends_gap_but_is_not_counted() {
         let writes = [write(900, Some(1500)), write(1600, Some(1601))];
         let figures = Figures::of(&writes, &SPAN);
         assert_eq!(figures, Figures { gap_ms: 500.0, succeeded: 100.0, p99_ms: 1.0 });

@@ -16,14 +16,13 @@ use super::{distance_table, faults};
 use crate::report::publish::publish;
 use crate::report::rows::FLAVOURS;
 
-/// Causes failures of disks, machines and networks in upstream's clusters and in ours, puts their members far apart,
-/// and prints how clients are affected.
+/// Injects disk, process and network faults and WAN latency into etcd and Quorate, and prints how clients are affected.
 #[derive(Args)]
 pub struct Arguments {
-    /// Number of rounds. The table of faults shows medians, and that of distances all rounds together.
+    /// Number of rounds. The fault table shows medians; the WAN latency table pools all rounds.
     #[arg(long, default_value_t = 3, value_parser = crate::amount::count::<usize>)]
     rounds: usize,
-    /// Measures only rows whose name contains this text. "between" selects the distances.
+    /// Measures only rows whose name contains this string. "between" selects the WAN latency rows.
     #[arg(long, default_value = "")]
     only: String,
     /// Also writes the tables to this file.
@@ -43,7 +42,7 @@ fn order(round: usize, row: usize) -> [usize; 2] {
     [first, 1 - first]
 }
 
-/// Returns the table of distances, or `None` if no row of it is selected.
+/// Returns the WAN latency table, or `None` if `--only` selects none of its rows.
 async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Error> {
     let selected = ROUND_TRIPS_MS.into_iter().filter(|ms| distance::name(*ms).contains(&arguments.only));
     let mut rows: Vec<(u64, [Seen; 2])> = selected.map(|ms| (ms, Default::default())).collect();
@@ -60,7 +59,7 @@ async fn measure_distances(arguments: &Arguments) -> Result<Option<String>, Erro
     Ok((!rows.is_empty()).then(|| distance_table::table(&rows)))
 }
 
-/// Returns the table of faults, or `None` if no row of it is selected.
+/// Returns the fault table, or `None` if `--only` selects none of its rows.
 async fn measure_faults(arguments: &Arguments) -> Result<Option<String>, Error> {
     let rows: Vec<Row> = ROWS.into_iter().filter(|row| row.name.contains(&arguments.only)).collect();
     let mut seen: Vec<(&str, [Rounds; 2])> = rows.iter().map(|row| (row.name, Default::default())).collect();

@@ -1,4 +1,4 @@
-//! List of the faults that are measured.
+//! The fault scenarios to measure.
 
 /// A fault, and the cluster on which it is measured. Each is a line of the table.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub struct Row {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Each sync takes `delay_ms` longer.
+    /// Each fsync takes `delay_ms` longer.
     SlowSyncs { of: Members, delay_ms: u64 },
     /// The leader's process is suspended, and resumed after `seconds`.
     PausedLeader { seconds: u64 },
@@ -27,10 +27,10 @@ pub enum Fault {
     LostToLeader,
     /// A follower is killed.
     FollowerDown,
-    /// A follower restarts when the log no longer has the entries that it missed, so it needs a snapshot with `mib` MiB
-    /// of values. Its syncs are slow.
+    /// A follower with slow fsyncs restarts after the entries it missed were compacted from the Raft log, so it needs a
+    /// snapshot with `mib` MiB of values.
     CatchUp { mib: usize, delay_ms: u64 },
-    /// Some of many leases expire at the same time, and each of these has a key.
+    /// `expiring` out of `all` leases expire at once, each with one key.
     ExpiringLeases { all: usize, expiring: usize },
 }
 

@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use super::load::Figures;
 use crate::report::statistics::median;
 
-/// Differences that count as equal, because two runs of the same server differ as much. A time is worse only if it exceeds both its bound
-/// in ms and the ratio.
+/// Tolerances for run-to-run noise. A duration is worse only if it exceeds both the absolute and the relative
+/// tolerance.
 const SAME_GAP_MS: f64 = 100.0;
 pub const SAME_LATENCY_MS: f64 = 20.0;
 const SAME_RATIO: f64 = 1.25;
-/// Difference of the successful writes in percentage points.
+/// Tolerance for the success rate, in percentage points.
 pub const SAME_SHARE: f64 = 0.5;
 
 /// Figures of one fault and one server, with one value per round. A value is `None` if no member became the leader.
@@ -27,7 +27,7 @@ fn medians(rounds: &[Option<Figures>]) -> Option<Figures> {
     })
 }
 
-/// Returns the names of the figures in which our server is worse.
+/// Returns the names of the figures in which Quorate is worse.
 fn worse(upstream: Option<Figures>, ours: Option<Figures>) -> Vec<&'static str> {
     let (upstream, ours) = match (upstream, ours) {
         (_, None) if upstream.is_some() => return vec!["no leader"],
@@ -48,12 +48,12 @@ pub fn is_longer(ours_ms: f64, upstream_ms: f64, same_ms: f64) -> bool {
     ours_ms > (upstream_ms * SAME_RATIO).max(upstream_ms + same_ms)
 }
 
-/// Returns the last cell of a row. `worse` names the figures in which our server is worse.
+/// Returns the last cell of a row. `worse` names the figures in which Quorate is worse.
 pub fn verdict(worse: &str) -> String {
     if worse.is_empty() { "yes".to_owned() } else { format!("no: {worse}") }
 }
 
-/// Formats the table. Each row has the fault's name, and the figures of upstream's server and of ours.
+/// Formats the table. Each row has the fault's name, and the figures of etcd and Quorate.
 pub fn table(rows: &[(&str, [Rounds; 2])]) -> String {
     let mut text = String::from(
         "| fault | server | longest time without a write ms | writes that succeeded | p99 ms | quorate at least as good |\n\
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn each_figure_can_make_ours_worse() {
+    fn regression_beyond_tolerance_is_reported() {
         let upstream = figures(1000.0, 99.0, 50.0);
         assert!(worse(upstream, figures(1249.0, 98.6, 69.0)).is_empty());
         assert_eq!(worse(upstream, figures(1251.0, 99.0, 50.0)), ["longest gap"]);
@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_a_leader_is_worse_than_any_with_one() {
+    fn leaderless_cluster_ranks_worst() {
         assert_eq!(worse(figures(15000.0, 0.0, 5000.0), None), ["no leader"]);
         assert!(worse(None, figures(15000.0, 0.0, 5000.0)).is_empty());
         assert!(worse(None, None).is_empty());
     }
 
     #[test]
-    fn one_round_without_a_leader_is_reported() {
+    fn single_leaderless_round_is_reported() {
         let seen = figures(10.0, 100.0, 5.0);
         let text = table(&[("a fault", [vec![seen, seen], vec![seen, None]])]);
         assert!(text.ends_with(

@@ -15,19 +15,18 @@ use crate::driver::pace::{Calls, steadily};
 
 /// Time limit for the API server to create its namespaces.
 const NAMESPACE_LIMIT: Duration = Duration::from_secs(60);
-/// Number of objects that are created at the same time.
 const CREATED_AT_A_TIME: usize = 64;
-/// Time between two renewals of a node's Lease, as with Kubernetes' defaults.
+/// Interval between renewals of a node's Lease, as with Kubernetes' defaults.
 const RENEWAL_SECONDS: usize = 10;
-/// Number of renewals for each other write.
+/// Ratio of Lease renewals to other writes.
 const RENEWALS: usize = 10;
 /// Number of writes with which a pod is replaced.
 const REPLACEMENT: usize = 5;
-/// Time between two lists by a controller, and the number of pods in each.
+/// Interval between lists by a controller, and the number of pods in each.
 const LIST_PAUSE: Duration = Duration::from_secs(1);
 const PAGE: usize = 500;
 
-/// Kinds of objects that exist before the cluster runs.
+/// Kinds of objects created before the steady load.
 #[derive(Clone, Copy)]
 enum Kind {
     Node,
@@ -39,8 +38,7 @@ enum Kind {
 pub struct Load<'a> {
     api: &'a ApiServer,
     nodes: usize,
-    /// Version of each node's Lease, or an empty text before the Lease exists. The API server refuses an update of
-    /// another version.
+    /// The `resourceVersion` of each node's Lease, which updates must carry. Empty until the Lease exists.
     leases: RefCell<Vec<String>>,
 }
 
@@ -119,7 +117,7 @@ impl<'a> Load<'a> {
         Ok(())
     }
 
-    /// Does one of the writes with which another pod replaces the pod `old`.
+    /// Performs one step of replacing the pod `old`.
     async fn replace(&self, old: usize, step: usize) -> Result<(), Error> {
         let new = self.pods() + old;
         let (method, path, object) = match step {
@@ -135,8 +133,8 @@ impl<'a> Load<'a> {
         self.api.expect(method, &path, object.as_ref()).await.map(drop)
     }
 
-    /// Lists some pods again and again. Each list includes all earlier writes, so the API server must ask a member
-    /// for the current revision.
+    /// Lists a page of pods repeatedly. These are consistent reads, so the API server must query a member for the
+    /// current revision.
     async fn list(&self, time: Duration) -> Result<Vec<f64>, Error> {
         let began = Instant::now();
         let mut millis = Vec::new();

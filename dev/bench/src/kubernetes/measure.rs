@@ -17,7 +17,7 @@ use crate::report::publish::publish;
 use crate::report::rows::{FLAVOURS, Row, table};
 use crate::report::statistics::{median, percentile};
 
-/// Time after the creation of the objects, in which members and API server finish its consequences.
+/// Delay after creating the objects, so that the members and the API server can finish background work.
 const SETTLING: Duration = Duration::from_secs(10);
 /// Duration of the steady load.
 const RUNNING: Duration = Duration::from_secs(60);
@@ -30,12 +30,12 @@ const FIGURES: [(&str, &str); 8] = [
     ("writes of the running cluster", "/s"),
     ("p99 of those writes", "ms"),
     ("a list of 500 pods meanwhile", "ms"),
-    ("processor time of all members meanwhile", "ms/s"),
+    ("CPU time of all members meanwhile", "ms/s"),
     ("memory of all members", "MiB"),
     ("a restarted API server is ready", "s"),
 ];
 
-/// Stores the objects of a Kubernetes cluster in upstream's members and in ours, and prints rates, latency and cost.
+/// Stores the objects of a Kubernetes cluster in etcd and Quorate, and prints rates, latency and cost.
 #[derive(Args)]
 pub struct Arguments {
     /// Number of nodes, with 30 pods each. A tenth of them is measured too.

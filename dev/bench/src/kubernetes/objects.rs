@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_slice_has_the_pods_of_one_deployment_with_different_addresses() {
+    fn endpoint_slice_lists_pods_of_one_deployment() {
         let slice = slice(1499, Some(149_901));
         let endpoints = slice["endpoints"].as_array().unwrap();
         assert_eq!(endpoints.len(), PODS_PER_SLICE);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn each_renewal_changes_a_lease() {
+    fn each_renewal_changes_lease_object() {
         assert_ne!(lease(1, "7", 1), lease(1, "7", 2));
     }
 }

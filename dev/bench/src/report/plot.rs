@@ -96,7 +96,7 @@ struct Axis {
     /// Exponents of both ends.
     from: i32,
     to: i32,
-    /// Places of both ends in pixels.
+    /// Positions of both ends in pixels.
     start: f64,
     end: f64,
 }
@@ -122,7 +122,7 @@ impl Axis {
     }
 }
 
-/// Formats a number with a prefix for its unit, such as `10k`.
+/// Formats a number with an SI suffix, such as `10k`.
 pub fn short(number: f64) -> String {
     if number >= 1e6 {
         format!("{}M", number / 1e6)
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cost_that_grows_like_the_keys_is_a_diagonal() {
+    fn linear_growth_is_drawn_as_diagonal() {
         let drawn = panel(&[], &[(1e4, 1.0), (1e5, 10.0), (1e6, 100.0)]).draw();
         assert!(drawn.contains("points=\"48.0,164.0 143.0,97.0 238.0,30.0\""), "{drawn}");
         for mark in ["10k", "100k", "1M", "1", "10", "100"] {
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_of_zero_is_left_out() {
+    fn zero_values_are_omitted() {
         let drawn = panel(&[(1e4, 0.0), (1e5, 0.02)], &[(1e4, 0.0)]).draw();
         assert_eq!(drawn.matches("<circle").count(), 1);
         assert!(drawn.contains(">0.01</text>") && !drawn.contains("NaN") && !drawn.contains("inf"), "{drawn}");
     }
 
     #[test]
-    fn a_plot_has_all_panels_in_rows() {
+    fn panels_are_laid_out_in_rows() {
         let one = panel(&[(1e4, 1.0)], &[(1e4, 2.0)]);
         let drawn = svg("keys", &vec![one; 7]);
         assert!(drawn.contains("viewBox=\"0 0 780 606\""), "{drawn}");

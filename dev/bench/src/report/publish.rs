@@ -10,7 +10,6 @@ pub fn publish(table: &str, file: Option<&Path>) -> Result<(), Error> {
     file.map_or(Ok(()), |file| write(file, table))
 }
 
-/// Writes a text to a file.
 pub fn write(file: &Path, text: &str) -> Result<(), Error> {
     std::fs::write(file, text).map_err(Error::io(format!("writing {}", file.display())))
 }

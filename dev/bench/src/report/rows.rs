@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_the_medians_and_their_ratio() {
+    fn row_shows_medians_and_their_ratio() {
         let mut row = Row::new("a start", "s");
         [4.0, 8.0, 2.0].into_iter().for_each(|value| row.push(Flavour::Upstream, value));
         row.push(Flavour::Quorate, 1.0);

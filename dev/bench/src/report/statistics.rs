@@ -23,13 +23,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_of_an_even_number_lies_between_the_middle_two() {
+    fn median_of_even_count_is_mean_of_middle_two() {
         assert_eq!(median(vec![9.0, 1.0, 3.0]), 3.0);
         assert_eq!(median(vec![4.0, 1.0, 3.0, 9.0]), 3.5);
     }
 
     #[test]
-    fn percentiles_are_measured_values() {
+    fn percentile_uses_nearest_rank() {
         let values: Vec<f64> = (1..=50).map(f64::from).collect();
         assert_eq!((percentile(&values, 99), percentile(&values, 50), percentile(&values, 100)), (50.0, 25.0, 50.0));
         assert_eq!(percentile(&[7.0], 99), 7.0);
