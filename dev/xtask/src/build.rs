@@ -10,7 +10,7 @@ use crate::place::Place;
 use crate::processor::Processor;
 use crate::run::{self, Failure};
 
-/// All of our programs, each with its package.
+/// All of our binaries, each with its package.
 pub const PROGRAMS: [(&str, &str); 6] = [
     ("etcd", "quorate-server"),
     ("etcdctl", "quorate-ctl"),
@@ -20,10 +20,10 @@ pub const PROGRAMS: [(&str, &str); 6] = [
     ("kubectl-quorate", "quorate-plugin"),
 ];
 
-/// A way to build the binaries.
+/// A build profile.
 #[derive(Clone, Copy)]
 pub enum Build {
-    /// As a plain `cargo build`: quickly, and linked dynamically.
+    /// A plain `cargo build`: quick to compile, and linked dynamically.
     Development,
     /// Optimised, and linked statically.
     Release(Processor),
@@ -50,10 +50,10 @@ pub fn all() -> [&'static str; 6] {
     PROGRAMS.map(|(program, _)| program)
 }
 
-/// Makes release builds of the named programs, or of all if `names` is empty, and copies them to `bin/`.
+/// Builds the named binaries in release mode, or all if `names` is empty, and copies them to `bin/`.
 pub fn binaries(place: &Place, names: &[String]) -> Result<(), Failure> {
     if let Some(unknown) = names.iter().find(|name| !all().contains(&name.as_str())) {
-        return Err(Failure(format!("no program is named {unknown}: choose from {}", all().join(", "))));
+        return Err(Failure(format!("no binary is named {unknown}: choose from {}", all().join(", "))));
     }
     let chosen = if names.is_empty() { all().to_vec() } else { names.iter().map(String::as_str).collect() };
     files::make_folder(&place.bin())?;
@@ -65,12 +65,12 @@ pub fn binaries(place: &Place, names: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Builds programs and returns their paths.
+/// Builds binaries and returns their paths.
 pub fn compile(place: &Place, build: Build, programs: &[&str]) -> Result<Vec<PathBuf>, Failure> {
     Ok(executables(&messages(build.command(place)?, programs)?))
 }
 
-/// Runs the command `cargo build` for these programs, and returns its JSON messages.
+/// Runs the command `cargo build` for these binaries, and returns its JSON messages.
 pub fn messages(mut build: Command, programs: &[&str]) -> Result<String, Failure> {
     // With `--workspace`, dependencies have the same features in every build, so cargo compiles them once.
     build.args(["--workspace", "--message-format=json-render-diagnostics"]);
@@ -99,15 +99,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn executables_are_found_among_other_messages() {
+    fn executables_are_parsed_from_cargo_messages() {
         let messages = "{\"reason\":\"compiler-artifact\",\"executable\":null}\n\
             {\"reason\":\"compiler-artifact\",\"executable\":\"/t/release/etcd\"}\n{\"reason\":\"build-finished\"}\n";
         assert_eq!(executables(messages), [PathBuf::from("/t/release/etcd")]);
     }
 
     #[test]
-    fn an_unknown_program_is_refused_before_anything_is_built() {
+    fn unknown_binary_is_rejected_before_building() {
         let Failure(text) = binaries(&Place::find().unwrap(), &["etcdd".to_owned()]).unwrap_err();
-        assert!(text.contains("no program is named etcdd: choose from etcd, etcdctl"), "{text}");
+        assert!(text.contains("no binary is named etcdd: choose from etcd, etcdctl"), "{text}");
     }
 }

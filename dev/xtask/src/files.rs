@@ -6,7 +6,7 @@ use crate::run::Failure;
 
 /// Creates the directory and its parents unless they exist.
 pub fn make_folder(path: &Path) -> Result<(), Failure> {
-    std::fs::create_dir_all(path).map_err(Failure::io(format!("making {}", path.display())))
+    std::fs::create_dir_all(path).map_err(Failure::io(format!("creating {}", path.display())))
 }
 
 pub fn remove_folder(path: &Path) -> Result<(), Failure> {

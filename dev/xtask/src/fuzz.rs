@@ -18,7 +18,8 @@ pub struct Arguments {
     /// Seconds to fuzz each target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
-    /// Replaces the directories of the targets in dev/fuzz/corpus/ with the fewest inputs that reach the same code as all known ones.
+    /// Replaces each target's corpus in dev/fuzz/corpus/ with a minimal set of inputs that has the same coverage as all
+    /// known inputs.
     #[arg(long)]
     keep: bool,
 }
@@ -100,7 +101,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Builds the program that contains all targets, and returns its path.
+/// Builds the binary that contains all targets, and returns its path.
 fn program(place: &Place) -> Result<PathBuf, Failure> {
     let mut arguments = vec!["build", "--message-format=json-render-diagnostics"];
     arguments.extend(["--workspace", "--features", "quorate-fuzz/libfuzzer", "--bin", "fuzz"]);
@@ -121,6 +122,6 @@ fn all(place: &Place) -> Result<Vec<String>, Failure> {
 }
 
 fn made(folder: PathBuf) -> Result<PathBuf, Failure> {
-    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("making {}", folder.display())))?;
+    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
     Ok(folder)
 }

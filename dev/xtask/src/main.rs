@@ -1,9 +1,9 @@
 //! Automation that `make` calls, with the same commands on a developer's machine and in CI.
 //!
-//! - [`build`] builds our binaries. [`release`] makes packages, archives and images of them, for each [`CPU`].
+//! - [`build`] builds our binaries. [`release`] builds packages, archives and images of them, for each [`Processor`].
 //! - [`prerequisite`] builds the tools and images that tests need. [`mod@test`] runs the tests.
 //! - [`verify`] runs the checks that a commit must pass, among them the layout rules of [`tidy`].
-//! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] shows which deliberate mistakes the simulator finds.
+//! - [`mod@fuzz`] fuzzes the parsers of untrusted input. [`mutants`] runs mutation tests of the simulator.
 //! - [`place`], [`sources`], [`files`] and [`run`] have the paths, files and commands of all tasks.
 
 mod build;
@@ -38,29 +38,29 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Makes release builds of our binaries and copies them to bin/.
+    /// Builds our binaries in release mode and copies them to bin/.
     Build {
         /// Names of the binaries. All if omitted.
         names: Vec<String>,
     },
-    /// Builds the foreign tools of the tests unless they are in the cache, and links them in bin/tools/.
+    /// Builds the third-party tools of the tests unless they are in the cache, and links them in bin/tools/.
     Tools {
         /// Groups to build, such as etcd, helm or kubernetes. All if omitted.
         groups: Vec<String>,
     },
-    /// Builds the test programs for client libraries of other languages, schemathesis and Azurite. Links them in bin/clients/ and bin/tools/.
+    /// Builds the test clients for client libraries of other languages, schemathesis and Azurite. Links them in bin/clients/ and bin/tools/.
     Clients,
-    /// Makes the root directory of a Debian for the tests, and links it in bin/tools/.
+    /// Bootstraps a Debian root file system for the tests, and links it in bin/tools/.
     Debian,
     /// Builds archives of the container images from the binaries of `cargo build` and bin/tools/, and links them in bin/images/.
     Images,
-    /// Builds the programs of the first release, and the images of earlier releases. Links them in bin/earlier/ and bin/images/.
+    /// Builds the binaries of the first release, and the images of earlier releases. Links them in bin/earlier/ and bin/images/.
     Earlier,
-    /// Builds the programs of the previous release, and links them in bin/previous/.
+    /// Builds the binaries of the previous release, and links them in bin/previous/.
     Previous,
-    /// Makes the files of a release in bin/release/.
+    /// Builds the files of a release in bin/release/.
     Release {
-        /// Processors to build for. All if omitted.
+        /// Architectures to build for. All if omitted.
         processors: Vec<Processor>,
     },
     /// Builds everything that the tests need and runs them. The last line is `N passed, M failed`.
@@ -74,7 +74,7 @@ enum Task {
     Fix,
     /// Fuzzes the parsers of untrusted input, and keeps inputs that make one fail in dev/fuzz/findings/.
     Fuzz(fuzz::Arguments),
-    /// Puts deliberate mistakes into a copy of the product's code, and shows which of them the simulator finds.
+    /// Runs mutation tests: injects bugs into a copy of the source, and reports which of them the simulator detects.
     Mutants(mutants::Arguments),
     /// Checks only the layout rules.
     Tidy,

@@ -20,7 +20,7 @@ impl Place {
     pub fn find() -> Result<Place, Failure> {
         let crate_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let checkout = crate_dir.as_deref().and_then(|directory| directory.ancestors().nth(2));
-        let checkout = checkout.ok_or_else(|| Failure("start this program with `cargo xtask`".into()))?.to_path_buf();
+        let checkout = checkout.ok_or_else(|| Failure("run this tool with `cargo xtask`".into()))?.to_path_buf();
         let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
         let cache = match std::env::var_os("QUORATE_CACHE") {
             Some(cache) => PathBuf::from(cache),
@@ -50,17 +50,17 @@ impl Place {
         self.checkout.join("bin/release")
     }
 
-    /// Returns the directory with scripts that run binaries for another CPU.
+    /// Returns the directory with scripts that run binaries for another architecture.
     pub fn emulated(&self) -> PathBuf {
         self.checkout.join("bin/emulated")
     }
 
-    /// Returns the directory with links to the test programs in other languages.
+    /// Returns the directory with links to the test clients in other languages.
     pub fn clients(&self) -> PathBuf {
         self.checkout.join("bin/clients")
     }
 
-    /// Returns the directory with links to the foreign tools.
+    /// Returns the directory with links to the third-party tools.
     pub fn tools(&self) -> PathBuf {
         self.checkout.join("bin/tools")
     }

@@ -72,7 +72,8 @@ impl Processor {
     }
 }
 
-/// Returns the directories of this machine that panic messages would name, each with a name that is the same on all machines.
+/// Returns the local path prefixes that would appear in panic messages, each with a fixed replacement for reproducible
+/// builds.
 fn remapped(place: &Place) -> impl Iterator<Item = (PathBuf, &'static str)> {
     let home = || std::env::home_dir().unwrap_or_default().join(".cargo");
     let cargo = std::env::var_os("CARGO_HOME").map_or_else(home, PathBuf::from);
@@ -83,7 +84,8 @@ fn remapped(place: &Place) -> impl Iterator<Item = (PathBuf, &'static str)> {
     [(cargo, "cargo"), (place.target.clone(), "target")].into_iter().chain(registries)
 }
 
-/// Builds the server and its tools for another CPU than this machine's, and puts scripts into `bin/emulated/` that run them with qemu.
+/// Cross-compiles the server and its tools for the other architecture, and writes QEMU wrapper scripts to
+/// `bin/emulated/`.
 pub fn emulated(place: &Place) -> Result<(), Failure> {
     let Some(other) = Processor::ALL.into_iter().find(|processor| *processor != Processor::HERE) else {
         return Ok(());

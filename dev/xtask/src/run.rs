@@ -83,7 +83,7 @@ pub fn hex(bytes: &[u8]) -> String {
 /// Creates the symbolic link `name` to `target` in `folder`, which is created if missing. An existing link is replaced
 /// atomically.
 pub fn link(target: &Path, folder: &Path, name: &str) -> Result<(), Failure> {
-    std::fs::create_dir_all(folder).map_err(Failure::io(format!("making {}", folder.display())))?;
+    std::fs::create_dir_all(folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
     let beside = folder.join(format!("{name}.new"));
     let _ = std::fs::remove_file(&beside); // A run that was killed before the rename leaves this file.
     std::os::unix::fs::symlink(target, &beside).map_err(Failure::io(format!("linking {}", beside.display())))?;

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_files_of_the_source_are_listed() {
+    fn list_skips_build_output_git_and_data_dirs() {
         let checkout = tempfile::tempdir().unwrap();
         for file in ["a/bin/b.rs", "c.toml", "bin/etcd", "default.etcd/member/wal", ".git/config"] {
             let path = checkout.path().join(file);

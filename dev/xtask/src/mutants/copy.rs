@@ -8,10 +8,11 @@ use crate::place::Place;
 use crate::run::{self, Failure};
 use crate::{build, sources};
 
-/// Builds the simulator with other `texts` for some files, which are named relative to the checkout. Returns the program's path.
+/// Builds the simulator with the file contents in `texts`, keyed by path relative to the checkout. Returns the binary's
+/// path.
 pub fn build(place: &Place, texts: &BTreeMap<PathBuf, String>) -> Result<PathBuf, Failure> {
     let folder = place.cache.join("mutants");
-    // The usual target directory belongs to the checkout: cargo takes the crates of a copy for those of the checkout.
+    // Use a separate target directory, or cargo would confuse the copy's crates with the checkout's.
     let copy = Place { checkout: folder.join("source"), cache: place.cache.clone(), target: folder.join("target") };
     update(&place.checkout, &copy.checkout, texts)?;
     let arguments = ["build", "--workspace", "--message-format=json-render-diagnostics", "--bin", "quorate-simulator"];
@@ -19,8 +20,8 @@ pub fn build(place: &Place, texts: &BTreeMap<PathBuf, String>) -> Result<PathBuf
     build::executables(&messages).pop().ok_or_else(|| Failure("cargo reports no executable".into()))
 }
 
-/// Makes a copy equal to the checkout, except for the `texts`. Doesn't write files that are equal already, because cargo would compile them
-/// again.
+/// Syncs `copy` with the checkout, overridden by `texts`. Leaves unchanged files untouched, so that cargo doesn't
+/// recompile them.
 fn update(checkout: &Path, copy: &Path, texts: &BTreeMap<PathBuf, String>) -> Result<(), Failure> {
     let copying = |file: &Path| Failure::io(format!("copying {}", file.display()));
     let files = sources::list(checkout)?;
@@ -37,7 +38,7 @@ fn update(checkout: &Path, copy: &Path, texts: &BTreeMap<PathBuf, String>) -> Re
         std::fs::create_dir_all(folder).map_err(copying(file))?;
         std::fs::write(&target, wanted).map_err(copying(file))?;
     }
-    // A module that has moved must not be there twice.
+    // Remove stale files, or a moved module would exist twice.
     for gone in sources::list(copy)?.difference(&files) {
         std::fs::remove_file(copy.join(gone)).map_err(Failure::io(format!("removing {}", gone.display())))?;
     }
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_gets_the_changes_and_keeps_equal_files() {
+    fn update_syncs_copy_without_touching_unchanged_files() {
         let folder = tempfile::tempdir().unwrap();
         let (checkout, copy) = (folder.path().join("checkout"), folder.path().join("copy"));
         std::fs::create_dir_all(checkout.join("a")).unwrap();

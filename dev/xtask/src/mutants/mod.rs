@@ -1,10 +1,9 @@
-//! Puts deliberate mistakes into a copy of the product's code, and shows which of them the simulator finds. A check that has never failed
-//! proves nothing.
+//! Mutation testing: injects bugs into a copy of the source, to show that the simulator's checks can detect them.
 //!
-//! - [`mutant`] reads a mistake and finds its place in the sources.
-//! - [`switches`] puts all mistakes into the sources, each behind a switch, so that one build is enough.
-//! - [`copy`] makes this build beside the checkout.
-//! - [`trial`] simulates clusters with one mistake until the simulator finds it.
+//! - [`mutant`] parses a mutant and locates it in the source.
+//! - [`switches`] applies all mutants behind runtime switches, so that one build is enough.
+//! - [`copy`] builds the mutated copy.
+//! - [`trial`] runs simulations with each mutant until it is detected.
 
 mod copy;
 mod mutant;
@@ -23,7 +22,7 @@ pub struct Arguments {
     /// Tries only this mutant: the name of a file in server/simulator/mutants/. May be repeated.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
-    /// Longest time for each mutant, in minutes.
+    /// Time limit per mutant, in minutes.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
 }
@@ -42,7 +41,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     trial::run(&program, &names, Duration::from_secs(60 * minutes))
 }
 
-/// Returns a line for each mutant that doesn't fit the sources any more.
+/// Returns an error message for each mutant that no longer applies to the source.
 pub fn misfits(checkout: &Path) -> Result<Vec<String>, Failure> {
     Ok(switches::put_in(checkout)?.misfits)
 }

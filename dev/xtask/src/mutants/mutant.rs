@@ -1,10 +1,10 @@
-//! A deliberate mistake, as a file of `server/simulator/mutants/` describes it.
+//! A mutant: a deliberate bug, defined by a file in `server/simulator/mutants/`.
 //!
 //! The file has a sentence that says what goes wrong, the path of a source file, and a change as in a diff. The changed text is an
-//! expression or whole statements. Lines without `-` and `+` show its place. Spaces and line breaks may differ from the source.
+//! expression or whole statements. Lines without `-` and `+` are context. Spaces and line breaks may differ from the source.
 //!
 //! ```text
-//! A member sends its vote before that is on its disk.
+//! A member sends its vote before persisting it.
 //!
 //! server/consensus/src/storage/log_store.rs
 //! -if is_given { Ok(()) } else { saved.await }
@@ -18,7 +18,7 @@ pub struct Mutant {
     pub name: String,
     /// Path of the source file, relative to the checkout.
     pub source: String,
-    /// Text directly before and after the changed one.
+    /// Context directly before and after the changed code.
     before: String,
     after: String,
     old: String,
@@ -46,7 +46,7 @@ impl Mutant {
         (!mutant.old.trim().is_empty()).then_some(mutant)
     }
 
-    /// Returns the place of the changed text in its source file. `None` unless the file has it exactly once.
+    /// Returns the byte range of the code to change, or `None` unless it matches exactly once.
     pub fn find(&self, source: &str) -> Option<Range<usize>> {
         let Self { before, old, after, .. } = self;
         let wanted: Vec<char> =
@@ -63,15 +63,15 @@ impl Mutant {
         Some(*start..last + letter.len_utf8())
     }
 
-    /// Returns code that does the wrong thing if this mutant is chosen, and otherwise what the `product` does.
+    /// Returns code that runs the mutation if this mutant is selected, and `product` otherwise.
     pub fn switch(&self, product: &str) -> String {
         let Self { name, new, .. } = self;
-        // The line breaks end comments.
+        // The newlines terminate any trailing `//` comment.
         format!("if crate::mutated({name:?}) {{\n{new}\n}} else {{\n{product}\n}}")
     }
 }
 
-/// Returns the characters of a text with their places, without spaces and line breaks.
+/// Returns the non-whitespace characters with their byte offsets.
 fn letters(text: &str) -> impl Iterator<Item = (usize, char)> {
     text.char_indices().filter(|(_, letter)| !letter.is_whitespace())
 }
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_found_however_its_lines_are_broken_if_it_is_there_once() {
+    fn find_ignores_whitespace_and_requires_unique_match() {
         assert_eq!(place("-first(1,\n-2)\n+third()"), Some("first(1, 2)"));
         assert_eq!(place("-second(1, 2)\n"), None, "it is there twice");
         assert_eq!(place(" fn b() {\n-second(1, 2)\n ;"), Some("second(\n    1,\n    2\n)"));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_lacks_a_part_is_refused() {
+    fn incomplete_mutant_file_is_rejected() {
         for text in
             ["", "It goes wrong.\n", "It goes wrong.\n\na.rs\n", "It goes wrong.\n\na.rs\n+new\n", "a.rs\n-old\n+new\n"]
         {

@@ -1,4 +1,4 @@
-//! Puts all mutants into the sources, each behind a switch.
+//! Applies all mutants to the source, each behind a runtime switch.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use crate::run::Failure;
 
 const FOLDER: &str = "server/simulator/mutants";
 
-/// Environment variable with the name of the mutant that a simulation has.
+/// The environment variable that selects the active mutant.
 pub const CHOICE: &str = "QUORATE_MUTANT";
 
 /// The sources with all mutants.
@@ -20,11 +20,11 @@ pub struct Switched {
     pub names: Vec<String>,
     /// Contents of the changed files, by path relative to the checkout.
     pub texts: BTreeMap<PathBuf, String>,
-    /// A line for each mutant that doesn't fit the sources.
+    /// An error message for each mutant that doesn't apply.
     pub misfits: Vec<String>,
 }
 
-/// Reads all mutants and puts them into the sources. Changes no file.
+/// Reads all mutants and applies them to the source in memory.
 pub fn put_in(checkout: &Path) -> Result<Switched, Failure> {
     let mut switched = Switched::default();
     let mut by_source: BTreeMap<String, Vec<Mutant>> = BTreeMap::new();
@@ -32,7 +32,7 @@ pub fn put_in(checkout: &Path) -> Result<Switched, Failure> {
         match Mutant::parse(&name, &text) {
             Some(mutant) => by_source.entry(mutant.source.clone()).or_default().push(mutant),
             None => {
-                switched.misfits.push(format!("{FOLDER}/{name}.txt: write it as dev/xtask/src/mutants/mutant.rs says"))
+                switched.misfits.push(format!("{FOLDER}/{name}.txt: invalid format, see dev/xtask/src/mutants/mutant.rs"))
             }
         }
     }
@@ -54,7 +54,7 @@ pub fn put_in(checkout: &Path) -> Result<Switched, Failure> {
 }
 
 impl Switched {
-    /// Puts the mutants of one file into its text.
+    /// Applies one file's mutants to its contents.
     fn change(&mut self, text: &str, mutants: Vec<Mutant>) -> String {
         let mut places: Vec<(Range<usize>, Mutant)> = Vec::new();
         for mutant in mutants {
@@ -71,7 +71,7 @@ impl Switched {
             self.names.push(mutant.name.clone());
             places.push((place, mutant));
         }
-        // The last place comes first, so that the others stay where they are.
+        // Replace from the end, so that earlier offsets stay valid.
         places.sort_by_key(|(place, _)| Reverse(place.start));
         let mut changed = text.to_owned();
         for (place, mutant) in places {
@@ -83,7 +83,7 @@ impl Switched {
 
 /// Returns the path of the file that is the root of a source file's crate.
 fn crate_root(source: &str) -> Result<PathBuf, Failure> {
-    let (folder, _) = source.split_once("/src/").ok_or_else(|| Failure(format!("{source} is no file of a library")))?;
+    let (folder, _) = source.split_once("/src/").ok_or_else(|| Failure(format!("{source} isn't in a library crate")))?;
     Ok(Path::new(folder).join("src/lib.rs"))
 }
 
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mutants_of_one_file_are_put_in_side_by_side_but_not_in_each_other() {
+    fn disjoint_mutants_apply_and_overlapping_ones_fail() {
         let checkout = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = checkout.path().join(path);

@@ -1,4 +1,4 @@
-//! Simulates clusters with one mutant after the other, and prints which seed has found it.
+//! Runs simulations with each mutant in turn, and prints the seed that detects it.
 
 use std::io;
 use std::num::NonZero;
@@ -17,7 +17,7 @@ use crate::run::Failure;
 /// Most characters of a finding to print.
 const FINDING_LENGTH: usize = 160;
 
-/// What the simulator has found.
+/// A seed that detects a mutant, and the violation that it reports.
 struct Detection {
     seed: u64,
     finding: String,
@@ -57,9 +57,9 @@ fn search(
             let Some(finding) = simulate(mutant, seed)? else {
                 continue;
             };
-            // A seed that finds something in the product itself says nothing about the mutant.
+            // A seed that also fails without the mutant doesn't count.
             if simulate("", seed)?.is_none() {
-                // Another CPU may have found the mutant at the same time.
+                // Another thread may have found the mutant at the same time.
                 let _ = found.set(Detection { seed, finding });
             }
         }
@@ -73,7 +73,7 @@ fn search(
     found.into_inner()
 }
 
-/// Simulates a seed. Returns what was found.
+/// Simulates a seed and returns the violation, if any.
 fn simulate(program: &Path, mutant: &str, seed: u64) -> io::Result<Option<String>> {
     let mut command = Command::new(program);
     command.args(["--seed", &seed.to_string()]).env(CHOICE, mutant).stdin(Stdio::null()).stderr(Stdio::null());
@@ -82,7 +82,7 @@ fn simulate(program: &Path, mutant: &str, seed: u64) -> io::Result<Option<String
     let report = text.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());
     Ok(match report {
         Some(report) => report["finding"].as_str().map(str::to_owned),
-        None => Some(format!("the simulation has ended without a report ({})", output.status)),
+        None => Some(format!("the simulation exited without a report ({})", output.status)),
     })
 }
 
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_seed_that_finds_nothing_without_the_mutant_counts() {
+    fn seed_counts_only_if_it_passes_without_mutant() {
         let simulate = |mutant: &str, seed: u64| {
             let is_found = mutant == "wrong" && seed >= 5 || seed == 6;
             Ok(is_found.then(|| format!("found by {seed}")))

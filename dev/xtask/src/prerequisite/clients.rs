@@ -1,4 +1,4 @@
-//! Builds small programs that use a cluster through the client libraries of other languages.
+//! Builds test clients that use a cluster through the client libraries of other languages.
 //!
 //! Each language has a directory in `e2e/clients/` with pinned dependencies. As in [`crate::prerequisite::tools`], a build is cached in a directory named by
 //! the hash of its sources, and `bin/clients/` links to it. If a toolchain is missing, its test is skipped.
@@ -11,12 +11,12 @@ use crate::place::Place;
 use crate::prerequisite::tools;
 use crate::run::{self, Failure};
 
-/// A language with a test program. `name` is also the name of its directory in `e2e/clients/`.
+/// A language with a test client. `name` is also the name of its directory in `e2e/clients/`.
 struct Language {
     name: &'static str,
     /// Commands that all succeed if the language's toolchain is installed.
     toolchain: &'static [&'static [&'static str]],
-    /// Builds the program. The first path is the directory of the sources, the second one receives the result.
+    /// Builds the client. The first path is the directory of the sources, the second one receives the result.
     build: fn(&Place, &Path, &Path) -> Result<(), Failure>,
 }
 
@@ -27,7 +27,7 @@ const LANGUAGES: [Language; 4] = [
     Language { name: "java", toolchain: &[&["java", "-version"], &["mvn", "--version"]], build: java },
 ];
 
-/// Builds the programs that the cache lacks, and links all of them in `bin/clients/`.
+/// Builds the clients that the cache lacks, and links all of them in `bin/clients/`.
 pub fn build(place: &Place) -> Result<(), Failure> {
     for language in LANGUAGES.iter().filter(|language| language.is_installed()) {
         run::link(&build_one(place, language)?, &place.clients(), language.name)?;
@@ -61,7 +61,7 @@ pub fn complete(folder: PathBuf, make: impl FnOnce(&Path) -> Result<(), Failure>
     }
     // Built at its final path, not in another directory that is renamed: a Python environment contains its own path.
     let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("making {}", folder.display())))?;
+    std::fs::create_dir_all(&folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
     make(&folder)?;
     std::fs::write(&complete, "").map_err(Failure::io(format!("writing {}", complete.display())))?;
     Ok(folder)
@@ -94,7 +94,7 @@ fn javascript(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failur
     packages(place, sources, folder)
 }
 
-/// Installs the packages of npm that `package-lock.json` of the sources pins in `node_modules/` of the directory.
+/// Installs the npm packages pinned by `package-lock.json` into `node_modules/` under `folder`.
 pub fn packages(place: &Place, sources: &Path, folder: &Path) -> Result<(), Failure> {
     copy(sources, folder, &["package.json", "package-lock.json"])?;
     let mut command = run::command(place, "npm", &["ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);
@@ -113,7 +113,7 @@ fn copy(from: &Path, to: &Path, files: &[&str]) -> Result<(), Failure> {
     for file in files {
         let target = to.join(file);
         let parent = target.parent().unwrap_or(to);
-        std::fs::create_dir_all(parent).map_err(Failure::io(format!("making {}", parent.display())))?;
+        std::fs::create_dir_all(parent).map_err(Failure::io(format!("creating {}", parent.display())))?;
         std::fs::copy(from.join(file), &target).map_err(Failure::io(format!("copying {file}")))?;
     }
     Ok(())
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_source_is_another_build() {
+    fn cache_key_changes_with_sources() {
         let sources = tempfile::tempdir().unwrap();
         std::fs::create_dir(sources.path().join("src")).unwrap();
         std::fs::write(sources.path().join("src/main"), "a").unwrap();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_language_has_its_folder_and_no_other() {
+    fn languages_match_client_directories() {
         let folder = Place::find().unwrap().checkout.join("e2e/clients");
         let entries = std::fs::read_dir(folder).unwrap();
         let mut found: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();

@@ -1,4 +1,4 @@
-//! Makes the root directory of a Debian, in which tests install our package.
+//! Bootstraps a Debian root file system, in which tests install our package.
 
 use crate::place::Place;
 use crate::prerequisite::{clients, earlier};
@@ -17,16 +17,17 @@ pub fn build(place: &Place) -> Result<(), Failure> {
     run::link(&folder.join("root"), &place.tools(), "debian")
 }
 
-/// Returns the address from which this machine's apt gets the same Debian. Without it, debootstrap uses Debian's own.
+/// Returns the mirror that this machine's apt uses for the same Debian release. Without one, debootstrap uses its
+/// default.
 fn mirror(place: &Place) -> Option<String> {
     let wanted = ["--format=$(REPO_URI)", "Created-By: Packages", "Origin: Debian", "Codename: bookworm"];
     let mut targets = run::command(place, "apt-get", &["indextargets"]);
     targets.args(wanted);
-    // Other kinds of addresses, such as lists of mirrors, are for apt only.
+    // Only apt understands other URI schemes, such as mirror lists.
     run::output(targets).ok()?.lines().find(|address| address.starts_with("http")).map(str::to_owned)
 }
 
-/// Makes a package of an earlier release in `bin/tools/`.
+/// Builds a package of an earlier release in `bin/tools/`.
 pub fn earlier(place: &Place) -> Result<(), Failure> {
     release::package(place, &earlier::programs(place)?, "0.0.1", &place.tools())
 }

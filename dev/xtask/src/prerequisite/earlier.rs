@@ -1,5 +1,5 @@
-//! Builds the programs of earlier releases from the history of this repository. Tests upgrade them, and `e2e/samples/make` makes samples of
-//! what they store.
+//! Builds earlier releases from this repository's Git history. Upgrade tests start from them, and `e2e/samples/make`
+//! generates samples of their on-disk formats.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use crate::place::Place;
 use crate::prerequisite::{clients, images};
 use crate::run::{self, Failure};
 
-/// A release, and the programs of it that tests and samples need.
+/// A release, and the binaries of it that tests and samples need.
 struct Release {
     commit: &'static str,
     programs: &'static [&'static str],
@@ -23,7 +23,7 @@ const FIRST: Release = Release {
     programs: &["etcd", "etcdctl", "etcdutl", "quorate-backup", "quorate-operator"],
     link: "earlier",
 };
-/// The part of the first release that the operator's tests need. Its server takes longer to compile than both of these programs.
+/// The part of the first release that the operator's tests need. Its server takes longer to compile than both of these binaries.
 const FIRST_OPERATOR: Release =
     Release { commit: FIRST.commit, programs: &["quorate-backup", "quorate-operator"], link: "earlier-operator" };
 /// The release before this one. Its members and ours form one cluster during a rolling upgrade.
@@ -33,7 +33,7 @@ const PREVIOUS: Release = Release {
     link: "previous",
 };
 
-/// Builds all programs of the first release, and the images of both releases.
+/// Builds all binaries of the first release, and the images of both releases.
 pub fn build(place: &Place) -> Result<(), Failure> {
     if is_available(place) {
         programs(place)?;
@@ -41,8 +41,7 @@ pub fn build(place: &Place) -> Result<(), Failure> {
     images(place)
 }
 
-/// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in `bin/images/`. A checkout
-/// without history does without them.
+/// Builds the images that the test of `helm upgrade` begins with, unless the cache has them, and links them in `bin/images/`. Skipped in a shallow clone.
 pub fn images(place: &Place) -> Result<(), Failure> {
     if !is_available(place) {
         return Ok(());
@@ -54,7 +53,7 @@ pub fn images(place: &Place) -> Result<(), Failure> {
         images::lay_out(place, &previous, &context)?;
         images::archive(place, &dockerfile, "server", "previous-server", folder)?;
         images::archive(place, &dockerfile, "operator", "previous-operator", folder)?;
-        // The operator's images of both releases differ only in their programs.
+        // The operator's images of both releases differ only in their binaries.
         for program in FIRST_OPERATOR.programs {
             let place_in_image = context.join("image/operator/usr/local/bin").join(program);
             std::fs::copy(first.join(program), place_in_image).map_err(Failure::io(format!("copying {program}")))?;
@@ -66,13 +65,12 @@ pub fn images(place: &Place) -> Result<(), Failure> {
     archives.into_iter().try_for_each(|file| run::link(&built.join(file), &place.images(), file))
 }
 
-/// Builds the first release's programs unless the cache has them. Links their directory as `bin/earlier`, and returns it.
+/// Builds the first release's binaries unless the cache has them. Links their directory as `bin/earlier`, and returns it.
 pub fn programs(place: &Place) -> Result<PathBuf, Failure> {
     FIRST.provide(place)
 }
 
-/// Builds the previous release's programs unless the cache has them, and links their directory as `bin/previous`. A checkout without history
-/// does without them.
+/// Builds the previous release's binaries unless the cache has them, and links their directory as `bin/previous`. Skipped in a shallow clone.
 pub fn previous(place: &Place) -> Result<(), Failure> {
     if is_available(place) {
         PREVIOUS.provide(place)?;
@@ -88,7 +86,7 @@ pub fn is_available(place: &Place) -> bool {
 
 impl Release {
     fn provide(&self, place: &Place) -> Result<PathBuf, Failure> {
-        // The name has all programs, so that a cached directory with other programs isn't used.
+        // The list of binaries is part of the cache key.
         let folder = self.cache(place).join(self.programs.join("+"));
         let folder = clients::complete(folder, |folder| self.make(place, folder))?;
         run::link(&folder, &place.bin(), self.link)?;
@@ -99,7 +97,7 @@ impl Release {
         place.cache.join("earlier").join(self.commit)
     }
 
-    /// Fills `folder` with the programs and the charts.
+    /// Fills `folder` with the binaries and the charts.
     fn make(&self, place: &Place, folder: &Path) -> Result<(), Failure> {
         let source = folder.join("source");
         files::make_folder(&source)?;

@@ -1,5 +1,5 @@
-//! Builds archives of the container images for the tests' Kubernetes, which has no registry: our own images and those
-//! of foreign tools.
+//! Builds archives of the container images for the Kubernetes test cluster, which has no registry: our own images and those
+//! of third-party tools.
 //!
 //! An archive is cached in a directory named by the hash of everything that affects the image, and `bin/images/` links to
 //! it.
@@ -72,7 +72,7 @@ fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
         // Built in another directory and then renamed, so that a directory with the final name is always complete.
         let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
         let context = unfinished.join("context");
-        std::fs::create_dir_all(&context).map_err(Failure::io(format!("making {}", context.display())))?;
+        std::fs::create_dir_all(&context).map_err(Failure::io(format!("creating {}", context.display())))?;
         (group.lay_out)(place, &context)?;
         for image in group.images {
             archive(place, &place.checkout.join(group.dockerfile), image, image, &unfinished)?;
@@ -110,7 +110,7 @@ pub fn archive(place: &Place, dockerfile: &Path, target: &str, image: &str, unfi
     run::run(push)
 }
 
-/// Removes what only the builds of the images needed.
+/// Removes the build context and buildah's storage.
 pub fn clear(unfinished: &Path) -> Result<(), Failure> {
     for spent in ["context", "storage", "run"].map(|name| unfinished.join(name)) {
         std::fs::remove_dir_all(&spent).map_err(Failure::io(format!("removing {}", spent.display())))?;
@@ -118,7 +118,7 @@ pub fn clear(unfinished: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the directory of our binaries. As for the e2e tests, `QUORATE_BIN` chooses others than the development builds.
+/// Returns the directory of our binaries. As for the e2e tests, `QUORATE_BIN` overrides the development builds.
 fn binaries(place: &Place) -> PathBuf {
     std::env::var_os("QUORATE_BIN").map_or_else(|| place.development(), PathBuf::from)
 }
@@ -127,7 +127,7 @@ fn lay_out_ours(place: &Place, context: &Path) -> Result<(), Failure> {
     lay_out(place, &binaries(place), context)
 }
 
-/// Fills `context` with the files of the images that contain these programs.
+/// Fills `context` with the files of the images that contain these binaries.
 pub fn lay_out(place: &Place, binaries: &Path, context: &Path) -> Result<(), Failure> {
     let mut command = run::command(place, place.checkout.join("dev/scripts/image-root"), &[binaries]);
     command.arg(context);

@@ -37,7 +37,7 @@ fn module(place: &Place) -> Result<PathBuf, Failure> {
     folder.map(PathBuf::from).ok_or_else(|| Failure(format!("go reports no directory for etcd's module: {told}")))
 }
 
-/// Returns the path of the promtool in `PATH`. If there is no such program, returns the one in the cache, which is extracted if missing.
+/// Returns the path of the promtool in `PATH`. If there is no such binary, returns the one in the cache, which is extracted if missing.
 fn promtool(place: &Place) -> Result<PathBuf, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if let Some(own) = std::env::split_paths(&path).map(|folder| folder.join("promtool")).find(|file| file.is_file()) {
@@ -46,7 +46,7 @@ fn promtool(place: &Place) -> Result<PathBuf, Failure> {
     let folder = place.cache.join("tools/promtool");
     let file = folder.join("promtool");
     if !file.is_file() {
-        std::fs::create_dir_all(&folder).map_err(Failure::io(format!("making {}", folder.display())))?;
+        std::fs::create_dir_all(&folder).map_err(Failure::io(format!("creating {}", folder.display())))?;
         let unpacked = unpack(place, &folder)?;
         std::fs::rename(unpacked.join("usr/bin/promtool"), &file)
             .map_err(Failure::io(format!("moving promtool to {}", file.display())))?;
@@ -58,7 +58,7 @@ fn promtool(place: &Place) -> Result<PathBuf, Failure> {
 /// Downloads Debian's package `prometheus` and extracts it into a new directory inside `folder`. Returns the new directory.
 fn unpack(place: &Place, folder: &Path) -> Result<PathBuf, Failure> {
     let unpacked = folder.join(format!("{}.unfinished", std::process::id()));
-    std::fs::create_dir_all(&unpacked).map_err(Failure::io(format!("making {}", unpacked.display())))?;
+    std::fs::create_dir_all(&unpacked).map_err(Failure::io(format!("creating {}", unpacked.display())))?;
     let mut download = run::command(place, "apt-get", &["download", "--quiet", "prometheus"]);
     download.current_dir(&unpacked);
     let remedy = "run `apt-get update` first, or install promtool, which is a part of Prometheus";

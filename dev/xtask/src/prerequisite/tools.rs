@@ -1,4 +1,4 @@
-//! Builds the foreign tools of the tests from pinned Go modules.
+//! Builds the third-party tools of the tests from pinned Go modules.
 //!
 //! The modules are in `e2e/tools/`. All tools that use client-go share the module `kubernetes`, so Go compiles that library once. A
 //! build is cached in a directory named by the hash of the module's files and the build options, and `bin/tools/` links to it.
@@ -27,7 +27,7 @@ const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.37.3
 /// All groups in the order in which they are built, the quickest first.
 const GROUPS: [Group; 9] = [
     Group { name: "mixin", module: "mixin", tools: &[("jsonnet", "github.com/google/go-jsonnet/cmd/jsonnet")] },
-    // A program of ours that calls the library of this name.
+    // Our wrapper around the kstatus library.
     Group { name: "kstatus", module: "kubernetes", tools: &[("kstatus", "quorate.test/tools/kubernetes/kstatus")] },
     Group {
         name: "etcd",
@@ -101,7 +101,7 @@ fn build_group(place: &Place, group: &Group) -> Result<PathBuf, Failure> {
     }
     // Built in another directory and then renamed, so that a directory with the final name is always complete.
     let unfinished = folder.with_extension(format!("{}.unfinished", std::process::id()));
-    std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("making {}", unfinished.display())))?;
+    std::fs::create_dir_all(&unfinished).map_err(Failure::io(format!("creating {}", unfinished.display())))?;
     for (name, package) in group.tools {
         let mut command = go_build(place, &unfinished.join(name));
         command.arg(package).current_dir(&module);
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_go_sum_is_another_build() {
+    fn cache_key_changes_with_go_sum_and_group() {
         let module = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(module.path().join(name), text).unwrap();
         write("go.mod", "module x\n");

@@ -1,5 +1,5 @@
-//! Makes the bundle by which the Operator Lifecycle Manager installs the operator, on OpenShift and elsewhere. The chart and the resource
-//! definitions say what is installed, and `dev/packaging/olm/` what catalogues show.
+//! Builds the Operator Lifecycle Manager (OLM) bundle, for OpenShift and other platforms. The chart and the CRDs define
+//! what is installed, and `dev/packaging/olm/` holds the catalogue metadata.
 
 use std::path::Path;
 
@@ -13,12 +13,12 @@ use crate::run::{self, Failure};
 
 /// Name of the package in catalogues.
 const PACKAGE: &str = "quorate-operator";
-/// Kinds of objects that the manager makes from the service version.
+/// Kinds that OLM creates from the ClusterServiceVersion.
 const MADE_BY_MANAGER: [&str; 6] =
     ["Deployment", "ClusterRole", "ClusterRoleBinding", "Role", "RoleBinding", "ServiceAccount"];
 /// Labels by which Helm finds its objects.
 const OF_HELM: [&str; 2] = ["helm.sh/chart", "app.kubernetes.io/managed-by"];
-/// Fields that OpenShift's console shows in a special form.
+/// UI descriptors for fields in OpenShift's console.
 const HINTS: [(&str, &str); 3] = [
     ("replicas", "urn:alm:descriptor:com.tectonic.ui:podCount"),
     ("phase", "urn:alm:descriptor:io.kubernetes.phase"),
@@ -35,7 +35,7 @@ pub(super) fn pack(place: &Place, release: &Release, work: &Path) -> Result<(), 
     parcel::pack(place, release, &parent, &stem, &release.folder.join(format!("{stem}.tar.gz")))
 }
 
-/// Returns the objects of the operator's chart. They are those for OpenShift: without ids of users, so that every platform accepts them.
+/// Renders the operator's chart as for OpenShift, without fixed UIDs, so that every platform accepts the objects.
 fn render(place: &Place) -> Result<Vec<Value>, Failure> {
     tools::build(place, &["helm".to_owned()])?;
     let options = ["--kube-version=1.36", "--api-versions=security.openshift.io/v1", "--set=crds.install=false"];
@@ -68,7 +68,7 @@ fn make(place: &Place, release: &Release, chart: &[Value]) -> Result<Vec<(String
     Ok(bundle)
 }
 
-/// Returns the object by which the manager installs this version of the operator.
+/// Builds the ClusterServiceVersion (CSV).
 fn service_version(place: &Place, release: &Release, chart: &[Value], definitions: &[Value]) -> Result<Value, Failure> {
     let mut version = only(&parse(&text(place, "csv.yaml")?)?, "ClusterServiceVersion")?.clone();
     let operator = anywhere(only(chart, "Deployment")?);
@@ -106,7 +106,7 @@ fn service_version(place: &Place, release: &Release, chart: &[Value], definition
     Ok(version)
 }
 
-/// Describes a resource to catalogues. `notes` has what its definition lacks.
+/// Builds a CRD's entry in the CSV. `notes` supplies the fields that the CRD lacks.
 fn describe(definition: &Value, notes: &Value) -> Value {
     let (kind, version) = (&definition["spec"]["names"]["kind"], &definition["spec"]["versions"][0]);
     let schema = &version["schema"]["openAPIV3Schema"];
@@ -152,14 +152,14 @@ fn words(name: &str) -> String {
     words
 }
 
-/// Returns the first release of Kubernetes that the chart accepts.
+/// Returns the chart's minimum Kubernetes version.
 fn least_kubernetes(place: &Place) -> Result<String, Failure> {
     let chart = files::read(&place.checkout.join("charts/quorate-operator/Chart.yaml"))?;
     let least = chart.lines().find_map(|line| line.strip_prefix("kubeVersion: \">=")?.strip_suffix("-0\""));
     least.map(str::to_owned).ok_or_else(|| Failure("Chart.yaml has no kubeVersion such as \">=1.30.0-0\"".into()))
 }
 
-/// Returns the recipe for the image of the bundle, which has its annotations as labels.
+/// Returns the bundle image's Dockerfile, with the annotations as labels.
 fn dockerfile(annotations: &[Value]) -> String {
     let annotations = annotations.iter().flat_map(|object| object["annotations"].as_object()).flatten();
     let labels = annotations.map(|(name, value)| format!("LABEL {name}={value}\n"));
@@ -196,7 +196,7 @@ fn only<'a>(objects: &'a [Value], kind: &str) -> Result<&'a Value, Failure> {
     }
 }
 
-/// Reads a file with texts for catalogues.
+/// Reads a file in `dev/packaging/olm/`.
 fn text(place: &Place, name: &str) -> Result<String, Failure> {
     files::read(&place.checkout.join("dev/packaging/olm").join(name))
 }
@@ -249,7 +249,7 @@ spec:
     }
 
     #[test]
-    fn the_manager_installs_what_the_chart_has() {
+    fn csv_has_deployment_and_rbac_of_chart() {
         let version = file("clusterserviceversion.yaml");
         assert_eq!(version["metadata"]["name"], "quorate-operator.v0.0.0");
         assert_eq!(version["metadata"]["annotations"]["containerImage"], "r.test/o:v1");
@@ -268,7 +268,7 @@ spec:
 
     /// These are the rules of operator-sdk's scorecard.
     #[test]
-    fn every_resource_is_described_and_has_an_example() {
+    fn every_crd_has_description_and_example() {
         let version = file("clusterserviceversion.yaml");
         let examples = version["metadata"]["annotations"]["alm-examples"].as_str().unwrap();
         let examples: Vec<Value> = serde_json::from_str(examples).unwrap();
@@ -280,7 +280,7 @@ spec:
             assert!(resource["description"].as_str().is_some_and(|about| !about.is_empty()), "{resource:#}");
             let mut examples = examples.iter().filter(|example| example["kind"] == resource["kind"]);
             let Some(example) = examples.next() else {
-                assert_eq!(resource["kind"], "EtcdMember", "only the operator makes them");
+                assert_eq!(resource["kind"], "EtcdMember", "only the operator creates them");
                 continue;
             };
             for field in example["spec"].as_object().unwrap().keys() {
@@ -291,7 +291,7 @@ spec:
     }
 
     #[test]
-    fn an_object_that_the_bundle_would_lack_is_an_error() {
+    fn unsupported_chart_object_is_error() {
         let chart = parse(&format!("{CHART}---\nkind: NetworkPolicy\n")).unwrap();
         let release = Release::for_test(Path::new("/nonexistent"));
         let Failure(why) = make(&Place::find().unwrap(), &release, &chart).unwrap_err();
@@ -299,7 +299,7 @@ spec:
     }
 
     #[test]
-    fn the_image_of_the_bundle_has_its_annotations() {
+    fn bundle_dockerfile_has_annotations_as_labels() {
         let bundle = bundle();
         let (_, recipe) = bundle.iter().find(|(path, _)| path == "bundle.Dockerfile").unwrap();
         assert!(
@@ -310,7 +310,7 @@ spec:
     }
 
     #[test]
-    fn names_of_fields_become_words() {
+    fn camel_case_becomes_display_name() {
         for (name, expected) in
             [("imagePullSecrets", "Image pull secrets"), ("EtcdCluster", "Etcd cluster"), ("tls", "TLS")]
         {

@@ -1,4 +1,4 @@
-//! Lists the crates and libraries in our programs, as a software bill of materials and with the texts of their licences.
+//! Generates the software bill of materials (SBOM) and the licence notices for our binaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,30 +11,30 @@ use crate::files;
 use crate::place::Place;
 use crate::run::{self, Failure};
 
-/// Beginnings of the names of files with licences.
+/// Name prefixes of licence files.
 const LICENCES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
-/// Something that isn't ours and is linked into our programs.
+/// A third-party crate or library linked into our binaries.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Component {
     name: String,
     version: String,
-    /// Expression with the identifiers of SPDX.
+    /// An SPDX licence expression.
     licence: String,
-    /// Address in the format of <https://github.com/package-url/purl-spec>.
+    /// A package URL, see <https://github.com/package-url/purl-spec>.
     url: String,
     /// Directory of the source, if it has licences.
     source: Option<PathBuf>,
 }
 
-/// Returns the sorted components of all programs.
+/// Returns the sorted components of all binaries.
 pub(super) fn find(place: &Place) -> Result<Vec<Component>, Failure> {
     let options = ["metadata", "--format-version=1", "--locked", "--filter-platform=x86_64-unknown-linux-gnu"];
     let metadata = run::output(run::cargo(place, &options))?;
     let metadata =
         serde_json::from_str(&metadata).map_err(|error| Failure(format!("reading cargo's metadata: {error}")))?;
     let mut components = crates(&metadata);
-    // The programs are static, so they contain the C and C++ libraries of the machine that builds them.
+    // The binaries are static, so they contain the C and C++ libraries of the machine that builds them.
     for (name, licence, command) in [
         ("glibc", "LGPL-2.1-or-later", ["getconf", "GNU_LIBC_VERSION"]),
         ("libstdc++", "GPL-3.0-or-later WITH GCC-exception-3.1", ["c++", "-dumpfullversion"]),
@@ -48,7 +48,7 @@ pub(super) fn find(place: &Place) -> Result<Vec<Component>, Failure> {
     Ok(components)
 }
 
-/// Returns the foreign crates that the programs contain. Macros and build scripts run only while the programs are compiled.
+/// Returns the third-party crates that the binaries contain. Macros and build scripts run only while the binaries are compiled.
 fn crates(metadata: &Value) -> Vec<Component> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -79,7 +79,7 @@ fn crates(metadata: &Value) -> Vec<Component> {
             let (name, version) = (text(&package["name"]), text(&package["version"]));
             found.push(Component {
                 url: format!("pkg:cargo/{name}@{version}").replace('+', "%2B"),
-                // The old notation for a choice.
+                // `/` is Cargo's deprecated spelling of `OR`.
                 licence: text(&package["license"]).replace('/', " OR "),
                 source: Path::new(&text(&package["manifest_path"])).parent().map(Path::to_path_buf),
                 name,
@@ -90,7 +90,7 @@ fn crates(metadata: &Value) -> Vec<Component> {
     found
 }
 
-/// Returns the list in the format of CycloneDX.
+/// Returns the SBOM in CycloneDX format.
 pub(super) fn bill(release: &Release, components: &[Component]) -> String {
     let listed: Vec<Value> = components
         .iter()
@@ -123,11 +123,11 @@ pub(super) fn bill(release: &Release, components: &[Component]) -> String {
     format!("{bill:#}\n")
 }
 
-/// Returns all texts of licences. Components with the same text are listed together, first those that come without a text.
+/// Returns the licence notices. Components with identical licence files are grouped, and those without any come first.
 pub(super) fn licences(components: &[Component]) -> Result<String, Failure> {
     let mut titles: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for component in components {
-        // Crates with this ending contain the source of a foreign library in a directory of its own.
+        // `-sys` crates vendor a library's source in a subdirectory.
         let depth = usize::from(component.name.ends_with("-sys"));
         let mut texts = component.source.as_deref().map_or(Ok(Vec::new()), |source| read_texts(source, depth))?;
         if texts.is_empty() {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn only_linked_crates_of_others_are_components() {
+    fn sbom_lists_only_linked_third_party_crates() {
         let (own, registry) = (Value::Null, json!("registry+x"));
         let need = |name: &str, kind: Value| json!({"pkg": name, "dep_kinds": [{"kind": kind}]});
         let metadata = json!({
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn components_with_the_same_licence_share_its_text() {
+    fn identical_licences_are_grouped() {
         let folder = tempfile::tempdir().unwrap();
         let component = |name: &str, text: &str| {
             let source = folder.path().join(name);

@@ -1,4 +1,4 @@
-//! Makes the Debian package of the server and its tools from `dev/packaging/debian/`.
+//! Builds the Debian package of the server and its tools from `dev/packaging/debian/`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -9,9 +9,8 @@ use crate::place::Place;
 use crate::processor::Processor;
 use crate::run::{self, Failure};
 
-/// Programs in the package.
 const PROGRAMS: [&str; 4] = ["etcd", "etcdctl", "etcdutl", "quorate-backup"];
-/// Path of the settings in the package. Upgrades replace them only if the administrator hasn't changed them.
+/// Path of the conffile. Upgrades replace it only if the administrator hasn't changed it.
 const SETTINGS: &str = "etc/default/quorate";
 /// Files of `dev/packaging/debian/`, each with its path in the package.
 const FILES: [(&str, &str); 5] = [
@@ -29,7 +28,7 @@ pub(super) fn package(
     programs: &Path,
     licences: &str,
 ) -> Result<(), Failure> {
-    // Policy wants a revision of the package after the version of the program.
+    // Debian Policy requires a package revision after the upstream version.
     let version = format!("{}-1", release.version);
     let root = release.folder.join("package");
     let _ = std::fs::remove_dir_all(&root);
@@ -64,11 +63,11 @@ pub(super) fn package(
     files::remove_folder(&root)
 }
 
-/// Writes the documents that policy asks for.
+/// Writes the copyright file and changelogs that Debian Policy requires.
 fn document(place: &Place, release: &Release, version: &str, folder: &Path, licences: &str) -> Result<(), Failure> {
     let licence = files::read(&place.checkout.join("LICENSE"))?;
     let copyright = format!(
-        "Quorate, from https://github.com/quorate/quorate\n\n{licence}\n\nThe programs contain these components:\n\n{licences}"
+        "Quorate, from https://github.com/quorate/quorate\n\n{licence}\n\nThe binaries contain these components:\n\n{licences}"
     );
     files::write(&folder.join("copyright"), copyright)?;
     files::copy(&place.checkout.join("CHANGELOG.md"), &folder.join("changelog"))?;
@@ -96,14 +95,14 @@ fn checksums(place: &Place, root: &Path) -> Result<String, Failure> {
 mod tests {
     use super::*;
 
-    /// Makes a package of empty programs.
+    /// Builds a package of empty binaries.
     fn package_of_nothing(folder: &Path, version: &str) -> std::path::PathBuf {
         let place = Place::find().unwrap();
         for program in PROGRAMS {
-            files::write(&folder.join("programs").join(program), "").unwrap();
+            files::write(&folder.join("binaries").join(program), "").unwrap();
         }
         let release = Release { version: version.to_owned(), ..Release::for_test(folder) };
-        package(&place, &release, Processor::Arm, &folder.join("programs"), "none").unwrap();
+        package(&place, &release, Processor::Arm, &folder.join("binaries"), "none").unwrap();
         folder.join(format!("quorate_{version}-1_arm64.deb"))
     }
 
@@ -114,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn the_same_programs_give_the_same_package() {
+    fn package_is_reproducible() {
         let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let [one, other] = folders.each_ref().map(|folder| package_of_nothing(folder.path(), "1.2.3"));
         assert_eq!(std::fs::read(one).unwrap(), std::fs::read(other).unwrap());
     }
 
     #[test]
-    fn settings_are_private_and_kept_and_scripts_can_run() {
+    fn package_has_private_conffile_and_maintainer_scripts() {
         let folder = tempfile::tempdir().unwrap();
         let package = package_of_nothing(folder.path(), "1.2.3");
         assert_eq!(told(&["--info"], &package).matches("#!/bin/sh").count(), 3);

@@ -1,4 +1,4 @@
-//! Makes the container images from the Dockerfile, for all CPUs, in one OCI image layout.
+//! Builds the container images from the Dockerfile, for all architectures, in one OCI image layout.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::place::Place;
 use crate::processor::Processor;
 use crate::run::{self, Failure};
 
-/// Version of etcd that the server implements. The operator asks for the image of this version.
+/// Version of etcd that the server implements. The operator uses it as an image tag.
 const SERVED: &str = "3.7.3";
 /// Annotation by which containerd and Docker name an image that they import.
 const NAME: &str = "io.containerd.image.name";
@@ -26,7 +26,7 @@ pub(super) fn images(release: &Release) -> [(&'static str, Vec<String>); 2] {
     ]
 }
 
-/// Writes an archive of the layout. `work` has a directory of programs for each CPU.
+/// Writes an archive of the layout. `work` has a directory of binaries for each architecture.
 pub(super) fn layout(place: &Place, release: &Release, processors: &[Processor], work: &Path) -> Result<(), Failure> {
     let layout = work.join("layout");
     for processor in processors {
@@ -62,13 +62,13 @@ fn buildah(place: &Place, work: &Path) -> Command {
     command
 }
 
-/// Returns the command that builds the image of one CPU, and adds it to the list with the name of the target.
+/// Returns the command that builds the image for one architecture and adds it to the manifest list `target`.
 fn build(place: &Place, release: &Release, processor: Processor, target: &str, work: &Path) -> Command {
     let context = work.join(processor.name());
     let mut build = buildah(place, work);
     build.args(["build", "--quiet", "--isolation=chroot", "--pull-never", "--target", target, "--manifest", target]);
     build.arg(format!("--platform=linux/{}", processor.architecture())).arg(format!("--timestamp={}", release.time));
-    // The label has buildah's version.
+    // This label would embed buildah's version.
     build.arg("--identity-label=false");
     build.arg(format!("--build-arg=VERSION={}", release.version));
     build.arg(format!("--build-arg=REVISION={}", release.commit));
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_have_the_names_that_the_operator_asks_for() {
+    fn image_names_match_operator_defaults() {
         let release = Release { version: "0.1.0".to_owned(), ..Release::for_test(Path::new("/nonexistent")) };
         let names: Vec<String> = images(&release).into_iter().flat_map(|(_, names)| names).collect();
         assert_eq!(
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn containerd_finds_the_name_of_each_image() {
+    fn index_gets_containerd_name_annotation() {
         let index =
             r#"{"manifests":[{"digest":"sha256:1","annotations":{"org.opencontainers.image.ref.name":"a/b:v1"}}]}"#;
         let index: Value = serde_json::from_str(&named(index).unwrap()).unwrap();

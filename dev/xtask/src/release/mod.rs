@@ -1,9 +1,9 @@
-//! Makes the files of a release in `bin/release/`. `docs/releases.md` lists them.
+//! Builds the files of a release in `bin/release/`. `docs/releases.md` lists them.
 //!
 //! Every file depends only on the commit and on the versions of compilers and packers: all times are the commit's, lists are sorted, and
-//! owners and rights are fixed. So two builds give the same bytes.
+//! owners and permissions are fixed. Builds are therefore reproducible.
 //!
-//! - [`parcel`]: the archives of programs. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
+//! - [`parcel`]: the archives of binaries. [`debian`]: the packages. [`image`]: the container images. [`chart`]: the Helm charts.
 //! - [`bundle`]: the operator for the Operator Lifecycle Manager.
 //! - [`components`]: the list of all components and their licences. [`notes`]: the release notes.
 
@@ -25,7 +25,7 @@ use crate::place::Place;
 use crate::processor::Processor;
 use crate::run::{self, Failure};
 
-/// What all files of a release have in common.
+/// Metadata shared by all release artifacts.
 struct Release {
     version: String,
     commit: String,
@@ -61,10 +61,10 @@ fn version(place: &Place) -> Result<String, Failure> {
     version.map(str::to_owned).ok_or_else(|| Failure("Cargo.toml has no version".into()))
 }
 
-/// Makes all files of a release in `folder`, with the binaries of these builds.
+/// Builds all files of a release in `folder`, with the binaries of these builds.
 pub fn make(place: &Place, builds: &[Build], folder: PathBuf) -> Result<(), Failure> {
     let release = Release::of(place, folder)?;
-    // Files of an earlier release would be taken for files of this one.
+    // Start empty, so that no stale artifact ends up in this release.
     let work = release.folder.join("work");
     let _ = std::fs::remove_dir_all(&release.folder);
     files::make_folder(&work)?;
@@ -86,15 +86,15 @@ pub fn make(place: &Place, builds: &[Build], folder: PathBuf) -> Result<(), Fail
     sums(&release.folder)
 }
 
-/// Makes only the Debian package in `folder`, for this machine, from programs that may be of another version.
+/// Builds only the Debian package in `folder`, for this machine, from binaries that may be of another version.
 pub fn package(place: &Place, programs: &Path, version: &str, folder: &Path) -> Result<(), Failure> {
     let release = Release { version: version.to_owned(), ..Release::of(place, folder.to_owned())? };
     let licences = components::licences(&components::find(place)?)?;
     debian::package(place, &release, Processor::HERE, programs, &licences)
 }
 
-/// Builds all programs for the CPU, and returns a directory with copies that have no line tables. The linker's id is removed too: it is a
-/// hash over the line tables, which name the directory of the checkout.
+/// Builds all binaries for one architecture, and returns a directory of copies without debug info. The build ID is
+/// removed too, because it hashes debug info that contains the checkout's path.
 fn compile(place: &Place, release: &Release, build: Build, work: &Path) -> Result<PathBuf, Failure> {
     let processor = build.processor();
     let folder = work.join(processor.name());
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_charts_and_the_packages_have_the_same_version() {
+    fn chart_versions_match_cargo_version() {
         let place = Place::find().unwrap();
         let version = version(&place).unwrap();
         for chart in chart::CHARTS {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn checksums_are_sorted_and_can_be_checked() {
+    fn checksums_are_sorted_and_pass_sha256sum() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["b", "a"] {
             std::fs::write(folder.path().join(name), name).unwrap();
@@ -158,10 +158,10 @@ mod tests {
 
     const INDEX: &str =
         r#"{"manifests":[{"annotations":{"org.opencontainers.image.ref.name":"ghcr.io/quorate/quorate:v1.2.3"}}]}"#;
-    /// Makes a repository with a tag and the files of a release.
+    /// A script that creates a tagged repository with release artifacts.
     const PREPARE: &str = r#"
     set -e
-    chmod +x programs/*
+    chmod +x binaries/*
     git init --quiet
     git -c user.name=a -c user.email=a@example.com commit --quiet --allow-empty --message=a
     git tag "$TAG"
@@ -170,12 +170,13 @@ mod tests {
     rm index.json
     sha256sum * >SHA256SUMS"#;
 
-    /// Publishes a release with the version 1.2.3. Returns whether that succeeded, and the calls of other programs.
+    /// Runs the publish script for version 1.2.3 with stub tools. Returns whether it succeeded, and the stubs'
+    /// invocations.
     fn publish(folder: &Path, tag: &str, damage: Option<&str>) -> (bool, String) {
         let notes = folder.join("notes");
         for program in ["skopeo", "helm", "gh"] {
             let text = format!("#!/bin/sh\necho {program} \"$@\" >>'{}'\n", notes.display());
-            files::write(&folder.join("programs").join(program), text).unwrap();
+            files::write(&folder.join("binaries").join(program), text).unwrap();
         }
         for (name, text) in
             [("index.json", INDEX), ("quorate-operator-1.2.3.tgz", "chart"), ("release-notes.md", "new")]
@@ -189,13 +190,13 @@ mod tests {
         }
         let path = std::env::var("PATH").unwrap();
         let mut script = Command::new(Place::find().unwrap().checkout.join("dev/scripts/publish"));
-        script.arg("registry.test/q").env("PATH", format!("{}:{path}", folder.join("programs").display()));
+        script.arg("registry.test/q").env("PATH", format!("{}:{path}", folder.join("binaries").display()));
         let succeeded = run(script.env_remove("REGISTRY_PASSWORD"));
         (succeeded, std::fs::read_to_string(notes).unwrap_or_default())
     }
 
     #[test]
-    fn images_charts_and_files_are_uploaded() {
+    fn publish_uploads_images_charts_and_files() {
         let folder = tempfile::tempdir().unwrap();
         let (succeeded, calls) = publish(folder.path(), "v1.2.3", None);
         assert!(succeeded, "{calls}");
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_uploaded_from_another_version_or_after_a_change() {
+    fn publish_rejects_wrong_tag_and_checksum_mismatch() {
         for (tag, damage) in [("v1.2.4", None), ("v1.2.3", Some("quorate-operator-1.2.3.tgz"))] {
             let folder = tempfile::tempdir().unwrap();
             assert_eq!(publish(folder.path(), tag, damage), (false, String::new()));

@@ -20,7 +20,7 @@ fn notes(changelog: &str, version: &str) -> Result<String, Failure> {
     // The rest of the heading is the date.
     let part = part.split_once('\n').map_or("", |(_, part)| part);
     let part = part.split("\n## ").next().unwrap_or(part);
-    // Links in the file begin at the root of the repository.
+    // The changelog's links are relative to the repository root; make them absolute.
     let mut pieces = part.split("](");
     let mut linked = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -38,7 +38,7 @@ mod tests {
         [TLS](docs/tls.md) and [packages](README.md#install-it) as [etcd](https://etcd.io) does.\n\n## [0.1.0] - 2026-12-24\n\n- First.\n";
 
     #[test]
-    fn notes_are_the_part_of_the_version() {
+    fn notes_are_changelog_section_with_absolute_links() {
         let told = notes(CHANGELOG, "0.2.0").unwrap();
         let root = format!("{REPOSITORY}/blob/v0.2.0");
         let line = format!(
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_without_a_heading_has_the_unreleased_changes() {
+    fn notes_fall_back_to_unreleased_section() {
         assert_eq!(notes(CHANGELOG, "0.3.0").unwrap(), "- New.\n");
         assert!(notes("# Changelog\n", "0.3.0").is_err());
     }

@@ -1,4 +1,4 @@
-//! Makes archives whose bytes depend only on their content and on the time of the commit.
+//! Builds reproducible tar archives, which depend only on their content and the commit time.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use crate::place::Place;
 use crate::processor::Processor;
 use crate::run::{self, Failure};
 
-/// Makes the archive of the server and its tools. As in etcd's archives, they are in one directory with the archive's name.
+/// Builds the archive of the server and its tools. As in etcd's archives, they are in one directory with the archive's name.
 pub(super) fn server(
     place: &Place,
     release: &Release,
@@ -32,7 +32,7 @@ pub(super) fn server(
     pack(place, release, &programs.join("parcel"), &stem, &release.folder.join(format!("{stem}.tar.gz")))
 }
 
-/// Makes the archive of kubectl's plugin.
+/// Builds the archive of kubectl's plugin.
 pub(super) fn plugin(
     place: &Place,
     release: &Release,
@@ -55,7 +55,7 @@ pub(super) fn pack(place: &Place, release: &Release, parent: &Path, name: &str, 
     run::run(tar)
 }
 
-/// Returns the command that writes an archive of files in `parent`. Their names must be added.
+/// Returns the command that writes an archive of files in `parent`. The caller appends their names.
 pub(super) fn tar(place: &Place, release: &Release, parent: &Path, file: &Path) -> Command {
     let fixed = ["--sort=name", "--format=gnu", "--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"];
     let mut tar = run::command(place, "tar", &fixed);
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_and_the_rights_of_files_do_not_change_an_archive() {
+    fn archive_is_independent_of_mtime_and_permissions() {
         let place = Place::find().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let release = Release::for_test(folder.path());

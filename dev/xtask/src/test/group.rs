@@ -23,7 +23,7 @@ pub enum Group {
     ProcessesBasic,
     /// The other tests of these suites, and the ignored unit tests. They are slow, or need root, a browser or other tools.
     ProcessesExtra,
-    /// Both of these groups.
+    /// Both `processes-basic` and `processes-extra`.
     Processes,
     /// The e2e suite `operator`. It runs Kubernetes.
     Kubernetes,
@@ -39,7 +39,7 @@ impl Group {
     /// The groups of `make test`.
     pub const FIRST_TIER: [Group; 3] = [Group::InProcess, Group::Simulation, Group::ProcessesBasic];
 
-    /// Returns the groups that this one stands for.
+    /// Expands a combined group into its parts.
     pub fn parts(&self) -> &[Group] {
         if *self == Group::Processes {
             &[Group::ProcessesBasic, Group::ProcessesExtra]
@@ -102,7 +102,7 @@ impl Group {
         }
     }
 
-    /// Builds what the group's tests run, and tells them where it is.
+    /// Builds the group's prerequisites, and passes their paths to `tests` through the environment.
     pub fn prepare(self, place: &Place, tests: &mut Command) -> Result<(), Failure> {
         if matches!(self, Group::InProcess | Group::Simulation) {
             return Ok(());

@@ -49,7 +49,7 @@ fn declared(source: &str) -> Vec<Need> {
 
 pub fn is_met(place: &Place, need: &str) -> Result<bool, Failure> {
     Ok(match need {
-        // These only move a test to the second tier, whose preparation provides the tools.
+        // These only exclude a test from `make test`. The slower groups always build the tools.
         "time" | "tools" => true,
         "root" => is_root(),
         "ipv6" => std::net::TcpListener::bind("[::1]:0").is_ok(),
@@ -68,14 +68,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn needs_belong_to_the_next_function() {
+    fn ignore_attribute_applies_to_next_function() {
         let source = "fn a() {}\n#[test]\n    #[ignore = \"needs root, ipv6\"]\n    async fn b() {}\nfn c() {}\n";
         let need = |need: &str| Need { name: "b".to_owned(), need: need.to_owned() };
         assert_eq!(declared(source), [need("root"), need("ipv6")]);
     }
 
     #[test]
-    fn an_unknown_prerequisite_is_refused() {
+    fn unknown_prerequisite_is_rejected() {
         let Failure(text) = is_met(&Place::find().unwrap(), "luck").unwrap_err();
         assert_eq!(text, "no prerequisite is named \"luck\"");
     }

@@ -5,9 +5,9 @@ use super::File;
 /// Crates that all others may use.
 const LIBRARIES: &str = "proto format backoff dns tls";
 
-/// Beginnings of paths, each with the other crates of ours that may be used there. The first match counts.
+/// Path prefixes, each with the workspace crates that it may depend on. The first match applies.
 const ALLOWED: [(&str, &str); 10] = [
-    // The WAL and the store don't know each other, and the API writes only through consensus.
+    // The WAL and the store are independent, and the API writes only through consensus.
     ("server/wal/", "machine"),
     ("server/store/", "machine rocksdb"),
     ("server/api/", "config consensus jobs machine member store telemetry"),

@@ -1,4 +1,4 @@
-//! Checks that links in the documentation, and the pages that programs and charts name, lead to a page and a section that exist.
+//! Checks for broken links and anchors in Markdown files, and in references to the docs from code and charts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ fn is_page(file: &File) -> bool {
     file.path.ends_with(".md")
 }
 
-/// Returns the names by which links reach the headings of a page. GitHub makes them in this way.
+/// Returns the anchors of a page's headings, as GitHub generates them.
 fn sections(text: &str) -> BTreeSet<String> {
     let mut is_code = false;
     let headings = text.lines().filter(|line| {
@@ -72,7 +72,7 @@ fn resolve(folder: &str, target: &str) -> String {
     parts.join("/")
 }
 
-/// Returns the pages that a line of a program or a chart names, such as `docs/operator/metrics.md#alerts`.
+/// Returns the pages that a line of code or a chart names, such as `docs/operator/metrics.md#alerts`.
 fn mentions(line: &str) -> Vec<String> {
     let is_outside = |letter: char| !letter.is_ascii_alphanumeric() && !"/._-#".contains(letter);
     let named = line.match_indices("docs/").map(|(start, _)| {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn links_lead_to_pages_and_sections_that_exist() {
+    fn valid_links_and_anchors_are_accepted() {
         for (path, text) in [
             ("docs/b.md", "see [a](operator/a.md), [`here`](operator/a.md#its-here) and [us](https://a.test/b.md)"),
             ("docs/operator/b.md", "# B\n[a](a.md) [up](../operator/a.md#a) [self](#b) [code](../../src/) `[x](y.md)`"),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_links_are_refused() {
+    fn broken_links_are_rejected() {
         for (path, text) in [
             ("docs/b.md", "[a](a.md)"),
             ("docs/b.md", "[a](operator/a.md#there)"),

@@ -5,7 +5,7 @@
 //! - [`links`]: links to pages that don't exist.
 //! - [`rooms`]: dependencies between the modules of the server, and of the operator.
 //! - [`crates`]: dependencies between our crates.
-//! - [`mutants`]: deliberate mistakes that don't fit the sources any more.
+//! - [`mutants`]: mutants that no longer apply to the source.
 
 mod crates;
 mod links;
@@ -71,7 +71,7 @@ mod tests {
     use crate::place::Place;
 
     #[test]
-    fn this_repository_is_read() {
+    fn read_includes_sources_and_skips_git_dir() {
         let files = read(&Place::find().unwrap().checkout).unwrap();
         assert!(files.iter().any(|file| file.path == "dev/xtask/src/tidy/mod.rs"));
         assert!(files.iter().any(|file| file.path.starts_with("tools/ctl/src/bin/")));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn every_breach_is_listed_with_its_file() {
+    fn every_violation_is_reported_with_its_path() {
         let checkout = tempfile::tempdir().unwrap();
         let folder = checkout.path().join("server/src/bootstrap");
         std::fs::create_dir_all(&folder).unwrap();

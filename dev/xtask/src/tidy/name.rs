@@ -6,7 +6,7 @@ use super::File;
 
 const FORBIDDEN: [&str; 8] = ["util", "utils", "common", "manager", "helper", "helpers", "misc", "v2"];
 
-/// Most Rust files in one directory. More must be grouped by subject.
+/// Maximum number of Rust files in one directory. More must be grouped by subject.
 const FILES_LIMIT: usize = 16;
 
 pub(super) fn check(file: &File, breaches: &mut Vec<String>) {
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_name_is_refused_as_a_file_and_as_a_folder() {
+    fn generic_file_and_directory_names_are_rejected() {
         assert_eq!(breaches("server/src/store/util.rs"), 1);
         assert_eq!(breaches("server/src/common/mod.rs"), 1);
         assert_eq!(breaches("server/src/store/mutilate.rs"), 0);
@@ -53,12 +53,12 @@ mod tests {
     }
 
     #[test]
-    fn unit_tests_have_no_file_of_their_own() {
+    fn separate_unit_test_files_are_rejected() {
         assert_eq!(["a/src/b_test.rs", "a/src/b/tests.rs", "a/tests/b.rs"].map(breaches), [1, 1, 0]);
     }
 
     #[test]
-    fn a_directory_of_17_files_is_refused() {
+    fn directory_with_17_files_is_rejected() {
         let files: Vec<_> = (0..17).map(|n| File { path: format!("a/{n}.rs"), text: String::new() }).collect();
         let mut breaches = Vec::new();
         check_directories(&files[1..], &mut breaches);

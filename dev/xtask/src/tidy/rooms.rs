@@ -1,4 +1,4 @@
-//! Checks which top-level modules of the server and of the operator use each other.
+//! Enforces the layering of the top-level modules in the server and the operator.
 
 use super::File;
 
@@ -6,9 +6,9 @@ use super::File;
 struct Crate {
     sources: &'static str,
     modules: &'static [(&'static str, &'static [&'static str])],
-    /// Modules that connect all others, and entry points.
+    /// Entry points and wiring modules, which may use any module.
     wiring: &'static [&'static str],
-    /// Listed modules that those may use that aren't listed, such as `digest`. Every module may use these.
+    /// The layers that unlisted modules, such as `digest`, may use. Any module may use an unlisted one.
     shared: &'static [&'static str],
 }
 
@@ -30,7 +30,7 @@ const OPERATOR: Crate = Crate {
         ("observe", &["crd", "desired", "certificates"]),
         ("plan", &["crd", "desired", "certificates", "observe"]),
         ("act", &["crd", "desired", "certificates", "observe", "plan"]),
-        // Describe the result of a plan.
+        // These report the result of a plan.
         ("status", &["crd", "desired", "observe", "plan"]),
         ("events", &["crd", "observe", "plan"]),
         ("metrics", &["crd", "observe"]),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_direction_of_dependencies_is_kept() {
+    fn dependency_on_lower_layer_is_allowed() {
         for (path, allowed) in [
             ("server/src/recovery/start.rs", "use crate::bootstrap::Found;"),
             ("server/src/recovery/start.rs", "mod tests {\nuse crate::node::Host;"),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edge_against_the_direction_is_refused() {
+    fn dependency_on_higher_layer_is_rejected() {
         for (path, refused) in [
             ("server/src/bootstrap/mod.rs", "fn f(w: &crate::recovery::Error) {}"),
             ("server/src/memory.rs", "use crate::{clock, node::{Handle, Status}};"),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_is_no_dependency() {
+    fn paths_in_comments_are_ignored() {
         assert!(breaches("server/src/recovery/mod.rs", "//! Unlike [`crate::node`], bytes only.").is_empty());
     }
 }

@@ -39,7 +39,7 @@ fn found<'a>(line: &str, forbidden: &'a [(&'a str, &'a str)]) -> Option<&'a (&'a
     })
 }
 
-/// Returns whether the match is part of a longer path, such as `network/` or `docs/home/`. A path of one machine begins at the
+/// Returns whether the match is part of a longer path, such as `network/` or `docs/home/`. An absolute path starts at the
 /// start of a word.
 fn continues_a_word(line: &str, at: usize, one: &str) -> bool {
     one.starts_with('/')
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_more_than_700_lines_is_refused() {
+    fn rust_file_over_700_lines_is_rejected() {
         assert!(breaches("a/b.rs", &"x\n".repeat(700)).is_empty());
         assert_eq!(breaches("a/b.rs", &"x\n".repeat(701)).len(), 1);
         assert!(breaches("a/b.rs", &format!("mod tests {{\n{}", "x\n".repeat(701))).is_empty());
@@ -65,13 +65,13 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_contents_without_words_is_refused() {
+    fn module_root_without_doc_comment_is_rejected() {
         assert_eq!(breaches("a/src/lib.rs", "mod b;\n").len(), 1);
         assert!(breaches("a/src/lib.rs", "//! What it is for.\nmod b;\n").is_empty());
     }
 
     #[test]
-    fn unfinished_work_is_refused_in_rust_only() {
+    fn unfinished_work_markers_are_rejected_only_in_rust() {
         for (one, two) in UNFINISHED {
             let text = format!("fn f() {{ {one}{two} }}\n");
             assert_eq!(breaches("a/b.rs", &text).len(), 1, "{text}");
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_one_machine_are_refused_everywhere() {
+    fn machine_specific_paths_are_rejected() {
         for (one, two) in MACHINE_PATHS {
             assert_eq!(breaches("a/b.md", &format!("see `{one}{two}x`\n")).len(), 1);
             assert!(breaches("a/b.md", &format!("see net{one}{two}x\n")).is_empty());
