@@ -1,4 +1,4 @@
-//! Threads for long-running work. Threads that serve clients have priority over them.
+//! Low-priority threads for long-running work, so that it doesn't add latency to client requests.
 
 use std::io;
 use std::thread;
@@ -10,10 +10,10 @@ use super::threads;
 
 /// Niceness of background threads. Threads that serve clients have the niceness of the process, usually 0.
 const NICENESS: i32 = 10;
-/// Limits the number of background threads, to the same number as tokio's limit for blocking work. Further work waits for a permit.
+/// Caps the number of background threads at the size of tokio's blocking pool. Further work waits for a permit.
 static PLACES: Semaphore = Semaphore::const_new(512);
 
-/// Runs `work` on a thread of its own. Returns its result, or an error if it panicked.
+/// Runs `work` on a new low-priority thread. Returns its result, or an error if it panicked.
 pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     let (result, done) = oneshot::channel();
     start(name, move || {
@@ -24,7 +24,7 @@ pub async fn run<T: Send + 'static>(name: &'static str, work: impl FnOnce() -> T
     done.await.map_err(|_| io::Error::other(format!("the thread {name} has panicked")))
 }
 
-/// Starts `work` on a thread of its own, without waiting for its end.
+/// Starts `work` on a new low-priority thread and detaches it.
 pub async fn start(name: &'static str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     if threads::is_simulated() {
         drop(threads::spawn_blocking(work));
@@ -37,11 +37,11 @@ pub async fn start(name: &'static str, work: impl FnOnce() + Send + 'static) -> 
     })
 }
 
-/// Starts a thread that doesn't count towards the limit. Meant for threads that live as long as the object that starts them.
+/// Spawns a low-priority thread without acquiring a permit. Meant for threads that live as long as their owner.
 pub fn spawn(name: &'static str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let yielding = move || {
         if let Err(error) = give_way() {
-            tracing::debug!(%error, name, "the thread keeps the usual priority");
+            tracing::debug!(%error, name, "cannot lower the thread's priority");
         }
         work();
     };
@@ -60,7 +60,7 @@ impl Slices {
         Self(Instant::now())
     }
 
-    /// Yields if the thread has run for [`SLICE`] since it last yielded. Call it after each part of the work, however small.
+    /// Yields the CPU if [`SLICE`] has elapsed since the last yield. Call it after every unit of work, however small.
     pub fn part_done(&mut self) {
         if self.0.elapsed() >= SLICE {
             thread::yield_now();
@@ -69,18 +69,18 @@ impl Slices {
     }
 }
 
-/// Length of the slices that [`be_interruptible`] asks for. The kernel's usual ones have up to 3 ms.
+/// Scheduler time slice that [`be_interruptible`] requests. The kernel's default is at most 3 ms.
 const LONG_SLICE: Duration = Duration::from_millis(5);
 
-/// Lets threads with the usual time slices interrupt this one as soon as they have work. They would otherwise wait for the end of its slice.
-/// This thread still gets its share of the CPU. Meant for long work that can't call [`Slices::part_done`].
+/// Requests a long time slice, so that threads with the default slice preempt this one as soon as they are runnable.
+/// This thread keeps its CPU share. Meant for long work that can't call [`Slices::part_done`].
 ///
-/// Linux does this since release 6.12. Earlier releases ignore the request.
+/// Kernels before Linux 6.12 ignore the request.
 pub fn be_interruptible() {
     if !threads::is_simulated()
         && let Err(error) = take_long_slices()
     {
-        tracing::debug!(%error, "the thread keeps the usual time slices");
+        tracing::debug!(%error, "cannot set the thread's time slice");
     }
 }
 
@@ -95,12 +95,13 @@ fn take_long_slices() -> io::Result<()> {
         sched_deadline: 0,
         sched_period: 0,
     };
-    // SAFETY: the kernel only reads the structure, which begins with its size. It concerns only the current thread.
+    // SAFETY: the kernel only reads the struct, whose first field is its size. The call affects only the current
+    // thread.
     let result = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const wanted, 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Lowers the priority of the current thread, unless that of the process is low enough already.
+/// Raises the current thread's niceness to [`NICENESS`], unless it is already at least that high.
 fn give_way() -> rustix::io::Result<()> {
     let own = Some(rustix::thread::gettid());
     match rustix::process::getpriority_process(own)? {
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_work_yields_and_its_caller_does_not() {
+    async fn run_lowers_priority_of_worker_but_not_of_caller() {
         let nice = || rustix::process::getpriority_process(Some(rustix::thread::gettid())).unwrap();
         let before = nice();
         let (inside, others) = (run("yields", nice).await.unwrap(), nice());
@@ -122,9 +123,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_thread_that_asks_for_it_gets_long_slices() {
+    async fn long_time_slice_applies_only_to_requesting_thread() {
         let slice_nanos = || {
-            // SAFETY: all fields are numbers.
+            // SAFETY: all fields are integers, for which zero is valid.
             let mut found: libc::sched_attr = unsafe { std::mem::zeroed() };
             let size = size_of::<libc::sched_attr>();
             // SAFETY: the kernel writes at most `size` bytes.
@@ -136,14 +137,14 @@ mod tests {
             take_long_slices().unwrap();
             slice_nanos()
         });
-        // Kernels that don't know slices of different lengths report 0.
+        // Kernels without per-thread time slices report 0.
         let long_nanos = LONG_SLICE.as_nanos() as u64;
         assert!([0, long_nanos].contains(&inside.await.unwrap()));
         assert_ne!(slice_nanos(), long_nanos);
     }
 
     #[tokio::test]
-    async fn a_panic_is_an_error_and_no_hang() {
+    async fn run_returns_error_when_work_panics() {
         assert!(run::<()>("panics", || panic!("on purpose")).await.is_err());
     }
 }

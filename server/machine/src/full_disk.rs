@@ -1,4 +1,5 @@
-//! Writers on a full disk wait until there is space again, and a disk counts as full before its last byte is used.
+//! Full-disk (ENOSPC) handling: the free-space threshold below which a disk counts as full, and a gate that blocks
+//! writers until space is freed.
 
 use std::error::Error;
 use std::io;
@@ -10,26 +11,27 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::statvfs;
 
-/// Most that one compaction of the store's tables writes before it deletes the tables that it replaces. Deleted rows keep their space
-/// until there is room for this. The store sets RocksDB's limits by it.
+/// Upper bound on what one RocksDB compaction writes before it deletes its input files. The space of deleted rows can
+/// only be reclaimed while this much is free. The store derives RocksDB's limits from it.
 pub const REWRITE_BYTES: u64 = 128 << 20;
-/// Rows that the store may have in memory and still has to write.
+/// Maximum size of the store's unflushed memtables.
 const UNWRITTEN_BYTES: u64 = 48 << 20;
-/// What a member writes between two checks of its disk.
+/// Allowance for what a member writes between two free-space checks.
 const BURST_BYTES: u64 = 16 << 20;
 /// Free space below which a disk counts as full.
 const NEEDED_BYTES: u64 = UNWRITTEN_BYTES + REWRITE_BYTES + BURST_BYTES;
-/// Two segments of the log, without which it can't continue.
+/// Two WAL segments, the minimum that the WAL needs to operate.
 const LOG_BYTES: u64 = 2 * 64_000_000;
-/// Size of the reserve, which the member frees when the disk is full.
+/// Size of the reserve (ballast) file, which the member frees when the disk is full.
 const RESERVED_BYTES: u64 = 32 << 20;
 
-/// Stands for the space of a disk whose size is unknown. Sums with it don't overflow.
+/// Placeholder size for a file system that reports no size. Small enough that additions don't overflow.
 const UNKNOWN_BYTES: u64 = 1 << 60;
 
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Whether writers wait when the disk is full, instead of failing. All clones share the same state.
+/// Blocks writers while the disk is full, and tracks what they are waiting for. With the `Default` gate, writers fail
+/// instead. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct Patience(Arc<Waiting>);
 
@@ -37,11 +39,11 @@ pub struct Patience(Arc<Waiting>);
 struct Waiting {
     is_allowed: Mutex<bool>,
     ended: Condvar,
-    /// Whether the log waits for space.
+    /// Whether the WAL is blocked waiting for free space.
     holds_up_log: AtomicBool,
-    /// Whether there is no room for the log's next segment.
+    /// Whether there is no space to preallocate the next WAL segment.
     lacks_segment: AtomicBool,
-    /// Whether the log's current segment is almost used up.
+    /// Whether the current WAL segment is almost full.
     ends_segment: AtomicBool,
     needs_restart: AtomicBool,
     /// Whether writers wait for a restart. Otherwise they fail.
@@ -53,13 +55,13 @@ impl Patience {
         Self(Arc::new(Waiting { is_allowed: Mutex::new(true), ..Waiting::default() }))
     }
 
-    /// Makes waiting writers fail, because the member stops.
+    /// Wakes all blocked writers and makes them fail. Called on shutdown.
     pub fn end(&self) {
         *self.0.is_allowed.lock() = false;
         self.0.ended.notify_all();
     }
 
-    /// Waits for a short time. Returns false if the writer must give up.
+    /// Blocks for one retry interval. Returns false if the writer must fail instead of retrying.
     pub fn wait(&self) -> bool {
         let mut is_allowed = self.0.is_allowed.lock();
         if *is_allowed {
@@ -68,7 +70,7 @@ impl Patience {
         *is_allowed
     }
 
-    /// Records whether the log waits for space. Until it continues, it takes no entries.
+    /// Records whether the WAL is blocked waiting for free space. A blocked WAL accepts no entries.
     pub fn hold_up_log(&self, waits: bool) {
         self.0.holds_up_log.store(waits, Ordering::Relaxed);
     }
@@ -77,7 +79,8 @@ impl Patience {
         self.0.holds_up_log.load(Ordering::Relaxed)
     }
 
-    /// Records whether there is no room for the log's next segment. The current one takes entries until it is used up.
+    /// Records whether there is no space for the next WAL segment. The current segment accepts entries until it is
+    /// full.
     pub fn lack_segment(&self, lacks: bool) {
         self.0.lacks_segment.store(lacks, Ordering::Relaxed);
     }
@@ -86,18 +89,18 @@ impl Patience {
         self.0.lacks_segment.load(Ordering::Relaxed)
     }
 
-    /// Records whether the log's current segment is almost used up.
+    /// Records whether the current WAL segment is almost full.
     pub fn end_segment(&self, ends: bool) {
         self.0.ends_segment.store(ends, Ordering::Relaxed);
     }
 
-    /// Returns whether the log needs its last room for deletes and compactions.
+    /// Returns whether the WAL's remaining capacity must be saved for deletes and compactions.
     pub fn has_short_log(&self) -> bool {
         self.lacks_segment() && self.0.ends_segment.load(Ordering::Relaxed)
     }
 
-    /// Waits until the process ends, for writers that can't repeat a failed write. The process restarts when there is space.
-    /// Returns at once before [`expect_restarts`](Self::expect_restarts).
+    /// Requests a restart and blocks until shutdown, for writers that can't retry a failed write. The member restarts
+    /// once space is free. Doesn't block before [`expect_restarts`](Self::expect_restarts) is called.
     pub fn wait_for_restart(&self) {
         self.0.needs_restart.store(true, Ordering::Relaxed);
         while self.0.awaits_restart.load(Ordering::Relaxed) {
@@ -107,12 +110,14 @@ impl Patience {
         }
     }
 
-    /// Makes writers wait for restarts. Call this when the jobs of a running member begin: nothing else restarts it.
+    /// Enables blocking in [`wait_for_restart`](Self::wait_for_restart). Call it when the member's background jobs
+    /// start, because only they perform the restart.
     pub fn expect_restarts(&self) {
         self.0.awaits_restart.store(true, Ordering::Relaxed);
     }
 
-    /// Asks for a restart for a writer that must not wait, because it holds a lock. Other writers don't wait any more either.
+    /// Requests a restart without blocking, for a writer that holds a lock. Also releases the writers that are waiting
+    /// for the restart.
     pub fn fail_until_restart(&self) {
         self.0.needs_restart.store(true, Ordering::Relaxed);
         self.0.awaits_restart.store(false, Ordering::Relaxed);
@@ -133,12 +138,12 @@ pub fn is_cause_of(error: &(dyn Error + 'static)) -> bool {
     causes.any(|cause| cause.downcast_ref().is_some_and(is_out_of_space))
 }
 
-/// Returns whether the disk has room for `bytes` more without being full.
+/// Returns whether `bytes` more can be written before the disk counts as full.
 pub fn has_room(folder: &Path, bytes: u64) -> bool {
     Space::of(folder).map_or(true, |space| !Space { free: space.free.saturating_sub(bytes), ..space }.is_full(false))
 }
 
-/// Space of a disk, in bytes.
+/// Capacity and free space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
     pub size: u64,
@@ -148,7 +153,7 @@ pub struct Space {
 impl Space {
     pub fn of(folder: &Path) -> io::Result<Self> {
         let disk = statvfs(folder)?;
-        // A file system reserves blocks for root, so that its programs can continue when others have filled it.
+        // Root can also use the file system's reserved blocks.
         let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
         Ok(Self::of_blocks(disk.f_blocks, free, disk.f_frsize))
     }
@@ -161,25 +166,26 @@ impl Space {
         }
     }
 
-    /// Returns the free space below which the disk counts as full. On a small disk, this is half of what the log leaves and a
-    /// little more, so that a compaction can write the other half again, and at least a quarter of the disk.
+    /// Returns the free space below which the disk counts as full. On a small disk, this is a little over half of the
+    /// capacity left by the WAL, so that a RocksDB compaction can rewrite the other half, and at least a quarter of the
+    /// disk.
     pub fn needed(self) -> u64 {
         let half = self.size.saturating_sub(LOG_BYTES) / 2;
         (half + BURST_BYTES).max(self.size / 4).min(NEEDED_BYTES)
     }
 
-    /// Returns the size of the reserve.
+    /// Returns the size of the reserve file.
     pub fn reserved(self) -> u64 {
         RESERVED_BYTES.min(self.size / 8)
     }
 
-    /// Returns whether the disk is large enough for a reserve beside the log.
+    /// Returns whether the disk is large enough for a reserve file in addition to the WAL.
     pub fn fits_reserve(self) -> bool {
         self.size > LOG_BYTES
     }
 
-    /// Returns whether the disk is full. A disk that was full needs an eighth more free space, so that the result doesn't
-    /// change all the time.
+    /// Returns whether the disk is full, with hysteresis against flapping: a full disk needs an eighth more free space
+    /// to recover.
     pub fn is_full(self, was_full: bool) -> bool {
         let needed = self.needed();
         self.free < needed + if was_full { needed / 8 } else { 0 }
@@ -194,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_writer_waits_for_a_restart_only_if_there_can_be_one() {
+    fn wait_for_restart_blocks_only_once_restarts_are_enabled() {
         let patience = Patience::new();
         let write = || {
             let (patience, (ended, end)) = (patience.clone(), mpsc::sync_channel(1));
@@ -204,17 +210,17 @@ mod tests {
             });
             end
         };
-        write().recv_timeout(Duration::from_secs(30)).expect("a start isn't held up");
+        write().recv_timeout(Duration::from_secs(30)).expect("startup must not block");
         assert!(patience.needs_restart());
         patience.expect_restarts();
         let waiting = write();
         assert!(waiting.recv_timeout(AGAIN * 2).is_err());
         patience.end();
-        waiting.recv_timeout(Duration::from_secs(30)).expect("the end of the process");
+        waiting.recv_timeout(Duration::from_secs(30)).expect("shutdown must release the writer");
     }
 
     #[test]
-    fn a_disk_is_full_before_the_last_byte_and_until_there_is_room_again() {
+    fn disk_full_threshold_has_hysteresis() {
         let space = |free: u64| Space { size: 1 << 30, free: free << 20 };
         let looks = [(193, false), (191, true), (215, true), (216, false), (193, false)];
         let mut is_full = false;
@@ -225,13 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_without_a_size_is_not_full() {
+    fn file_system_reporting_no_size_is_never_full() {
         assert!(!Space::of_blocks(0, 0, 4096).is_full(true) && !Space::of_blocks(100, 100, 0).is_full(true));
         assert!(Space::of_blocks(1 << 20, 0, 4096).is_full(false));
     }
 
     #[test]
-    fn a_small_disk_is_full_with_less_free_space() {
+    fn disk_full_threshold_is_lower_on_small_disks() {
         let needed = |size: u64| Space { size: size << 20, free: 0 }.needed() >> 20;
         assert_eq!([100, 256, 400, 600, 10_000].map(needed), [25, 82, 154, 192, 192]);
     }

@@ -1,4 +1,4 @@
-//! The machine that a member runs on: its threads and its disks.
+//! Thread and file system abstractions, which run either on the OS or in the deterministic simulator.
 //!
 //! This crate is internal to Quorate's binaries.
 

@@ -1,3 +1,5 @@
+//! An in-memory file system with fault injection: torn writes, failed fsyncs, power loss and a full disk.
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path};
@@ -7,18 +9,18 @@ use parking_lot::Mutex;
 
 use super::{Disk, File};
 
-/// Files in memory that behave like the worst disk allowed. Until a sync, any written sector may or may not survive a
-/// [`crash`](Self::crash), and so may the changes of any directory. Clones share the same disk.
+/// An in-memory file system with the weakest crash guarantees allowed. Until an fsync, each written sector and each
+/// directory change may or may not survive a [`crash`](Self::crash). Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// An operation that will fail.
+/// An injected I/O error.
 #[derive(Debug, Clone, Copy)]
 pub struct Fault {
     pub operation: Operation,
-    /// How many of these operations still succeed.
+    /// Number of matching operations that succeed before the error.
     pub after: u64,
     pub error: io::ErrorKind,
 }
@@ -26,12 +28,12 @@ pub struct Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     Write,
-    /// Sync of a file. If it fails, the writes since the last sync are lost, as on Linux: they can still be read, but a later sync
-    /// succeeds without writing them.
+    /// File fsync. As on Linux, a failure drops the dirty pages: they stay readable, but a later fsync succeeds without
+    /// writing them.
     Sync,
     Allocate,
-    /// Sync of a directory. If it fails, the directory's changes since the last sync are lost in the same way. But the next change makes a
-    /// sync write the whole directory again, because it is one block.
+    /// Directory fsync. A failure drops the directory's unsynced changes. A directory is a single block, so the fsync
+    /// after its next change writes them after all.
     SyncDir,
     Remove,
     Create,
@@ -44,7 +46,7 @@ pub enum Operation {
 struct State {
     root: Folder,
     fault: Option<Fault>,
-    /// Number of operations until the process ends that uses the disk.
+    /// Number of operations until the simulated process is killed.
     left: Option<u64>,
     is_full: bool,
     survives_failed_sync: Option<Survives>,
@@ -86,35 +88,36 @@ struct Content {
 const SECTOR_BYTES: usize = 512;
 
 impl MemoryDisk {
-    /// Makes an operation fail once. If the error is a full disk, it fails until this is called with `None`.
+    /// Injects a one-time fault. A `StorageFull` error persists until this is called with `None`.
     pub fn set_fault(&self, fault: Option<Fault>) {
         self.state.lock().fault = fault;
     }
 
-    /// Lets the process that uses the disk end after some more operations. From then on, all of them fail and change nothing. After a call with
-    /// `None`, another process can use the disk.
+    /// Simulates a kill of the process after `operations` more operations: all later ones fail without effect. Pass
+    /// `None` to simulate the restart.
     pub fn end_after(&self, operations: Option<u64>) {
         self.state.lock().left = operations;
     }
 
-    /// Returns whether the process has ended because of [`end_after`](Self::end_after).
+    /// Returns whether the kill scheduled by [`end_after`](Self::end_after) has happened.
     pub fn has_ended(&self) -> bool {
         self.state.lock().left == Some(0)
     }
 
-    /// Fills the disk, or frees it. On a full disk, files can be changed, renamed and removed. But there can't be new ones, and they can't grow.
+    /// Sets whether the disk is full. Files on a full disk can be overwritten, renamed and removed, but not created or
+    /// extended.
     pub fn set_full(&self, is_full: bool) {
         self.state.lock().is_full = is_full;
     }
 
-    /// Gives a file a second name.
+    /// Creates a hard link.
     pub fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.state.lock().begin(Operation::Create)?;
         let file = self.file(from)?;
         self.in_folder_of(to, |folder, name| folder.insert(name, Node::File(file)))
     }
 
-    /// Decides which sectors a failed sync writes nevertheless. Without this call, it writes no sector.
+    /// Sets which sectors reach the disk despite a failed fsync. By default, no sector does.
     pub fn set_survivors(&self, survives: impl FnMut() -> bool + Send + 'static) {
         self.state.lock().survives_failed_sync = Some(Box::new(survives));
     }
@@ -138,13 +141,13 @@ impl MemoryDisk {
         Ok(self.file(path)?.content.lock().bytes.clone())
     }
 
-    /// Replaces the content of a file durably, to simulate damage.
+    /// Replaces the content of a file durably, to simulate corruption.
     pub fn overwrite(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {
         *self.file(path)?.content.lock() = Content { bytes: bytes.clone(), durable: bytes, ..Content::default() };
         Ok(())
     }
 
-    /// Decides whether reads of a file fail with an I/O error.
+    /// Sets whether reads of a file fail with an I/O error.
     pub fn set_unreadable(&self, path: &Path, is_unreadable: bool) -> io::Result<()> {
         self.file(path)?.content.lock().is_unreadable = is_unreadable;
         Ok(())
@@ -183,17 +186,17 @@ impl MemoryDisk {
 }
 
 impl State {
-    /// Begins an operation that has no effect if it fails.
+    /// Counts an operation and applies injected faults. For operations that have no effect when they fail.
     fn begin(&mut self, operation: Operation) -> io::Result<()> {
         self.count()?;
         self.check(operation)
     }
 
-    /// Counts an operation. Returns an error if the process has ended.
+    /// Counts an operation. Returns an error if the process was killed.
     fn count(&mut self) -> io::Result<()> {
         match &mut self.left {
             None => Ok(()),
-            Some(0) => Err(io::Error::other("the process has ended")),
+            Some(0) => Err(io::Error::other("the process was killed")),
             Some(left) => {
                 *left -= 1;
                 Ok(())
@@ -273,8 +276,8 @@ impl Content {
     }
 }
 
-/// Applies writes sector by sector. In each sector, all writes up to some moment survive, and the later ones are lost: the disk wrote
-/// the sector as it was at that moment.
+/// Simulates torn writes: each sector independently keeps a prefix of the writes to it, as if it had been written back
+/// at that moment.
 fn put_sectors(bytes: &mut Vec<u8>, writes: &[(usize, Vec<u8>)], survives: &mut dyn FnMut() -> bool) {
     let mut waiting: BTreeMap<usize, Vec<(usize, &[u8])>> = BTreeMap::new();
     for (offset, written) in writes {
@@ -488,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_of_an_ended_process_change_nothing() {
+    fn operations_after_kill_fail_without_effect() {
         let disk = disk();
         let file = disk.open(Path::new("/a/file")).unwrap();
         disk.end_after(Some(1));
@@ -503,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_only_changes_that_need_no_space() {
+    fn full_disk_allows_overwrite_and_rename_but_no_growth() {
         let disk = disk();
         disk.set_full(true);
         let [file, other] = ["/a/file", "/a/other"].map(Path::new);
@@ -517,17 +520,17 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_may_bring_a_removed_folder_back_without_its_files() {
+    fn crash_may_restore_removed_dir_without_its_files() {
         let disk = disk();
         disk.remove_dir_all(Path::new("/a")).unwrap();
         assert_eq!(disk.crash(|| false).list(Path::new("/a")).unwrap(), ["file"]);
-        // The change of the root is lost, and that of the directory isn't.
+        // The removal of `/a` from the root is lost, but the removal of its files survives.
         let mut survives = [false, true].into_iter();
         assert!(disk.crash(|| survives.next().unwrap()).list(Path::new("/a")).unwrap().is_empty());
     }
 
     #[test]
-    fn both_names_of_a_file_outlive_the_removal_of_the_other() {
+    fn hard_link_survives_removal_of_original() {
         let disk = disk();
         disk.link(Path::new("/a/file"), Path::new("/a/link")).unwrap();
         disk.remove_file(Path::new("/a/file")).unwrap();

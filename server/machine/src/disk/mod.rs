@@ -1,4 +1,5 @@
-//! File operations as a trait, with two implementations: the real file system, and one in memory that loses what wasn't synced.
+//! File system abstraction with two implementations: the real file system, and an in-memory one that simulates crashes
+//! and I/O errors.
 
 mod memory;
 mod real;
@@ -13,7 +14,7 @@ use rustix::io::Errno;
 pub use memory::{Fault, MemoryDisk, Operation};
 pub use real::RealDisk;
 
-/// Operations on names and directories. Creating, renaming and removing a file is durable only after a [`Disk::sync_dir`]
+/// A file system. Creating, renaming and removing a file is durable only after a [`Disk::sync_dir`]
 /// of its directory.
 pub trait Disk: Send + Sync + 'static {
     /// Creates an empty file for reading and writing. Replaces an existing one.
@@ -31,25 +32,25 @@ pub trait Disk: Send + Sync + 'static {
     /// `NotFound`.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Returns whether a file or directory exists. False if that can't be found out.
+    /// Returns whether a file or directory exists. An I/O error counts as false.
     fn exists(&self, path: &Path) -> bool {
         let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { return false };
         self.list(dir).is_ok_and(|names| names.iter().any(|found| name == found.as_str()))
     }
-    /// Returns whether a path is a symbolic link, even one that leads nowhere.
+    /// Returns whether a path is a symbolic link, even a dangling one.
     fn is_link(&self, _path: &Path) -> bool {
         false
     }
-    /// Returns the time since a file or directory was changed. Zero if that isn't recorded.
+    /// Returns the time since the last modification, or zero if the disk doesn't track it.
     fn age(&self, _path: &Path) -> io::Result<Duration> {
         Ok(Duration::ZERO)
     }
     /// Locks a directory until the returned file is dropped. Returns an error of the kind `WouldBlock` if it's locked already, and
-    /// `None` if it can't be locked.
+    /// `None` if locking isn't possible.
     fn lock(&self, _dir: &Path) -> io::Result<Option<std::fs::File>> {
         Ok(None)
     }
-    /// Returns whether `bytes` fit on the disk, and leave some space for other data.
+    /// Returns whether `bytes` more can be written before the disk counts as full.
     fn has_room(&self, _dir: &Path, _bytes: u64) -> bool {
         true
     }
@@ -74,7 +75,7 @@ pub trait File: Send + Sync + 'static {
     /// Reads into the buffer and returns the number of bytes read; 0 at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Reserves space up to `size`, and extends the file to it with zeros. Keeps existing content.
+    /// Preallocates the file up to `size` (`fallocate`). Existing content is kept, and the rest reads as zeros.
     fn allocate(&self, size: u64) -> io::Result<()>;
     /// Makes the data durable, and the size if it changed.
     fn sync_data(&self) -> io::Result<()>;
@@ -97,7 +98,7 @@ pub trait File: Send + Sync + 'static {
     }
 }
 
-/// Returns true if the disk can't read a part of a file. Such an error may pass.
+/// Returns true for `EIO`, which may be transient.
 pub fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }

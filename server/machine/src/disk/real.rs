@@ -1,3 +1,5 @@
+//! The operating system's file system.
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -11,11 +13,10 @@ use rustix::io::Errno;
 use super::{Disk, File};
 use crate::full_disk;
 
-/// The machine's file system. Only their owner can access the files, as with etcd.
+/// The real file system. As in etcd, files are accessible only to their owner.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk {
-    /// Makes syncs return at once. Then a failure of the machine loses written data, but the end of the process
-    /// doesn't.
+    /// Turns fsync into a no-op. Written data then survives a process crash, but not a power loss.
     pub skips_syncs: bool,
 }
 
@@ -53,7 +54,8 @@ impl Disk for RealDisk {
         let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
         let missing = path.ancestors().skip(1).take_while(is_missing).count();
         fs::DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
-        // The caller syncs the name of the directory itself, but doesn't know which parents are new.
+        // Fsync the directory entries of newly created ancestors. The caller fsyncs the entry of `path` itself, but
+        // doesn't know which ancestors are new.
         path.ancestors()
             .skip(2)
             .take(missing)
@@ -84,7 +86,7 @@ impl Disk for RealDisk {
     }
 
     fn age(&self, path: &Path) -> io::Result<Duration> {
-        // A clock that was set back gives no age.
+        // The age is zero if the clock was set back.
         Ok(fs::metadata(path)?.modified()?.elapsed().unwrap_or_default())
     }
 
@@ -93,7 +95,7 @@ impl Disk for RealDisk {
         match folder.try_lock() {
             Ok(()) => Ok(Some(folder)),
             Err(fs::TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
-            // Some network file systems have no such locks.
+            // Some network file systems don't support `flock`.
             Err(fs::TryLockError::Error(_)) => Ok(None),
         }
     }
@@ -126,8 +128,8 @@ impl File for RealFile {
             return Ok(());
         }
         match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, size) {
-            // Some file systems can't reserve space. Then syncs also have to write the block map, which is slower but
-            // equally safe.
+            // Some file systems don't support `fallocate`. Each fsync must then write the block map too, which is
+            // slower but equally safe.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(size),
             other => Ok(other?),
         }

@@ -1,10 +1,10 @@
-//! Single pieces of work.
+//! A `spawn_blocking` that also works in the simulator.
 
 use tokio::task::JoinHandle;
 
 use super::simulated::{is_simulated, take_time};
 
-/// Runs `work` on a thread that may wait for a disk. Works like [`tokio::task::spawn_blocking`].
+/// Like [`tokio::task::spawn_blocking`], but in simulation runs `work` as a task after a simulated delay.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if !is_simulated() {
         return tokio::task::spawn_blocking(work);
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_simulated_machine_works_on_the_thread_of_its_tasks() {
+    async fn spawn_blocking_stays_on_current_thread_only_in_simulation() {
         let own = thread::current().id();
         let place = || thread::current().id();
         assert_ne!(spawn_blocking(place).await.unwrap(), own);

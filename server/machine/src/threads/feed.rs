@@ -1,12 +1,12 @@
-//! Work that makes one item after the other, such as the pieces of a file.
+//! Bridges a blocking iterator, such as a file's chunks, to an async channel.
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::simulated::{is_simulated, take_time};
 
-/// Sends the items of `source` to a queue, until there are no more, one of them is an error, or the receiver is gone. `source` runs on a
-/// thread that may wait for a disk.
+/// Iterates `source` on a blocking thread and sends its items to `queue`. Stops at the first error, or when the
+/// receiver is dropped.
 pub fn feed<T: Send + 'static, E: Send + 'static>(
     source: impl Iterator<Item = Result<T, E>> + Send + 'static,
     queue: mpsc::Sender<T>,
@@ -51,11 +51,11 @@ mod tests {
         let fed = feed((0..).map(Ok::<u64, ()>), queue);
         assert_eq!(items.recv().await, Some(0));
         drop(items);
-        assert_eq!(fed.await.unwrap(), Ok(()), "nothing is made for a receiver that is gone");
+        assert_eq!(fed.await.unwrap(), Ok(()), "dropping the receiver must stop the iterator");
     }
 
     #[tokio::test]
-    async fn items_come_in_order_until_an_error_or_the_receivers_end() {
+    async fn feed_sends_in_order_until_error_or_receiver_drop() {
         check().await;
         simulate(|| Duration::from_micros(1));
         check().await;

@@ -1,4 +1,4 @@
-//! A thread that owns a value and works on it for others. If that takes long, only this thread waits.
+//! A dedicated thread that owns a value and runs closures on it, so that slow calls don't block the async runtime.
 
 use std::io;
 use std::sync::mpsc;
@@ -11,18 +11,18 @@ use super::simulated::{is_simulated, take_time};
 
 type Work<T> = Box<dyn FnOnce(&mut T) + Send>;
 
-/// Handle for passing work to the thread. Dropping it waits for the current work and drops the value.
+/// Handle to a thread that owns a `T`. Dropping it waits for the running closure, then drops the value.
 pub struct Keeper<T>(Place<T>);
 
 enum Place<T> {
     Thread(Thread<T>),
-    /// The value of a simulated machine, which has no further threads. The lock is never waited for.
+    /// In simulation, closures run on the calling task. The mutex is never contended.
     Here(Mutex<T>),
 }
 
 struct Thread<T> {
     name: &'static str,
-    /// Channel for one piece of work at a time, because its sender waits for the result. `None` only while this is being dropped.
+    /// Holds one closure at a time, because the caller awaits each result. `None` only during drop.
     work: Option<mpsc::SyncSender<Work<T>>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -59,11 +59,11 @@ impl<T: Send + 'static> Thread<T> {
     async fn run<R: Send + 'static>(&mut self, work: impl FnOnce(&mut T) -> R + Send + 'static) -> io::Result<R> {
         let (result, done) = oneshot::channel();
         let work = move |value: &mut T| {
-            // The receiver is dropped early only when the caller ends.
+            // The receiver is dropped early only if the caller is cancelled.
             let _ = result.send(work(value));
         };
         let name = self.name;
-        let ended = || io::Error::other(format!("the thread {name} has ended"));
+        let ended = || io::Error::other(format!("the thread {name} has exited"));
         self.work.as_ref().and_then(|sender| sender.try_send(Box::new(work)).ok()).ok_or_else(ended)?;
         done.await.map_err(|_| ended())
     }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_is_done_in_order_and_a_panic_is_an_error() {
+    async fn closures_run_in_order_and_panic_returns_error() {
         let mut keeper = Keeper::start("kept", Vec::new()).unwrap();
         for number in 0..3 {
             keeper.run(move |numbers| numbers.push(number)).await.unwrap();

@@ -1,12 +1,12 @@
-//! Threads for work that waits for a disk or takes long, so that clients and other members don't have to wait.
+//! Runs blocking I/O and long work off the async runtime, so that it doesn't delay clients and peers.
 //!
-//! - [`spawn_blocking`] starts one piece of work.
-//! - [`feed()`] sends one item after the other to a queue.
-//! - [`Keeper`] owns a value and works on it for others.
-//! - [`Worker`] works in steps, with pauses in between.
+//! - [`spawn_blocking`] runs one closure.
+//! - [`feed()`] drains a blocking iterator into a channel.
+//! - [`Keeper`] owns a value and runs closures on it.
+//! - [`Worker`] runs a job in steps, with pauses in between.
 //!
-//! A simulated machine has no further threads ([`simulate`]). There, this work runs between the other tasks, so that a simulation decides
-//! the order of everything.
+//! After [`simulate`], no threads are spawned. The work runs as tasks instead, so that the simulator controls all
+//! scheduling.
 
 mod blocking;
 mod feed;

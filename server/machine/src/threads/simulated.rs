@@ -1,16 +1,16 @@
-//! Tells whether this thread simulates machines.
+//! The thread-local switch for deterministic simulation.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Function that returns how long the next piece of work takes on a simulated machine.
+/// Returns the simulated duration of the next blocking call.
 pub type Effort = fn() -> Duration;
 
 thread_local! {
     static EFFORT: Cell<Option<Effort>> = const { Cell::new(None) };
 }
 
-/// Keeps all work on this thread from now on. Must be called before the parts of a member start.
+/// Enables simulation: from now on, blocking work runs as tasks on this thread. Call it before starting a member.
 pub fn simulate(effort: Effort) {
     EFFORT.set(Some(effort));
 }
@@ -19,7 +19,7 @@ pub(crate) fn is_simulated() -> bool {
     EFFORT.get().is_some()
 }
 
-/// Waits for as long as the next piece of work takes.
+/// Sleeps for the simulated duration of one blocking call.
 pub(super) async fn take_time() {
     if let Some(effort) = EFFORT.get() {
         tokio::time::sleep(effort()).await;

@@ -1,4 +1,4 @@
-//! Background work in steps, on a thread of its own.
+//! A background thread that runs a job in steps and sleeps when idle.
 
 use std::io;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use tokio::task;
 
 use super::simulated::{is_simulated, take_time};
 
-/// What follows a step.
+/// What the worker does after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Another step after this pause.
+    /// Run another step after this pause.
     Pause(Duration),
-    /// Nothing, until there is more work.
+    /// Sleep until [`Worker::wake`] is called.
     Wait,
 }
 
@@ -28,7 +28,7 @@ enum Place {
         signal: Arc<Signal>,
         thread: Option<JoinHandle<()>>,
     },
-    /// The work of a simulated machine, which has no further threads.
+    /// In simulation, the worker is a task.
     Task {
         woken: Arc<Notify>,
         task: task::JoinHandle<()>,
@@ -48,7 +48,7 @@ struct Requests {
 }
 
 impl Worker {
-    /// Starts the thread. After each [`wake`](Self::wake), it calls `step` for as long as that asks for another step.
+    /// Starts the thread. After each [`wake`](Self::wake), it calls `step` until that returns [`Next::Wait`].
     pub fn start(name: &'static str, step: impl FnMut() -> Next + Send + 'static) -> io::Result<Self> {
         if is_simulated() {
             let woken = Arc::new(Notify::new());
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_continues_until_there_is_no_work_and_ends_with_its_handle() {
+    fn worker_steps_until_idle_and_stops_on_drop() {
         let (done, steps) = mpsc::sync_channel(10);
         let mut number = 0;
         let worker = Worker::start("steps", move || {
@@ -156,6 +156,6 @@ mod tests {
             assert_eq!(found, [first, first + 1, first + 2]);
         }
         drop(worker);
-        assert!(steps.recv().is_err(), "the thread has dropped its step");
+        assert!(steps.recv().is_err(), "the thread must have exited");
     }
 }
