@@ -1,4 +1,4 @@
-//! Alarms that members have raised and that aren't cleared yet.
+//! Active alarms (NOSPACE, CORRUPT).
 
 use std::collections::BTreeSet;
 

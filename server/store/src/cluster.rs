@@ -1,4 +1,4 @@
-//! Attributes of the members (names and client URLs), ids of removed members, and the cluster version.
+//! Attributes of the members (names and client URLs), IDs of removed members, and the cluster version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ pub struct Downgrade {
 
 #[derive(Debug, Default, Clone)]
 pub(super) struct Cluster {
-    /// Names and client URLs by member id.
+    /// Names and client URLs by member ID.
     pub(super) attributes: BTreeMap<u64, Attributes>,
-    /// Ids of removed members.
+    /// IDs of removed members.
     pub(super) removed: BTreeSet<u64>,
     pub(super) version: Option<String>,
     pub(super) downgrade: Option<Downgrade>,

@@ -1,4 +1,4 @@
-//! Releases the disk space of rows that compactions have removed.
+//! Defragmentation: reclaims the disk space of compacted rows.
 
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use super::{
 
 impl Store {
     /// Releases the disk space of compacted rows: RocksDB rewrites its files, and [`Size::total`](crate::Size::total)
-    /// becomes [`Size::in_use`](crate::Size::in_use). Takes long.
+    /// becomes [`Size::in_use`](crate::Size::in_use). Blocks until the rewrite is done.
     pub fn defragment(&self) -> Result<(), Error> {
         let begun = Instant::now();
         let folder = self.shared.folder.as_ref().map(|folder| folder.lock().rows()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Errors of the store: refused requests and storage failures.
+//! Errors of the store: rejected requests and storage failures.
 
 use std::{io, path::PathBuf};
 
@@ -9,7 +9,7 @@ use super::auth;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request can't be carried out. The store is unchanged.
+    /// The request can't be executed. The store is unchanged.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// RocksDB failed. After a failed write, the process must stop, because the state in memory is newer than the stored rows.
@@ -18,15 +18,15 @@ pub enum Error {
     #[error("file operation on {} failed", path.display())]
     File { path: PathBuf, source: io::Error },
     /// The stored data is malformed.
-    #[error("stored data is damaged: {0}")]
+    #[error("stored data is corrupt: {0}")]
     Damaged(String),
     /// The caller passed an entry whose position isn't after the applied position. This is a bug in the caller.
     #[error("entry {entry} is not after the applied position {applied}")]
     OutOfOrder { entry: Position, applied: Position },
-    /// The rows received from another member lack data that this store has applied.
+    /// A snapshot from another member diverges from the history that this store has applied.
     #[error("the received data contradicts the data that this member has applied")]
     OtherHistory,
-    /// The directory can't be used as requested. The text says what to do.
+    /// The directory can't be used as requested. The message names the fix.
     #[error("{0}")]
     Folder(String),
 }
@@ -38,11 +38,11 @@ impl From<auth::Refusal> for Error {
 }
 
 impl Error {
-    /// Returns true if stored data is missing or damaged.
+    /// Returns true if stored data is missing or corrupt.
     pub fn is_loss(&self) -> bool {
         match self {
             Self::Damaged(_) => true,
-            // RocksDB reports a missing table only through the operating system's message.
+            // RocksDB reports a missing SST file only through the operating system's message.
             Self::Database(error) => {
                 error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file or directory")
             }
@@ -52,7 +52,7 @@ impl Error {
         }
     }
 
-    /// Returns true if the disk can't read a file of the store. Unlike other damage, this can pass.
+    /// Returns true if reading a store file failed with `EIO`. Unlike corruption, this may be transient.
     pub fn is_unreadable(&self) -> bool {
         match self {
             Self::Database(error) => says_unreadable(error.as_ref()),
@@ -84,14 +84,14 @@ impl Error {
     }
 }
 
-/// Returns true if RocksDB's message is about a file that the operating system can't read. RocksDB reports the operation and
-/// the system's error only in its message. A failed write isn't damage: the log still has the data.
+/// Returns true if a RocksDB message reports `EIO` on a read. RocksDB exposes the operation and errno only in the
+/// message. A failed write loses nothing, because the WAL still has the data.
 fn says_unreadable(message: &str) -> bool {
     let operation = message.strip_prefix("IO error: ").and_then(|rest| rest.split(": ").next());
     operation.is_some_and(|operation| operation.contains("read")) && message.contains("Input/output error")
 }
 
-/// The reason why the store refuses a request. Every member refuses the same log entry for the same reason.
+/// The reason why the store rejects a request. Every member rejects the same log entry for the same reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("key not found")]
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_read_that_fails_makes_a_file_unreadable() {
+    fn only_eio_on_read_counts_as_unreadable() {
         for (operation, expected) in [
             ("While pread offset 4096 len 812", true),
             ("While reading file sequentially", true),

@@ -48,12 +48,12 @@ impl Store {
         Self::start(backend, options, Some(folder))
     }
 
-    /// Returns the disk with the store's directory. Copies of the store must be on it too.
+    /// Returns the store's file system. Checkpoints must be created on it.
     pub fn disk(&self) -> Arc<dyn Disk> {
         self.shared.options.engine.disk()
     }
 
-    /// Returns the position up to which the rows came from another member. `None` if this member has written all of them itself.
+    /// Returns the position of the last snapshot installed from another member, if any.
     pub fn installed(&self) -> Result<Option<Position>, Error> {
         self.shared.folder.as_ref().map_or(Ok(None), |folder| folder.lock().installed())
     }
@@ -73,22 +73,22 @@ impl Store {
         Ok((Self { shared: shared.clone(), hub: hub.clone() }, Writer::new(shared, hub, compactor)))
     }
 
-    /// Answers a range request. The response header has the current revision.
+    /// Serves a range request. The response header has the current revision.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
         self.shared.notify(|observer| observer.ranged(1));
         kv::range(&self.shared, request)
     }
 
-    /// Answers a short range request on a thread that serves other clients and members too. Returns `None` if a large write keeps the
-    /// store locked. The caller must then call [`Store::range`] on a thread that may block.
+    /// Serves a short range request on an async runtime thread. Returns `None` if a large write holds the state lock;
+    /// the caller must then call [`Store::range`] on a blocking thread.
     pub fn range_soon(&self, request: &pb::RangeRequest) -> Option<Result<pb::RangeResponse, Error>> {
         let answer = kv::range_soon(&self.shared, request)?;
         self.shared.notify(|observer| observer.ranged(1));
         Some(answer)
     }
 
-    /// Returns false if a large write keeps the store locked. Functions that lock it, such as [`Store::lease`], must then be called on a
-    /// thread that may block.
+    /// Returns false if a large write holds the state lock. Methods that need the lock, such as [`Store::lease`], must
+    /// then be called on a blocking thread.
     pub fn is_free(&self) -> bool {
         self.shared.read_soon().is_some()
     }
@@ -98,7 +98,7 @@ impl Store {
         self.shared.observe(observer);
     }
 
-    /// Answers a transaction that only reads. All its reads see the same revision. Refuses a transaction that would write.
+    /// Serves a read-only transaction at a single revision. Rejects a transaction that would write.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
         let reply = kv::read_txn(&self.shared, request)?;
         self.shared.notify(|observer| observer.ranged(ranges(&reply)));
@@ -110,17 +110,18 @@ impl Store {
         self.shared.revision()
     }
 
-    /// Returns the revision below which reads are refused. -1 before the first compaction.
+    /// Returns the revision below which reads are rejected. -1 before the first compaction.
     pub fn compact_revision(&self) -> i64 {
         self.shared.compacted()
     }
 
-    /// Returns the position of the last applied log entry. Never waits for a write, because answers to heartbeats contain it.
+    /// Returns the position of the last applied entry. Never blocks on the writer, because heartbeat responses include
+    /// it.
     pub fn applied(&self) -> Position {
         self.shared.applied()
     }
 
-    /// Returns the index of the last applied entry that the log is known to have had on disk.
+    /// Returns the highest applied index that is known to have been fsynced to the WAL.
     pub fn logged(&self) -> Result<u64, Error> {
         let (backend, applied) = {
             let state = self.shared.read();
@@ -128,7 +129,7 @@ impl Store {
         };
         let row = backend.get(Family::Meta, meta::LOGGED.as_bytes())?;
         let pair = row.map(|row| meta::decode_pair(meta::LOGGED, &row)).transpose()?;
-        // A release that doesn't know this row may have applied later entries.
+        // The row is stale if an older release, which doesn't update it, has applied later entries.
         let known = pair.filter(|(last, _)| *last as u64 == applied);
         Ok(known.map_or(applied, |(_, logged)| logged as u64))
     }
@@ -157,8 +158,8 @@ impl Store {
         backend.unflushed_bytes()
     }
 
-    /// Returns whether [`Store::flush`] is likely to find enough space. After a flush that doesn't, the store takes no writes until it
-    /// is opened again.
+    /// Returns whether there is probably enough free space for [`Store::flush`]. After a flush hits ENOSPC, the store
+    /// rejects writes until it is reopened.
     pub fn has_room_to_flush(&self) -> bool {
         let backend = self.shared.read().backend.clone();
         backend.has_room_to_flush()
@@ -179,7 +180,7 @@ impl Store {
         self.shared.compaction_hashes.lock().iter().rev().copied().collect()
     }
 
-    /// Returns the term of an applied entry, even if the log has purged it. `None` if the entry isn't applied, or if
+    /// Returns the term of an applied entry, even if it was purged from the Raft log. `None` if the entry isn't applied, or if
     /// its term isn't known.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         let state = self.shared.read();
@@ -193,13 +194,14 @@ impl Store {
         sums.has_lineage().then(|| sums.last())
     }
 
-    /// Returns this member's checksum after the entry of `leaders`, the leader's checksum. `None` if it isn't known.
+    /// Returns this member's checksum at the same index as the leader's checksum `leaders`, or `None` if it isn't
+    /// known.
     pub fn sum_beside(&self, leaders: Sum) -> Option<Sum> {
         self.shared.sums.lock().compare(leaders)
     }
 
-    /// Makes the other members adopt this member's checksum, whatever data they have. Only for the leader. `lineage`
-    /// must be a number that no other member chooses.
+    /// Starts a new checksum lineage, so that followers adopt this member's checksum regardless of their data. Only the
+    /// leader may call this. `lineage` must be unique in the cluster.
     pub fn begin_sums(&self, lineage: u64) {
         self.shared.sums.lock().begin_lineage(lineage);
     }
@@ -225,7 +227,7 @@ impl Store {
         self.shared.alarms().list(pb::AlarmType::None as i32)
     }
 
-    /// Returns the ids of all leases in ascending order.
+    /// Returns the IDs of all leases in ascending order.
     pub fn leases(&self) -> Vec<i64> {
         self.shared.read().leases.ids()
     }
@@ -234,7 +236,7 @@ impl Store {
         self.shared.read().leases.view(id)
     }
 
-    /// Returns all leases without their keys, in ascending order of their ids.
+    /// Returns all leases without their keys, in ascending order of their IDs.
     pub fn lease_times(&self) -> Vec<LeaseView> {
         let mut leases = self.shared.read().leases.times();
         leases.sort_unstable_by_key(|lease| lease.id);
@@ -246,12 +248,12 @@ impl Store {
         self.lease(id).map(|lease| LeaseView { keys: Vec::new(), ..lease })
     }
 
-    /// Returns the name and the client URLs of each member, by member id.
+    /// Returns the name and the client URLs of each member, by member ID.
     pub fn member_attributes(&self) -> Vec<(u64, Attributes)> {
         self.shared.cluster().attributes.iter().map(|(id, attributes)| (*id, attributes.clone())).collect()
     }
 
-    /// Returns true if the applied entries have removed the member with this id from the cluster. Never waits for a write, because votes
+    /// Returns true if an applied entry has removed member `id`. Never blocks on the writer, because vote requests
     /// depend on it.
     pub fn is_removed_member(&self, id: u64) -> bool {
         self.shared.cluster().removed.contains(&id)
@@ -267,7 +269,7 @@ impl Store {
     }
 
     /// Waits until the compactor has removed the rows of the compaction at `revision`. Returns an error if a file of
-    /// the store is damaged, because the rows then stay.
+    /// the store is corrupt, because the rows then stay.
     pub async fn wait_compaction(&self, revision: i64) -> Result<(), Error> {
         let mut finished = self.shared.finished.subscribe();
         tokio::select! {
@@ -278,23 +280,23 @@ impl Store {
         }
     }
 
-    /// Returns the record of damage to this store's files.
+    /// Returns the tracker of corruption in this store's files.
     pub fn damage(&self) -> &Damage {
         &self.shared.options.damage
     }
 
-    /// Returns true if the store can be written to. After some failures, RocksDB refuses all writes until it is opened again.
+    /// Returns true if the store can be written to. After some failures, RocksDB rejects all writes until it is opened again.
     pub fn takes_writes(&self) -> bool {
         self.shared.read().backend.make_room().is_ok()
     }
 
-    /// Returns true if RocksDB has failed to write a file since the store was opened. It then compacts files only if
-    /// there is at least as much free space as these files take.
+    /// Returns true if a RocksDB flush or compaction has failed since the store was opened. RocksDB then starts a
+    /// compaction only if the free space exceeds the size of its input.
     pub fn lacked_space(&self) -> bool {
         self.shared.read().backend.has_failed()
     }
 
-    /// Returns the disk space that the store takes only while it writes or replaces files.
+    /// Returns the disk space held by files that are still being written or are obsolete.
     pub fn temporary_bytes(&self) -> u64 {
         let backend = self.shared.read().backend.clone();
         backend.temporary_bytes()
@@ -327,7 +329,7 @@ impl Store {
     }
 }
 
-/// Returns the number of ranges that a reply answers, including those of nested transactions.
+/// Counts the range responses in a transaction response, including nested ones.
 fn ranges(reply: &pb::TxnResponse) -> u64 {
     let of = |op: &pb::ResponseOp| match &op.response {
         Some(Response::ResponseRange(_)) => 1,

@@ -1,12 +1,12 @@
-//! The store: the state that results from applying the committed log entries.
+//! The MVCC store: the Raft state machine to which committed entries are applied.
 //!
 //! Applying entries is deterministic: it depends on no clock, network or random number. The same entries give the same
-//! rows, events and replies on every member, whatever batches they are applied in.
+//! rows, events and responses on every member, whatever batches they are applied in.
 //!
 //! - [`Writer`] writes: [`apply`] changes the index in [`kv`], writes one batch to the [`backend`], and publishes events to [`watch`].
 //! - [`Store`] reads: [`kv`] finds the rows in the index, and the [`backend`] returns them.
 //! - [`lease`], [`auth`], [`alarm`], [`cluster`]: the state besides keys.
-//! - [`snapshot`]: copies, import and export. [`integrity`]: detects damage. [`repair`]: corrects flipped bits offline.
+//! - [`snapshot`]: checkpoints, import and export. [`integrity`]: detects corruption. [`repair`]: corrects flipped bits offline.
 //!
 //! This crate is internal to Quorate's binaries.
 

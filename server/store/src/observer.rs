@@ -1,4 +1,4 @@
-//! The interface through which a store reports its work, for metrics.
+//! Metrics hooks of the store.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use crate::operation::Operation;
 /// Receives reports about the store's work. The store calls these methods during the work, sometimes with the writer's
 /// lock held, so they must be quick and must not block.
 pub trait Observer: Send + Sync {
-    /// Reports that a request from the log was carried out or refused.
+    /// Reports that a request from the Raft log was applied or rejected.
     fn executed(&self, operation: Operation, success: bool, took: Duration);
-    /// Reports the operations that a batch of log entries has carried out.
+    /// Reports the operation counts of an applied batch.
     fn wrote(&self, done: &Done);
-    /// Reports the number of ranges that a read has answered.
+    /// Reports the number of ranges that a read served.
     fn ranged(&self, ranges: u64);
-    /// Reports that a read begins or stops using a snapshot of the rows.
+    /// Reports that a read acquired or released a backend snapshot.
     fn holds_rows(&self, begins: bool);
     /// Reports that a hash was computed, either of the history up to a revision or of all rows.
     fn hashed(&self, up_to_revision: bool, took: Duration);
@@ -26,7 +26,7 @@ pub trait Observer: Send + Sync {
     fn compacted(&self, took: Duration);
 }
 
-/// Numbers of operations that some requests have carried out.
+/// Operation counts of a batch of requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Done {
     pub ranges: u64,

@@ -13,7 +13,7 @@ macro_rules! operations {
         impl Operation {
             pub const COUNT: usize = [$(stringify!($name),)* $($text,)*].len();
 
-            /// Returns the kind of a request in the log.
+            /// Returns the kind of a request in the Raft log.
             pub fn of(request: &pb::InternalRaftRequest) -> Self {
                 $(if request.$field.is_some() {
                     return Self::$name;
@@ -63,7 +63,7 @@ operations! {
     auth_role_grant_permission => AuthRoleGrantPermission,
     auth_role_revoke_permission => AuthRoleRevokePermission,
     ;
-    // A transaction that only reads isn't written to the log.
+    // Read-only transactions don't go through Raft.
     ReadonlyTxn = "ReadonlyTxn",
     Unknown = "unknown",
 }

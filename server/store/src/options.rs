@@ -9,7 +9,7 @@ use super::backend::{Engine, RocksEngine};
 use super::integrity::damage::Damage;
 use super::watch;
 
-/// Limits on the store's use of memory, files and time, and what keeps its rows.
+/// Resource limits and storage engine of a store.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Size of RocksDB's block cache in bytes, shared by all column families.
@@ -22,12 +22,11 @@ pub struct Options {
     pub compaction_batch_rows: usize,
     /// Sum of the pauses between the steps of one batch.
     pub compaction_pause: Duration,
-    /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Waiting compactions are then
-    /// carried out one by one instead of together.
+    /// Whether to keep a hash of every compaction. Each hash reads the whole history once. Pending compactions then run one by one instead of being coalesced.
     pub compaction_hashes: bool,
     /// Whether writes wait for free space when the disk is full. By default they fail.
     pub patience: Patience,
-    /// Records the first damage found in the store's files.
+    /// Records the first corruption found in the store's files.
     pub damage: Damage,
     /// Limits on the resources that watchers use.
     pub watch: watch::Options,

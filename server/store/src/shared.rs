@@ -22,7 +22,7 @@ use super::size::Size;
 use super::snapshot::folder::Folder;
 use super::state::State;
 
-/// Longest time for which a thread that serves clients and members waits for the state.
+/// Longest time that an async runtime thread waits for the state lock.
 const BRIEF: Duration = Duration::from_micros(200);
 
 pub(super) struct Shared {
@@ -93,8 +93,8 @@ impl Shared {
         self.state.write()
     }
 
-    /// Waits until this thread may write rows and the disk is ready for them. Must be called before [`Shared::write`],
-    /// so that a slow disk makes only writers wait and not readers.
+    /// Acquires the writer mutex and waits out any write stall. Call it before [`Shared::write`], so that a slow disk
+    /// blocks only writers, not readers.
     pub(super) fn turn_to_write(&self) -> Result<MutexGuard<'_, ()>, Error> {
         let turn = self.writing.lock();
         let backend = self.read().backend.clone();
@@ -102,13 +102,14 @@ impl Shared {
         Ok(turn)
     }
 
-    /// Asks for a restart if a write has failed for lack of space, after the state in memory was changed. The disk may fill up
-    /// after [`Shared::turn_to_write`]. Readers must not wait until there is space, so the writer fails at once.
+    /// Requests a restart if a write hit ENOSPC after the in-memory state was changed. The disk can fill up after
+    /// [`Shared::turn_to_write`]. The writer holds the state lock, so it must fail rather than block readers until
+    /// space is freed.
     pub(super) fn restart_if_full(&self, error: &Error) {
         if error.is_out_of_space() {
             tracing::error!(
                 error = error as &dyn std::error::Error,
-                "no space for the store: the member restarts when there is some"
+                "no space for the store: the member restarts when disk space is freed"
             );
             self.options.patience.fail_until_restart();
         }

@@ -23,7 +23,7 @@ pub(super) struct State {
     pub index: Index,
     /// Revision of the last write. An empty store is at revision 1, as in etcd.
     pub revision: i64,
-    /// Reads below this revision are refused. [`NEVER_COMPACTED`] before the first compaction.
+    /// Reads below this revision are rejected. [`NEVER_COMPACTED`] before the first compaction.
     pub compacted: i64,
     /// Revision of the compaction before `compacted`. `None` if it isn't known.
     pub compacted_before: Option<i64>,
@@ -54,8 +54,8 @@ pub(super) struct State {
 /// The compact revision that etcd reports before the first compaction.
 pub const NEVER_COMPACTED: i64 = -1;
 
-/// Maximum length of [`State::compactions`]. If more compactions wait, the oldest is carried out together with the next
-/// one and gets no hash of its own.
+/// Maximum length of [`State::compactions`]. On overflow, the oldest compaction is merged into the next one and gets no
+/// hash of its own.
 const COMPACTIONS_WAITING: usize = 10;
 
 impl State {
@@ -92,7 +92,7 @@ impl State {
         }
     }
 
-    /// Refuses reads below `revision` from this call on. The compactor removes the rows later.
+    /// Rejects reads below `revision` from this call on. The compactor removes the rows later.
     pub(super) fn compact(&mut self, revision: i64) {
         self.compacted_before = Some(std::mem::replace(&mut self.compacted, revision));
         if self.compactions.len() == COMPACTIONS_WAITING {
@@ -138,8 +138,8 @@ pub(super) mod meta {
     pub const DOWNGRADE: &str = "downgrade";
     /// Contains the [`Sum`] after the last applied entry. Written with every batch.
     pub const SUM: &str = "sum";
-    /// Contains the index of the last applied entry, and of the last one of these that the log had on disk, in 8 bytes each.
-    /// Written with every batch.
+    /// Contains the applied index and the highest applied index that was fsynced to the WAL, in 8 bytes each. Written
+    /// with every batch.
     pub const LOGGED: &str = "logged";
     /// Contains the [`Terms`]. Written with the first entry of each term.
     pub const TERMS: &str = "terms";

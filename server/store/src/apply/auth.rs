@@ -179,7 +179,7 @@ pub(super) fn grant_permission(on: &mut Execution<'_>, request: pb::AuthRoleGran
     }
     let mut role = role(on, &name)?;
     tracing::info!(
-        // etcd has the role in this field.
+        // etcd logs the role name as `user_name`.
         user_name = name,
         permission_name = permission.perm_type().as_str_name(),
         key = %String::from_utf8_lossy(&permission.key),
@@ -256,8 +256,8 @@ fn set_enabled(on: &mut Execution<'_>, enabled: bool) {
     on.write_row(Family::Auth, Bytes::from_static(row::ENABLED.as_bytes()), Some(vec![u8::from(enabled)].into()), None);
 }
 
-/// Increases the auth revision and updates the users' rights. Requests whose caller was identified at an earlier
-/// revision are then refused.
+/// Increments the auth revision and rebuilds the permission cache. Requests authenticated at an older auth revision are
+/// rejected from then on.
 fn commit(on: &mut Execution<'_>) {
     let registry = edit(on);
     registry.revision += 1;
@@ -271,7 +271,7 @@ fn commit(on: &mut Execution<'_>) {
     );
 }
 
-/// Returns the registry for changes. Readers that still use the current registry keep it unchanged.
+/// Returns the auth store for mutation. It is copy-on-write, so concurrent readers keep their version.
 fn edit<'a>(on: &'a mut Execution<'_>) -> &'a mut Registry {
     Arc::make_mut(&mut on.state.auth)
 }

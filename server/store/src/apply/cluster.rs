@@ -44,7 +44,7 @@ pub(super) fn set_version(on: &mut Execution<'_>, version: String) {
     edit(on).version = Some(version);
 }
 
-/// Returns a version without its patch number, as in etcd's log.
+/// Returns `major.minor` of a version, as etcd logs it.
 fn short(version: &str) -> &str {
     version.match_indices('.').nth(1).map_or(version, |(end, _)| &version[..end])
 }
@@ -55,7 +55,7 @@ pub(super) fn set_downgrade(on: &mut Execution<'_>, target_version: Option<Strin
     edit(on).downgrade = target_version.map(|target_version| Downgrade { target_version });
 }
 
-/// Returns the data for changes. Readers that still use the current data keep it unchanged.
+/// Returns the cluster state for mutation. It is copy-on-write, so concurrent readers keep their version.
 fn edit<'a>(on: &'a mut Execution<'_>) -> &'a mut Cluster {
     Arc::make_mut(&mut on.state.cluster)
 }

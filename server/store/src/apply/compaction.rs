@@ -1,4 +1,4 @@
-//! Applies compaction requests. Reads below the compact revision are refused at once. The compactor removes the rows
+//! Applies compaction requests. Reads below the compact revision are rejected at once. The compactor removes the rows
 //! later, so that writers don't have to wait for it.
 
 use quorate_proto::served::etcdserverpb as pb;

@@ -1,4 +1,4 @@
-//! Passes each request to the function that carries it out, unless an alarm or a missing permission forbids it.
+//! Routes each request to its handler, after checking alarms and permissions.
 
 use quorate_proto::served::etcdserverpb as pb;
 
@@ -87,7 +87,7 @@ pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequ
         cluster::set_downgrade(on, request.enabled.then_some(request.ver));
         return Ok(Response::Empty);
     }
-    // Only etcd's own tests write this request to the log. It has no effect.
+    // Only etcd's own tests propose this request. It has no effect.
     if downgrade_version_test.is_some() {
         return Ok(Response::Empty);
     }
@@ -117,7 +117,7 @@ pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequ
     } else if let Some(request) = auth_role_revoke_permission {
         auth::revoke_permission(on, &request)?;
     } else {
-        // etcd's members also write these requests to the log. They only read users and roles, so there is nothing to apply.
+        // etcd also sends these read-only auth requests through Raft. There is nothing to apply.
         let asks = auth_status.is_some()
             || auth_user_get.is_some()
             || auth_user_list.is_some()
@@ -130,7 +130,7 @@ pub(super) fn dispatch(on: &mut Execution<'_>, mut request: pb::InternalRaftRequ
     Ok(Response::Empty)
 }
 
-/// Refuses requests that a raised alarm forbids. CORRUPT forbids all requests about keys and leases. NOSPACE forbids
+/// Rejects requests that a raised alarm forbids. CORRUPT forbids all requests about keys and leases. NOSPACE forbids
 /// those that could make the store grow.
 fn check_alarms(on: &Execution<'_>, request: &pb::InternalRaftRequest) -> Result<(), Refusal> {
     let alarms = &on.state.alarms;

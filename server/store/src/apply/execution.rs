@@ -1,4 +1,4 @@
-//! The execution of one batch of log entries.
+//! The write transaction in which one batch of Raft entries is applied.
 
 use std::mem;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ pub(super) struct Execution<'a> {
     pub(super) index: u64,
     pub(super) batch: Batch,
     pub(super) frames: Vec<Arc<Frame>>,
-    /// Numbers of operations in this batch so far.
+    /// Operation counts of this batch, for metrics.
     pub(super) done: Done,
-    /// For each applied entry, its index and the result of [`sums::of_rows`] for its rows.
+    /// Index and row checksum ([`sums::of_rows`]) of each applied entry.
     pub(super) sums: Vec<(u64, u64)>,
-    /// Events of the entry that is being applied. They will have one revision.
+    /// Events of the entry that is being applied. They share one main revision.
     events: Vec<Event>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Returns the revision for the header of a reply. If the current entry has written something, this is the new revision.
+    /// Returns the revision for the header of a response. If the current entry has written something, this is the new revision.
     pub(super) fn revision(&self) -> i64 {
         self.state.revision + i64::from(!self.events.is_empty())
     }
@@ -96,8 +96,8 @@ impl<'a> Execution<'a> {
         };
         let prev = self.previous(key, Some(deleted));
         self.state.leases.detach(key);
-        // Watchers get the key and the `mod_revision`, but the stored row has only the key. The row is the beginning of
-        // the event's encoding.
+        // A delete event carries the key and `mod_revision`, but the stored tombstone has only the key, so it is a
+        // prefix of the event's encoding.
         let kv = Pair { key, mod_revision: at.main, ..Pair::default() }.encode();
         let key_at = key_range(key);
         let row = kv.slice(..key_at.end);
@@ -107,8 +107,8 @@ impl<'a> Execution<'a> {
         true
     }
 
-    /// Returns the previous version for watchers. As in etcd, this is the key's version at the previous revision, even if the
-    /// current transaction has written the version that is replaced.
+    /// Returns the revision of an event's `prev_kv`. As in etcd, this is the key's version before the transaction, even
+    /// if the transaction has already written the key.
     fn previous(&self, key: &[u8], replaced: Option<Revision>) -> Option<Revision> {
         let last = self.state.revision;
         if replaced?.main <= last {
@@ -117,7 +117,7 @@ impl<'a> Execution<'a> {
         self.state.index.get(key, last).map(|version| version.modified)
     }
 
-    /// Writes a row of a family other than [`Family::Key`], or deletes it if `value` is `None`. `old_bytes` is the
+    /// Writes a row of a column family other than [`Family::Key`], or deletes it if `value` is `None`. `old_bytes` is the
     /// length of the row's previous value, if it had one.
     pub(super) fn write_row(&mut self, family: Family, key: Bytes, value: Option<Bytes>, old_bytes: Option<usize>) {
         let old = old_bytes.map_or(0, |old| row_bytes(family, key.len(), old));
@@ -153,8 +153,8 @@ impl Source for Execution<'_> {
     }
 
     fn select(&self, selection: &mut Selection<'_>) -> Result<i64, Error> {
-        // Pass on the requested revision even if it is the newest complete one. The index already has changes of the
-        // revision that is being written, and a search without a revision would find them.
+        // Pass the requested revision even if it is the latest committed one: the index already contains this
+        // transaction's writes, which a lookup without a revision would see.
         let at = selection.revision();
         selection.walk(&self.state.index, at, usize::MAX);
         Ok(selection.count(&self.state.index, at))

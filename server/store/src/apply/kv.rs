@@ -26,7 +26,7 @@ pub(super) fn check_put(on: &Execution<'_>, request: &pb::PutRequest) -> Result<
     Ok(())
 }
 
-/// Carries out a put that [`check_put`] has accepted. Only a storage error can make it fail.
+/// Executes a put that [`check_put`] has accepted. Only a storage error can make it fail.
 pub(super) fn put_checked(on: &mut Execution<'_>, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
     let needs_old = request.prev_kv || request.ignore_value || request.ignore_lease;
     let old = if needs_old { on.current(&request.key)? } else { None };

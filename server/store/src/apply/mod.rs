@@ -1,6 +1,6 @@
-//! Applies committed log entries: turns them into rows, watch events and replies. Every write to keys passes through this module.
+//! Applies committed log entries: turns them into rows, watch events and responses. Every write to keys passes through this module.
 //!
-//! The results depend only on the entries. Each request is checked before it changes anything, so a refused request
+//! The results depend only on the entries. Each request is checked before it changes anything, so a rejected request
 //! leaves the data unchanged. Later errors can only come from the storage, and the process must then stop.
 
 mod alarm;
@@ -39,7 +39,7 @@ pub enum Payload {
     Membership {
         /// The membership in `raft`'s encoding. It is stored unchanged, together with its position.
         data: Bytes,
-        /// Ids of the members that were in the previous membership but aren't in this one.
+        /// IDs of the members that this entry removes.
         removed: Vec<u64>,
     },
 }
@@ -47,7 +47,7 @@ pub enum Payload {
 /// The result of applying one entry.
 pub type Outcome = Result<Response, Refusal>;
 
-/// The reply to a request. Its header has only the revision; the caller sets the other fields.
+/// The response to a request. Its header has only the revision; the caller sets the other fields.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Response {
     Empty,

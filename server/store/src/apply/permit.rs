@@ -1,4 +1,4 @@
-//! Checks whether the caller of a request has the necessary permissions, as of the request's log entry.
+//! RBAC checks at apply time, against the auth state as of the request's Raft entry.
 
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb as pb;

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Applies a transaction in three steps. First it evaluates all compares, including those of nested transactions, on
-/// the store as it was before. Then it checks every operation that could be refused. Finally it carries out the
+/// the store as it was before. Then it checks every operation that could be rejected. Finally it executes the
 /// operations in order, and each one sees the changes of those before it.
 pub(super) fn txn(on: &mut Execution<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
     let taken = taken_branches(on, request)?;
@@ -65,6 +65,6 @@ fn execute(
         };
         responses.push(pb::ResponseOp { response });
     }
-    // As in etcd, the reply of a nested transaction has a header without a revision.
+    // As in etcd, the response of a nested transaction has a header without a revision.
     Ok(pb::TxnResponse { header: header(0), succeeded, responses })
 }

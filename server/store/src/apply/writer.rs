@@ -26,7 +26,7 @@ pub struct Writer {
     shared: Arc<Shared>,
     hub: Hub,
     compactor: Compactor,
-    /// Returns the index of the last entry that the log has on disk.
+    /// Returns the index of the last entry that is fsynced to the WAL.
     logged: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -35,8 +35,8 @@ impl Writer {
         Self { shared, hub, compactor, logged: Box::new(|| u64::MAX) }
     }
 
-    /// Sets the function that returns the index of the last entry that the log has on disk. Entries that other members have committed
-    /// may be applied before that. Without this call, all applied entries count as logged.
+    /// Sets the callback that returns the last index fsynced to the WAL. The applied index can be ahead of it, because
+    /// a quorum of other members can commit an entry. By default, all applied entries count as fsynced.
     pub fn follow_log(&mut self, logged: impl Fn() -> u64 + Send + Sync + 'static) {
         self.logged = Box::new(logged);
     }
@@ -123,9 +123,8 @@ impl Writer {
         Ok(outcomes)
     }
 
-    /// Replaces the store's rows with the prepared rows of another member. These must be on the same file system,
-    /// because their directory is moved and not copied. All handles then use the new rows, and watchers receive the events
-    /// that they have missed.
+    /// Installs a prepared snapshot from another member. Its directory is renamed, not copied, so it must be on the
+    /// same file system. All handles switch to the new data, and watchers receive the events that they missed.
     pub fn replace_with(&mut self, prepared: Prepared) -> Result<(), Error> {
         replace::replace(&self.shared, prepared)?;
         self.hub.reset(self.shared.revision());
@@ -152,13 +151,13 @@ fn execute(
     Ok(outcome)
 }
 
-/// Returns true if a request has succeeded. As in etcd, it also has if it was refused because its revision is compacted.
+/// Returns true if a request counts as successful in metrics and logs. As in etcd, that includes `ErrCompacted`.
 fn is_success(outcome: &Outcome) -> bool {
     matches!(outcome, Ok(_) | Err(Refusal::Compacted))
 }
 
-/// Logs the requests that were refused, each with its place in the outcomes. Readers must not wait for the log, so the caller must hold no
-/// lock.
+/// Logs the rejected requests, which `failed` identifies by their index in `outcomes`. Logging can block, so the caller
+/// must not hold a lock.
 fn log_failures(failed: &[(usize, Operation, Duration)], outcomes: &[Outcome]) {
     for (place, operation, took) in failed {
         if let Some(Err(error)) = outcomes.get(*place) {
@@ -247,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_interrupted_compaction_continues_after_a_restart() {
+    async fn interrupted_compaction_resumes_after_restart() {
         let memory = Memory::default();
         let hash = interrupted(&memory, false, 50, 40).hash_kv(0).unwrap();
         assert_eq!(rows(&memory), 50);
@@ -259,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_compaction_that_was_interrupted_has_no_hash() {
+    async fn interrupted_compaction_records_no_hash() {
         let memory = Memory::default();
         interrupted(&memory, true, 9, 4);
         let mut opened = open(&memory, true);
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_continue_while_a_write_waits_for_the_disk() {
+    fn reads_proceed_during_write_stall() {
         let disk = Memory::default();
         let mut opened = open(&disk, false);
         apply(&mut opened, put("before"));
@@ -293,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_votes_and_short_reads_never_wait_for_a_large_write() {
+    fn metadata_reads_and_try_range_do_not_block_on_write_lock() {
         let mut opened = open(&Memory::default(), false);
         apply(&mut opened, put("before"));
         let (store, applied) = (opened.0.clone(), opened.0.applied());

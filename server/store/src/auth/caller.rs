@@ -1,4 +1,4 @@
-//! The user that makes a request, and the checks of its permissions.
+//! The authenticated user of a request, and its RBAC checks.
 
 use bytes::Bytes;
 use quorate_proto::served::etcdserverpb::{self as pb, request_op::Request as Op};
@@ -11,7 +11,7 @@ use super::rights::Rights;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     pub name: String,
-    /// The auth revision at which the user was identified. 0 if the request has no credentials.
+    /// The auth revision at which the user was authenticated. 0 if the request has no credentials.
     pub revision: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Users, roles and permissions, which follow from the log alone, and [`Tokens`], which exist only in memory, as in etcd.
+//! Authentication and RBAC. Users, roles and permissions are replicated and persisted. As in etcd, [`Tokens`] live only
+//! in memory.
 
 mod caller;
 mod refusal;

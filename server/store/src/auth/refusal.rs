@@ -1,6 +1,6 @@
-//! Reasons to refuse a request because of authentication or permissions.
+//! Authentication and authorization errors.
 
-/// The names are those of etcd's errors with the same meaning.
+/// An auth error. Variants are named after the corresponding etcd errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("authentication is not enabled")]
@@ -16,7 +16,7 @@ pub enum Refusal {
     UserExists,
     #[error("user name not found")]
     UserNotFound,
-    /// Used for the names of users and roles.
+    /// A user or role name is too long to be exported in a snapshot.
     #[error("name is too long for a snapshot")]
     NameTooLong,
     #[error("role name is empty")]
@@ -42,7 +42,7 @@ pub enum Refusal {
     /// The change would leave the cluster without the user `root` or its role, or the range of a permission is empty.
     #[error("invalid auth management")]
     InvalidManagement,
-    /// Users, roles or permissions have changed since the caller was identified.
+    /// Users, roles or permissions have changed since the caller was authenticated.
     #[error("revision of auth store is old")]
     OldRevision,
 }

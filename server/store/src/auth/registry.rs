@@ -67,7 +67,7 @@ impl Registry {
         self.rights.get(user)
     }
 
-    /// Updates the users' permissions. Must be called after every change of users or roles.
+    /// Rebuilds the per-user permission cache. Must be called after every change of users or roles.
     pub(crate) fn derive_rights(&mut self) {
         let Self { users, roles, rights, .. } = self;
         *rights = users.iter().map(|(name, user)| (name.clone(), Rights::of(user, roles))).collect();

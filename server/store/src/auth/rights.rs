@@ -1,4 +1,4 @@
-//! The keys that a user may read and write, from all roles of that user.
+//! A user's effective permissions: the merged key ranges of all its roles.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl Rights {
     }
 }
 
-/// A range of keys without `end` itself. `None` means that the range has no end.
+/// The key range `[start, end)`. An `end` of `None` means unbounded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Range {
     start: Bytes,
@@ -128,14 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_covered_by_itself_and_by_ranges_around_it() {
+    fn permission_covers_only_keys_within_its_range() {
         check(&[("b", "")], &[("b", "")], &[("a", ""), ("b\0", ""), ("b", "c"), ("b", "\0"), ("c", "")]);
         check(&[("b", "d")], &[("b", ""), ("c", ""), ("b", "d"), ("c", "cz")], &[("d", ""), ("a", "c"), ("c", "e")]);
         check(&[("b", "\0")], &[("b", ""), ("z", ""), ("c", "\0"), ("b", "x")], &[("a", ""), ("a", "\0")]);
     }
 
     #[test]
-    fn ranges_of_several_roles_add_up_where_they_touch_and_not_across_a_gap() {
+    fn adjacent_permissions_merge_but_gaps_stay_denied() {
         check(&[("a", "b"), ("b", "c")], &[("a", "c")], &[]);
         check(&[("b", "c"), ("a", "b"), ("c", "\0")], &[("a", "\0")], &[]);
         check(&[("a", "b"), ("b\0", "c")], &[("a", "b"), ("b\0", "c")], &[("a", "c"), ("b", "")]);

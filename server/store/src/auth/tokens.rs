@@ -1,5 +1,5 @@
-//! Simple tokens. They are assigned through the log, so that every member knows them. As in etcd, they are lost when
-//! the process ends.
+//! etcd's simple tokens. They are assigned through Raft, so every member knows them. As in etcd, they don't survive a
+//! restart.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,12 +23,12 @@ struct Token {
 }
 
 impl Tokens {
-    /// Returns the log index in a token. The text of a token ends with a dot and the index of the entry that assigned it.
+    /// Returns the Raft index of the entry that assigned a token. Tokens have the format `<prefix>.<index>`.
     pub fn index(text: &str) -> Option<u64> {
         text.rsplit_once('.')?.1.parse().ok()
     }
 
-    /// Creates a token and returns its text.
+    /// Creates a token for `user` and returns it.
     pub(crate) fn assign(&self, prefix: &str, index: u64, user: &str) -> String {
         let text = format!("{prefix}.{index}");
         let mut tokens = self.0.write();
@@ -51,7 +51,7 @@ impl Tokens {
     /// Removes the tokens that weren't used for `ttl_ms`.
     pub fn expire(&self, now_ms: u64, ttl_ms: u64) {
         self.0.write().retain(|_, token| {
-            // If a token was never used, its time begins with the first call of this method.
+            // The TTL of a token that was never used starts at the first call of this method.
             let first = token.used_ms.compare_exchange(UNUSED, now_ms, Ordering::Relaxed, Ordering::Relaxed);
             first.err().is_none_or(|used_ms| now_ms.saturating_sub(used_ms) < ttl_ms)
         });
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_names_its_user_until_it_is_idle_for_too_long() {
+    fn token_expires_after_idle_ttl() {
         let tokens = Tokens::default();
         let text = tokens.assign("abc", 7, "alice");
         assert_eq!((text.as_str(), Tokens::index(&text)), ("abc.7", Some(7)));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_text_is_the_token() {
+    fn token_lookup_requires_exact_match() {
         let tokens = Tokens::default();
         tokens.assign("abc", 7, "alice");
         for wrong in ["", ".7", "abd.7", "abc.8", "abc", "abc.7x", "abc.07", "x.abc.7"] {
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tokens_of_a_user_end_together_and_others_stay() {
+    fn invalidating_user_keeps_tokens_of_other_users() {
         let tokens = Tokens::default();
         let (one, two, other) =
             (tokens.assign("a", 1, "alice"), tokens.assign("b", 2, "alice"), tokens.assign("c", 3, "bob"));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_bounded_and_the_oldest_go_first() {
+    fn oldest_token_is_evicted_at_capacity() {
         let tokens = Tokens::default();
         let texts: Vec<String> = (0..=MAX_TOKENS as u64).map(|index| tokens.assign("t", index, "u")).collect();
         assert_eq!(tokens.user(&texts[0], 1), None);

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{Backend, Batch, Error, Family, RowKey, View, Visit};
 use crate::integrity::damage::Damage;
 
-/// The value is `None` if the row can't be read, because its block is damaged.
+/// A value of `None` simulates a corrupt row.
 type Rows = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
 /// A backend without files. All clones share the same rows. [`Memory::crash`] returns the rows that a crash would leave.
@@ -32,7 +32,7 @@ struct State {
 }
 
 impl Memory {
-    /// Returns an empty backend that records in `damage` when a damaged row is read.
+    /// Returns an empty backend that reports reads of corrupt rows to `damage`.
     pub fn recording(damage: Damage) -> Self {
         Self { damage, ..Self::default() }
     }
@@ -54,7 +54,7 @@ impl Memory {
         self.state.lock().is_full = true;
     }
 
-    /// Damages the row of [`Family::Key`] with this number, until it is written again. If there are fewer, begins again with the first.
+    /// Corrupts row `number` (modulo the row count) of [`Family::Key`] until it is overwritten.
     pub fn break_row(&self, number: usize) {
         let State { rows, flushed, .. } = &mut *self.state.lock();
         let keys: Vec<_> = rows.keys().filter(|(family, _)| *family == Family::Key).cloned().collect();
@@ -71,16 +71,16 @@ impl Memory {
     }
 }
 
-/// The rows at one moment.
+/// A point-in-time view of the rows.
 struct Moment {
     rows: Arc<Rows>,
     damage: Damage,
 }
 
 impl Moment {
-    /// Returns the error for a damaged row, and records it.
+    /// Returns the error for a corrupt row, and records it.
     fn refuse(&self) -> Error {
-        let error = Error::Damaged("a row in memory was damaged on purpose".to_owned());
+        let error = Error::Damaged("a row in memory was corrupted by fault injection".to_owned());
         self.damage.note(&error);
         error
     }
@@ -184,7 +184,7 @@ mod tests {
     use crate::kv::revision::Revision;
 
     #[test]
-    fn a_damaged_row_is_refused_and_recorded_until_it_is_written_again() {
+    fn corrupt_row_fails_reads_and_is_reported_until_overwritten() {
         let damage = Damage::default();
         let memory = Memory::recording(damage.clone());
         let key = RowKey::put(Revision::new(2, 0));
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(damage.found(), None);
         assert!(memory.rows(&[key]).is_err_and(|error| error.is_loss()));
         assert!(damage.found().is_some());
-        assert!(memory.crash().rows(&[key]).is_err(), "the damage is on the disk");
+        assert!(memory.crash().rows(&[key]).is_err(), "the corruption must survive a crash");
         write("new");
         assert_eq!(memory.rows(&[key]).unwrap(), [Some(Bytes::from("new"))]);
     }

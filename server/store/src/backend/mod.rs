@@ -1,4 +1,4 @@
-//! The interface to the storage of rows. There are two implementations, on RocksDB and in memory, which pass the same tests.
+//! The storage backend interface. Its two implementations, RocksDB and in-memory, pass the same tests.
 
 mod memory;
 mod rocks;
@@ -14,19 +14,19 @@ pub use rocks::{MEMTABLE_BLOCK_BYTES, Rocks, RocksEngine};
 
 use super::{error::Error, kv::row::RowKey, options::Options};
 
-/// Keeps rows in directories of a disk. The default is [`RocksEngine`].
+/// A storage engine, which opens a [`Backend`] in a directory. The default is [`RocksEngine`].
 pub trait Engine: fmt::Debug + Send + Sync {
-    /// Returns the disk with the directories.
+    /// Returns the file system that the engine uses.
     fn disk(&self) -> Arc<dyn Disk>;
 
-    /// Opens the rows in `folder`, or creates them if they don't exist.
+    /// Opens the database in `folder`, creating it if necessary.
     fn open(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
 
-    /// Opens the rows in `folder` without changing them.
+    /// Opens the database in `folder` read-only.
     fn open_for_reading(&self, folder: &Path, options: &Options) -> Result<Arc<dyn Backend>, Error>;
 }
 
-/// A set of rows with its own keys. In RocksDB, this is a column family.
+/// A RocksDB column family, the counterpart of a bucket in etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Family {
@@ -34,11 +34,11 @@ pub enum Family {
     Key,
     /// Metadata about the store itself, see [`super::state::meta`].
     Meta,
-    /// Lease id (8 bytes, big-endian) -> `leasepb.Lease`.
+    /// Lease ID (8 bytes, big-endian) -> `leasepb.Lease`.
     Lease,
-    /// Member id (8 bytes, big-endian) -> `membershippb.Attributes`.
+    /// Member ID (8 bytes, big-endian) -> `membershippb.Attributes`.
     Members,
-    /// Id of a removed member (8 bytes, big-endian) -> nothing. Member ids are never reused.
+    /// ID of a removed member (8 bytes, big-endian) -> nothing. Member IDs are never reused.
     MembersRemoved,
     /// `etcdserverpb.AlarmMember` -> nothing.
     Alarm,
@@ -78,14 +78,14 @@ impl Family {
     }
 }
 
-/// Changes that become readable and durable together.
+/// An atomic write batch.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// New rows of [`Family::Key`], in key order.
     pub rows: Vec<(RowKey, Bytes)>,
     /// Rows of [`Family::Key`] that compaction removes.
     pub removed: Vec<RowKey>,
-    /// Changes of the other families; `None` removes the row.
+    /// Changes of the other column families; `None` removes the row.
     pub others: Vec<(Family, Bytes, Option<Bytes>)>,
 }
 
@@ -109,18 +109,18 @@ pub trait Backend: View + Send + Sync {
     /// Returns a view of the current rows. Later writes don't change it.
     fn snapshot(&self) -> Box<dyn View + '_>;
 
-    /// Waits until the disk has taken enough of the earlier writes, so that the next [`Backend::write`] doesn't have to wait.
+    /// Blocks during a write stall (backpressure from flushes and compactions), so that the next [`Backend::write`]
+    /// doesn't.
     fn make_room(&self) -> Result<(), Error>;
 
-    /// Writes the whole batch or nothing. The batch is durable only after [`Backend::flush`]. After a crash before
-    /// that, the rows are as they were after some earlier batch. Never waits for space, because the caller may have locked
-    /// the state.
+    /// Writes the batch atomically. It is durable only after [`Backend::flush`]; a crash before that rolls back to an
+    /// earlier batch. Never waits for free space, because the caller may hold the state lock.
     fn write(&self, batch: Batch) -> Result<(), Error>;
 
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), Error>;
 
-    /// Returns the memory that a flush would free.
+    /// Returns the size of the memtables.
     fn unflushed_bytes(&self) -> u64 {
         0
     }
@@ -138,13 +138,13 @@ pub trait Backend: View + Send + Sync {
         false
     }
 
-    /// Returns the size of the files that aren't complete yet or are going to be deleted.
+    /// Returns the size of the files that are still being written or are obsolete.
     fn temporary_bytes(&self) -> u64 {
         0
     }
 
-    /// Makes a durable copy of the rows in `folder`, which must not exist. Returns the id of the copied database: if
-    /// two copies have the same id, their tables of the same name are identical.
+    /// Creates a durable checkpoint in `folder`, which must not exist. Returns the ID of the source database: in
+    /// checkpoints with the same ID, SST files of the same name are identical.
     fn checkpoint(&self, folder: &Path) -> Result<u64, Error>;
 
     /// Deletes the files once the last reader has finished. The caller must not open them again.

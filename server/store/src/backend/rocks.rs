@@ -1,8 +1,8 @@
-//! Stores rows in RocksDB.
+//! The RocksDB backend.
 //!
-//! RocksDB's own write-ahead log is off, because the Raft log replaces it: after a crash, the entries that weren't
-//! flushed are applied again. With atomic flush, all column families on disk end at the same write. So the applied
-//! position on disk is right for all rows on disk.
+//! RocksDB's own WAL is disabled, because the Raft WAL replaces it: after a crash, unflushed entries are applied again.
+//! Atomic flush makes all column families on disk end at the same batch, so the stored applied position matches all
+//! stored rows.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -27,19 +27,20 @@ use crate::integrity::damage::Damage;
 use crate::options::Options;
 use crate::state::meta;
 
-/// Size of a memtable of the families other than [`Family::Key`]. They contain little data, but the applied position is
-/// written with every batch, and a full memtable causes a flush of all families. This size is enough for about 80,000
+/// Size of a memtable of the column families other than [`Family::Key`]. They contain little data, but the applied position is
+/// written with every batch, and a full memtable causes a flush of all column families. This size is enough for about 80,000
 /// batches. The memory is allocated only as the memtable fills.
 const SMALL_WRITE_BUFFER_BYTES: usize = 16 << 20;
-/// Size of the blocks of memory that a memtable consists of. Nothing else in RocksDB often needs as much at once, so the allocator can
-/// treat them in a special way.
+/// Arena block size of the memtables. RocksDB rarely makes other allocations this large, so the allocator can
+/// special-case them.
 pub const MEMTABLE_BLOCK_BYTES: usize = 2 << 20;
-/// Uncompressed size of a block in a table. The rows of a key range are scattered over the history, so a read usually
+/// Uncompressed size of a block in an SST file. The rows of a key range are scattered over the history, so a read usually
 /// needs only one row of a block. Larger blocks would take more time to decompress and more space in the cache.
 const BLOCK_BYTES: usize = 4 << 10;
-/// In place of the size of its entries, this makes the cache's table grow with them. It would otherwise take 2 MiB from the start.
+/// An estimated entry charge of 0 makes HyperClockCache grow its hash table on demand, instead of allocating 2 MiB up
+/// front.
 const GROWING_TABLE: usize = 0;
-/// Maximum number of rows over which an iterator steps to reach the next wanted row. For more rows, a seek is cheaper.
+/// Maximum number of `next` calls to reach a row. Beyond that, a seek is cheaper.
 const STEPS: u32 = 16;
 /// Number of rows in one multi-get.
 const LOOKUP_ROWS: usize = 512;
@@ -51,11 +52,11 @@ const COPY_BYTES: usize = 64 << 10;
 const ROW_BYTES: usize = 512;
 /// Maximum number of rows in a read that adds blocks to the cache. Larger reads would evict the blocks that other reads need.
 const CACHED_ROWS: usize = 8192;
-/// Number of flushed tables that may wait for compaction. With more, writers have to wait.
+/// Number of L0 files at which writes stall.
 const LEVEL_ZERO_FILES_MAX: i32 = 36;
-/// Unit of the numbers of blocks that the system returns.
+/// Unit of `st_blocks`.
 const DISK_BLOCK_BYTES: u64 = 512;
-/// Space that a flush needs beside that of its rows: the last blocks of each table, and the list of tables.
+/// Space that a flush needs in addition to its rows: the metadata blocks of each SST file, and the `MANIFEST` update.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 << 10;
 /// Number of bytes that a scan reads ahead.
 const READAHEAD_BYTES: usize = 1 << 20;
@@ -85,7 +86,7 @@ pub struct Rocks {
     db: DB,
     write: WriteOptions,
     discard: Discard,
-    /// A random id, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of a table.
+    /// A random ID, chosen each time that the database is opened. While it is open, RocksDB never reuses the name of an SST file.
     source: u64,
     damage: Damage,
     patience: Patience,
@@ -101,8 +102,8 @@ impl Drop for Discard {
         if self.wanted.load(Ordering::Relaxed)
             && let Err(error) = fs::remove_dir_all(&self.folder)
         {
-            // The next start deletes the directory.
-            tracing::warn!(%error, folder = %self.folder.display(), "cannot remove replaced rows");
+            // The next startup deletes the directory.
+            tracing::warn!(%error, folder = %self.folder.display(), "cannot remove the database that a snapshot replaced");
         }
     }
 }
@@ -116,10 +117,10 @@ impl Rocks {
         Ok(Self::new(db, folder, options.damage.clone(), options.patience.clone()))
     }
 
-    /// Opens the database in `folder` without changing it.
+    /// Opens the database in `folder` read-only.
     pub fn open_for_reading(folder: &Path, options: &Options) -> Result<Self, Error> {
         let (database, families) = settings(options).map_err(refusal)?;
-        // These rows may come from another member, so their damage isn't recorded as damage to this store.
+        // The database may be another member's snapshot, so don't report its corruption as this store's.
         let damage = Damage::default();
         let db = DB::open_cf_descriptors_read_only(&database, folder, families, false).map_err(refusal)?;
         Ok(Self::new(db, folder, damage, Patience::default()))
@@ -143,27 +144,27 @@ impl Rocks {
         }
     }
 
-    /// Converts a result of RocksDB. Records an error that means that stored data is damaged.
+    /// Converts a RocksDB result, and reports corruption to the tracker.
     fn noted<T>(&self, answer: Result<T, rocksdb::Error>) -> Result<T, Error> {
         answer.map_err(Error::from).inspect_err(|error| self.damage.note(error))
     }
 
-    /// Converts the result of a write. If the disk is full, waits for the end of the process, because RocksDB then
-    /// refuses all writes until it is opened again.
+    /// Converts the result of a write. On ENOSPC, blocks until the member restarts, because RocksDB rejects all writes
+    /// until it is reopened.
     fn patiently(&self, written: Result<(), rocksdb::Error>) -> Result<(), Error> {
         self.noted(written).inspect_err(|error| {
             if error.is_out_of_space() {
                 tracing::error!(
                     error = error as &dyn std::error::Error,
-                    "no space for the store: nothing is applied until there is some"
+                    "no space for the store: applying entries is paused until disk space is freed"
                 );
                 self.patience.wait_for_restart();
             }
         })
     }
 
-    /// Adds key rows that [`write_table`] has written, and removes the original names of the tables. All tables must be on this database's
-    /// file system. Their rows must not overlap, and no stored row may come after the first of them.
+    /// Ingests SST files from [`write_table`] by moving them, so they must be on the database's file system. Their key
+    /// ranges must not overlap, and must come after all stored rows.
     pub(crate) fn take_in(&self, tables: Vec<PathBuf>) -> Result<(), Error> {
         if tables.is_empty() {
             return Ok(());
@@ -183,7 +184,7 @@ impl Rocks {
         Family::ALL.into_iter().map(|family| self.family(family)).collect()
     }
 
-    /// Adds up a number that RocksDB keeps for each family.
+    /// Sums an integer property over all column families.
     fn sum_of_families(&self, property: &PropName) -> u64 {
         let number = |family| self.db.property_int_value_cf(self.family(family).ok()?, property).ok()?;
         Family::ALL.into_iter().filter_map(number).sum()
@@ -231,7 +232,7 @@ impl Rocks {
         options: &ReadOptions,
         mut each: impl FnMut(usize, &[u8]),
     ) -> Result<(), Error> {
-        // Each row that was found keeps its whole block in memory. The batch size limits the number of these blocks.
+        // Each result pins its whole block in memory, so the batch size bounds the memory use.
         for batch in wanted.chunks(LOOKUP_ROWS) {
             let keys = batch.iter().map(|(_, key)| *key);
             let found = self.db.batched_multi_get_cf_opt(family, keys, true, options);
@@ -297,11 +298,11 @@ impl Rocks {
     }
 }
 
-/// Writes key rows as a table and syncs it. They are written only once, unlike rows that pass through a memtable and compactions. Returns an
-/// error if `rows` aren't sorted by key.
+/// Writes and fsyncs an SST file of key rows, which avoids the write amplification of flushes and compactions. Returns
+/// an error if `rows` aren't sorted by key.
 pub(crate) fn write_table(path: &Path, rows: &[(RowKey, Bytes)], options: &Options) -> Result<(), Error> {
     let mut settings = family_settings(Family::Key, options, &Cache::new_hyper_clock_cache(1 << 20, BLOCK_BYTES));
-    // RocksDB puts the new table into the bottommost level, where tables are compressed.
+    // The file is ingested into the bottommost level, which is compressed.
     settings.set_compression_type(DBCompressionType::Lz4);
     let mut writer = SstFileWriter::create(&settings);
     writer.open(path)?;
@@ -311,7 +312,7 @@ pub(crate) fn write_table(path: &Path, rows: &[(RowKey, Bytes)], options: &Optio
     Ok(writer.finish()?)
 }
 
-/// Returns an error if `folder` has tables, but not the file that leads to them. RocksDB would then create a new database and delete the tables.
+/// Returns an error if `folder` has SST files but no `CURRENT`. RocksDB would create a new database and delete them.
 fn check_current(folder: &Path) -> Result<(), Error> {
     let current = folder.join("CURRENT");
     let has_tables = fs::read_dir(folder).is_ok_and(|files| {
@@ -326,7 +327,8 @@ fn check_current(folder: &Path) -> Result<(), Error> {
     }
 }
 
-/// Converts the reason why a database can't be opened. If a table is damaged, RocksDB adds that the manifest may be.
+/// Converts an error from opening the database. For a corrupt SST file, strips RocksDB's misleading hint that the
+/// `MANIFEST` may be corrupt.
 fn refusal(error: rocksdb::Error) -> Error {
     let about = error.as_ref().strip_prefix("Corruption: ").and_then(|said| said.split_once("  The file "));
     match about.filter(|(said, _)| said.contains(".sst")) {
@@ -335,7 +337,7 @@ fn refusal(error: rocksdb::Error) -> Error {
     }
 }
 
-/// Returns true if there are so many other rows between these that an iterator would mostly step over unwanted ones.
+/// Returns true if `keys` are so far apart that a multi-get is cheaper than an iterator.
 fn is_scattered(keys: &[RowKey]) -> bool {
     let mains = || keys.iter().map(|key| key.revision().main);
     let (Some(first), Some(last)) = (mains().min(), mains().max()) else { return false };
@@ -410,8 +412,7 @@ impl Backend for Rocks {
     }
 
     fn make_room(&self) -> Result<(), Error> {
-        // RocksDB makes a writer wait before it writes, even if its batch is empty. When this returns, the next write
-        // needn't wait.
+        // RocksDB stalls even an empty batch, so this absorbs the stall of the next write.
         self.patiently(self.db.write_opt(WriteBatch::default(), &self.write))
     }
 
@@ -457,7 +458,7 @@ impl Backend for Rocks {
             let tables = tables.iter().filter(|table| table.column_family_name == family.name());
             let mut ends: Vec<&[u8]> = tables.filter_map(|table| table.end_key.as_deref()).collect();
             ends.sort_unstable();
-            // Compact one table at a time. To compact all at once, RocksDB would need as much free space as the data takes.
+            // Compact one SST file at a time. A single full compaction would temporarily double the disk usage.
             let mut from: Option<Vec<u8>> = None;
             for end in ends {
                 self.db.compact_range_cf_opt(handle, from.as_deref(), Some(end), &options);
@@ -476,7 +477,7 @@ impl Backend for Rocks {
         let needed = self.sum_of_families(rocksdb::properties::LIVE_SST_FILES_SIZE);
         let files = fs::read_dir(&self.discard.folder).into_iter().flatten().flatten();
         let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
-        // RocksDB reserves space before it writes, so the length of a table says less.
+        // Count allocated blocks rather than file lengths, because RocksDB preallocates.
         let blocks: u64 = tables.filter_map(|table| table.metadata().ok()).map(|table| table.blocks()).sum();
         (blocks * DISK_BLOCK_BYTES).saturating_sub(needed)
     }
@@ -530,13 +531,13 @@ fn family_settings(family: Family, options: &Options, cache: &Cache) -> rocksdb:
     // One memtable receives writes while two others are flushed. With a higher limit, RocksDB would slow writers down
     // before it stops them.
     settings.set_max_write_buffer_number(3);
-    // Stop writers without slowing them down first. `make_room` waits while writers are stopped, but a slow write would
-    // make readers wait.
+    // Disable write slowdowns and keep only full stalls. `make_room` absorbs a stall outside the state lock, whereas a
+    // slowed write would block readers.
     settings.set_level_zero_slowdown_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_level_zero_stop_writes_trigger(LEVEL_ZERO_FILES_MAX);
     settings.set_soft_pending_compaction_bytes_limit(0);
-    // A compaction deletes the tables that it replaces only at its end. These limits keep them so few that there is space for the new ones
-    // even if the disk counts as full. The first level takes as much as the four flushed tables with which a compaction begins.
+    // A compaction deletes its input files only when it finishes. These limits keep its output small enough to fit even
+    // when the disk counts as full. The base level is as large as the four L0 files that trigger a compaction.
     settings.set_max_bytes_for_level_base(REWRITE_BYTES / 2);
     settings.set_max_compaction_bytes(REWRITE_BYTES / 2);
     settings.set_target_file_size_base(REWRITE_BYTES / 4);
@@ -559,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_takes_no_more_space_than_a_full_disk_keeps_for_it() {
+    fn compaction_size_limits_fit_disk_full_headroom() {
         let (folder, _rocks) = open();
         let files = fs::read_dir(folder.path().join("rows")).unwrap().map(|file| file.unwrap().path());
         let is_of_settings = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("OPTIONS-");
@@ -571,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_frees_the_memory_of_new_rows() {
+    fn flush_frees_memtables() {
         let (_folder, rocks) = open();
         let row = (Family::Lease, Bytes::from_static(b"name"), Some(Bytes::from(vec![1; 1 << 20])));
         rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();
@@ -582,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn only_tables_that_the_database_does_not_need_are_temporary() {
+    fn temporary_bytes_excludes_live_sst_files() {
         let (folder, rocks) = open();
         let row = (Family::Meta, Bytes::from_static(b"name"), Some(Bytes::from(vec![1; 1 << 20])));
         rocks.write(Batch { others: vec![row], ..Batch::default() }).unwrap();

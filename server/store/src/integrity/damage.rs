@@ -1,4 +1,4 @@
-//! Records damage to the store's own files.
+//! Tracks corruption found in the store's files.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 
-/// The first damage that was found. All clones share it.
+/// Records the first corruption that is found and notifies waiters. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Damage(Arc<watch::Sender<Option<FirstDamage>>>);
 
 #[derive(Debug, Clone)]
 struct FirstDamage {
     reason: String,
-    /// Whether the disk only failed to read a file. Such an error may pass.
+    /// True for an I/O error on a read, which may be transient.
     may_pass: bool,
 }
 
@@ -24,12 +24,12 @@ impl Default for Damage {
 }
 
 impl Damage {
-    /// Records `error` if it means that the store's files are damaged or unreadable. Keeps only the first such error, but damage
-    /// replaces an error that may pass.
+    /// Records `error` if it indicates corrupt or unreadable files. The first error wins, except that corruption
+    /// replaces a possibly transient read error.
     pub fn note(&self, error: &Error) {
         let is_loss = error.is_loss();
         if (is_loss || error.is_unreadable()) && self.record(quorate_format::error_chain(error), !is_loss) {
-            tracing::error!(error = error as &dyn std::error::Error, "the store of this member is damaged");
+            tracing::error!(error = error as &dyn std::error::Error, "the store of this member is corrupt");
         }
     }
 
@@ -44,12 +44,13 @@ impl Damage {
         })
     }
 
-    /// Returns whether the disk only failed to read a file. The caller should try again before it gives up the store.
+    /// Returns whether the recorded error is only an I/O error on a read. The caller should retry before it discards
+    /// the store.
     pub fn may_pass(&self) -> bool {
         self.0.borrow().as_ref().is_some_and(|found| found.may_pass)
     }
 
-    /// Clears the record after an error has passed.
+    /// Clears the recorded error after it proved transient.
     pub fn forget(&self) {
         self.0.send_replace(None);
     }
@@ -58,7 +59,7 @@ impl Damage {
         self.0.borrow().as_ref().map(|found| found.reason.clone())
     }
 
-    /// Waits until damage is found, and returns its description.
+    /// Waits until corruption is found, and returns its description.
     pub async fn met(&self) -> String {
         match self.0.subscribe().wait_for(Option::is_some).await.map(|found| found.clone()) {
             Ok(Some(found)) => found.reason,
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_replaces_an_error_that_may_pass_and_nothing_else_does() {
+    fn first_error_wins_unless_corruption_follows_transient_error() {
         let damage = Damage::default();
         assert!(!damage.may_pass());
         for (reason, may_pass, is_new) in

@@ -1,4 +1,4 @@
-//! Detects damaged files, and data that differs between members.
+//! Detects corrupt files, and data that differs between members.
 
 pub(crate) mod damage;
 pub(crate) mod scrub;

@@ -1,4 +1,4 @@
-//! Reads the whole store from disk, one part after the other, to find damage before the data is needed.
+//! Scrubbing: reads the whole store incrementally to find corruption before the data is needed.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -13,38 +13,39 @@ use crate::options::Options;
 
 /// Size of the cache for blocks. It is small, because each block is read once.
 const CACHE_BYTES: usize = 1 << 20;
-/// Space that the disk must have left. The copy keeps that of tables which the store doesn't need any more.
+/// Free space that a scrub requires, because its checkpoint keeps obsolete SST files on disk.
 const SPARE_BYTES: u64 = 128 << 20;
 
-/// A check of a store that is in use. It reads a copy that shares its files with the store, because the store's own cache would hide damage.
-/// Dropping it removes the copy.
+/// A scrub of a live store. It reads a hard-linked checkpoint, because the store's block cache would hide corruption.
+/// Dropping it removes the checkpoint.
 pub struct Scrub {
     store: Store,
     copy: Arc<dyn Backend>,
     folder: PathBuf,
-    /// Number of families that were read completely.
+    /// Number of column families that were read completely.
     families_done: usize,
-    /// Where the next part begins.
+    /// The key at which the scan resumes.
     from: Vec<u8>,
 }
 
 impl Store {
-    /// Begins to check the store's files. `folder` must not exist. It holds the temporary copy. Returns an error if the disk is almost full.
+    /// Starts a scrub with a temporary checkpoint in `folder`, which must not exist. Returns an error if the disk is
+    /// almost full.
     pub fn scrub(&self, folder: &Path) -> Result<Scrub, Error> {
         if !self.has_spare_space(folder) {
-            return Err(Error::Folder("the disk has too little space for a check of the store".to_owned()));
+            return Err(Error::Folder("not enough free disk space to scrub the store".to_owned()));
         }
         let options = Options { cache_bytes: CACHE_BYTES, ..self.shared.options.clone() };
         let copied = self.checkpoint(folder).and_then(|_| options.engine.open_for_reading(folder, &options));
         let copy = copied.inspect_err(|error| {
             self.damage().note(error);
-            // The next start deletes what remains.
+            // The next startup deletes what remains.
             let _ = self.disk().remove_dir_all(folder);
         })?;
         Ok(Scrub { store: self.clone(), copy, folder: folder.to_owned(), families_done: 0, from: Vec::new() })
     }
 
-    /// Checks that all rows can be read from disk, in the same way as a member that receives a snapshot. Records damage
+    /// Checks that all rows can be read from disk, in the same way as a member that receives a snapshot. Records corruption
     /// that it finds. `folder` must not exist. It holds a temporary copy of the store.
     pub fn verify(&self, folder: &Path) -> Result<(), Error> {
         let read = self.checkpoint(folder).and_then(|_| self.prepare(folder)).map(drop);
@@ -58,8 +59,8 @@ impl Store {
 }
 
 impl Scrub {
-    /// Reads rows of about `limit_bytes`. Returns whether to continue, which isn't so if the disk is almost full. Records damage that it finds as
-    /// damage to the store.
+    /// Scans about `limit_bytes` of rows. Returns false when the scrub is complete or the disk is almost full. Reports
+    /// corruption to the store's tracker.
     pub fn read(&mut self, limit_bytes: usize) -> Result<bool, Error> {
         if !self.store.has_spare_space(&self.folder) {
             return Ok(false);
@@ -91,8 +92,8 @@ impl Scrub {
 impl Drop for Scrub {
     fn drop(&mut self) {
         if let Err(error) = self.store.disk().remove_dir_all(&self.folder) {
-            // The next start deletes the directory.
-            tracing::warn!(%error, folder = %self.folder.display(), "cannot remove the copy of the store that was checked");
+            // The next startup deletes the directory.
+            tracing::warn!(%error, folder = %self.folder.display(), "cannot remove the checkpoint of a scrub");
         }
     }
 }

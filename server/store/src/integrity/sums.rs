@@ -1,9 +1,8 @@
-//! A running checksum of all key rows that log entries have written. Members compare it to detect at once that they
-//! have written different rows.
+//! A running checksum of all key rows written by applied entries. Members compare it to detect divergence immediately.
 //!
-//! The sum is stored with the applied position. Two members can compare their sums only if these have the same lineage,
-//! which means that both started from the same value. A member whose data has no sum adopts the leader's sum and
-//! lineage. This is the case if an older release wrote the data, or if it was restored from a snapshot file.
+//! The checksum is stored with the applied position. Two checksums are comparable only if they have the same lineage,
+//! meaning that they started from the same value. A member without a checksum adopts the leader's value and lineage.
+//! This happens if its data was written by an older release or restored from a snapshot file.
 
 use std::collections::VecDeque;
 
@@ -15,15 +14,15 @@ use crate::error::Error;
 use crate::kv::row::RowKey;
 use crate::state::meta;
 
-/// Number of entries whose sums are kept, so that members that have applied different entries can compare an earlier one.
+/// Number of recent checksums that are retained, so that members at different applied indexes can compare a common one.
 const REMEMBERED: usize = 1 << 16;
 
 /// Lineage of stores that started empty.
 const FIRST_LINEAGE: u64 = 1;
-/// Lineage of a store whose sums can't be compared yet.
+/// Lineage of a store whose checksums can't be compared yet.
 const NO_LINEAGE: u64 = 0;
 
-/// The sum of a member after it applied the entry at `index`.
+/// The checksum of a member after it applied the entry at `index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sum {
     pub index: u64,
@@ -36,11 +35,11 @@ pub struct Sums {
     lineage: u64,
     /// Index of the last applied entry.
     index: u64,
-    /// The sums after each of the latest entries, oldest first. Never empty.
+    /// The checksums after each of the latest entries, oldest first. Never empty.
     recent: VecDeque<u64>,
 }
 
-/// Returns the amount by which an entry that wrote `rows` increases the sum.
+/// Returns the amount by which an entry that wrote `rows` increases the checksum.
 pub(crate) fn of_rows(rows: &[(RowKey, Bytes)]) -> u64 {
     let each =
         rows.iter().map(|(key, value)| XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(key.as_bytes()), value));
@@ -48,7 +47,7 @@ pub(crate) fn of_rows(rows: &[(RowKey, Bytes)]) -> u64 {
 }
 
 impl Sums {
-    /// Reads the stored sum. Ignores a sum that doesn't belong to the last applied entry.
+    /// Reads the stored checksum. Ignores a checksum that doesn't belong to the last applied entry.
     pub(crate) fn restore(view: &(impl View + ?Sized), applied: u64) -> Result<Self, Error> {
         let stored = view.get(Family::Meta, meta::SUM.as_bytes())?.map(|row| meta::decode_sum(&row)).transpose()?;
         let known = stored.filter(|stored| stored.index == applied);
@@ -75,15 +74,15 @@ impl Sums {
         Sum { index: self.index, lineage: self.lineage, sum: self.recent.back().copied().unwrap_or_default() }
     }
 
-    /// Returns the sum after the entry at `index`. `None` if the entry isn't applied yet, or if its sum was dropped.
+    /// Returns the checksum after the entry at `index`. `None` if the entry isn't applied yet, or if its checksum was dropped.
     fn at(&self, index: u64) -> Option<Sum> {
         let back = usize::try_from(self.index.checked_sub(index)?).ok()?;
         let place = self.recent.len().checked_sub(back + 1)?;
         Some(Sum { index, lineage: self.lineage, sum: self.recent[place] })
     }
 
-    /// Returns this member's sum after the entry of `theirs`, the leader's sum. `None` if it isn't known. If the
-    /// lineages differ, this member first adopts the leader's sum and lineage.
+    /// Returns this member's checksum at the same index as the leader's checksum `theirs`, or `None` if it isn't known.
+    /// If the lineages differ, first adopts the leader's value and lineage.
     pub fn compare(&mut self, theirs: Sum) -> Option<Sum> {
         let own = self.at(theirs.index)?;
         if own.lineage == theirs.lineage || theirs.lineage == NO_LINEAGE {
@@ -99,7 +98,7 @@ impl Sums {
         self.lineage != NO_LINEAGE
     }
 
-    /// Starts a new lineage, so that the other members adopt this member's sum. No other member may use the same `lineage`.
+    /// Starts a new lineage, so that the other members adopt this member's checksum. No other member may use the same `lineage`.
     pub fn begin_lineage(&mut self, lineage: u64) {
         self.lineage = lineage.max(FIRST_LINEAGE + 1);
     }
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_wrote_the_same_agree_at_every_entry_that_both_remember() {
+    fn checksums_match_at_retained_indexes_until_writes_diverge() {
         let (mut ahead, mut behind) = (sums(FIRST_LINEAGE), sums(FIRST_LINEAGE));
         for index in 1..=REMEMBERED as u64 + 10 {
             ahead.add(index, index * 7);
@@ -130,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_another_lineage_agrees_from_then_on() {
+    fn follower_adopts_leader_lineage_then_detects_divergence() {
         let (mut leader, mut follower) = (sums(7), sums(NO_LINEAGE));
         leader.add(1, 100);
         follower.add(1, 3);

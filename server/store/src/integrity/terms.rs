@@ -8,7 +8,7 @@ use crate::backend::{Family, View};
 use crate::error::Error;
 use crate::state::meta;
 
-/// Maximum number of terms that are remembered.
+/// Maximum number of terms that are retained.
 const REMEMBERED: usize = 4096;
 
 /// The first entry of each term, oldest term first. For the oldest term, this may be a later entry.
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_entry_has_the_term_that_it_was_written_in() {
+    fn lookup_returns_term_of_each_applied_index() {
         let mut terms = Terms::default();
         let begins =
             [(2, 5), (2, 6), (4, 7), (4, 9), (7, 10)].map(|(term, index)| terms.add(Position::new(term, index)));
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_terms_go_first() {
+    fn oldest_term_is_evicted_at_capacity() {
         let mut terms = Terms::default();
         for term in 1..=REMEMBERED as u64 + 1 {
             terms.add(Position::new(term, term));

@@ -1,4 +1,4 @@
-//! Removes the rows that compaction has made unreachable. Works in small steps in the background.
+//! Physical MVCC compaction: deletes compacted revisions in small steps on a background thread.
 
 use std::{
     collections::VecDeque,
@@ -28,7 +28,7 @@ use crate::{
 /// Maximum number of rows in one step. Clients' reads and writes wait while a step changes the index or the backend.
 const STEP_ROWS: usize = 64;
 
-/// The thread that removes rows. Dropping this waits for the current step. The remaining rows are removed after the next start.
+/// The thread that removes rows. Dropping this waits for the current step. The remaining rows are removed after the next startup.
 pub struct Compactor(Worker);
 
 impl Compactor {
@@ -52,7 +52,7 @@ impl Compactor {
 /// Removes rows until the last compaction is finished.
 struct Removal {
     shared: Arc<Shared>,
-    /// The current job, and the time when it began.
+    /// The running job and its start time.
     under_way: Option<(Job, Instant)>,
 }
 
@@ -76,7 +76,8 @@ impl Removal {
         };
         if !job.step(&self.shared)? {
             self.under_way = Some((job, begun));
-            // The steps of a batch share its pause. Without a pause in between, this thread would take the locks again before clients get them.
+            // Spread the batch's pause over its steps. Without a pause after each step, this thread would reacquire the
+            // locks and starve clients.
             let steps = self.shared.options.compaction_batch_rows.div_ceil(STEP_ROWS).max(1);
             return Ok(Next::Pause(self.shared.options.compaction_pause / u32::try_from(steps).unwrap_or(u32::MAX)));
         }
@@ -122,7 +123,7 @@ struct Job {
     span: Option<Span>,
     /// The key at which the next batch begins its scan.
     from: Vec<u8>,
-    /// The rows of the current batch that no step has taken yet.
+    /// Scanned rows of the current batch that are yet to be processed.
     waiting: VecDeque<Scanned>,
     /// Whether the current batch is the last one.
     is_scanned: bool,
@@ -179,7 +180,7 @@ impl Job {
         }))
     }
 
-    /// Returns the rows for the next step, and whether they are the last ones. Scans a batch of `limit` rows if no rows wait.
+    /// Returns the rows for the next step, and whether they are the last ones. Scans a batch of `limit` rows if no rows are pending.
     fn next_rows(&mut self, limit: usize) -> Result<(Vec<Scanned>, bool), Error> {
         if self.waiting.is_empty() {
             self.waiting = self.scan(limit)?.into();
@@ -207,13 +208,13 @@ impl Job {
                 };
                 bytes += superseded.iter().zip(values).map(size).sum::<i64>();
             }
-            // The store's size is too large until the next start.
+            // The reported store size stays too large until the next restart.
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "cannot read the size of compacted rows");
             }
         }
-        // Remove these rows even if they can't be read. The index has forgotten them, so no later step would find them, and
-        // a deleted key would return at the next start.
+        // Delete these rows even if they are unreadable. They are no longer in the index, so no later step would find
+        // them, and a restart would resurrect a deleted key.
         removed.extend(superseded);
         let rows = removed.len() as u64;
         self.removed_rows += rows;
@@ -228,7 +229,7 @@ impl Job {
         Ok(last)
     }
 
-    /// Returns `None` if a snapshot has replaced the store.
+    /// Compacts the scanned keys in the index. Returns `None` if a snapshot has replaced the store.
     fn remove_from_index(&self, shared: &Shared, scanned: &[Scanned]) -> Option<Unindexed> {
         let mut rows = Vec::new();
         let mut bytes = 0;

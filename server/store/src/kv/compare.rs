@@ -63,7 +63,7 @@ fn stored_holds(source: &impl Source, compare: &pb::Compare, versions: &[Version
     Ok(true)
 }
 
-/// Compares `field` with the number in the request. This is 0 if the request has a number for another target.
+/// Compares `field` with the request's operand. An operand for a different target counts as 0.
 fn number(compare: &pb::Compare, target: Option<CompareTarget>, field: i64) -> Ordering {
     let given = match (target, &compare.target_union) {
         (Some(CompareTarget::Version), Some(TargetUnion::Version(given)))

@@ -1,4 +1,4 @@
-//! Hashes of the history, which members compare to detect corruption.
+//! etcd's Hash and HashKV, which members compare to detect corruption.
 
 use std::ops::ControlFlow;
 
@@ -67,8 +67,8 @@ fn try_hash_kv(shared: &Shared, revision: i64, hold: bool) -> Result<HashKv, Err
     let (mut compacted, mut span) = (compacted, None);
     if let Some(before) = of_compaction {
         span = Span::find(&*snapshot, compacted, before)?;
-        // If there is no checksum and the compaction is finished, an older release has removed the rows, and the hash
-        // from before can't be calculated.
+        // A finished compaction without a stored checksum was run by an older release, so the pre-compaction hash can't
+        // be computed.
         if span.is_some() || state.finished < compacted {
             compacted = before;
         }

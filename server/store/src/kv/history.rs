@@ -1,4 +1,4 @@
-//! Reads the past for watchers that lag.
+//! Reads the MVCC history for lagging (unsynced) watchers.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
     watch::{self, Event, Frame, History, Kind},
 };
 
-/// Largest number of keys to look at for [`History::next_change`]. This takes about 0.1 ms.
+/// Maximum number of keys scanned by [`History::next_change`]. This takes about 0.1 ms.
 const LOOK_KEYS: usize = 16 << 10;
 
 impl History for Store {
@@ -31,7 +31,7 @@ impl History for Store {
 
     fn next_change(&self, range: &watch::Range, from: i64) -> i64 {
         let Some(state) = self.shared.read_soon() else { return from };
-        // The index has no deletions of compacted revisions.
+        // The index has already dropped tombstones up to the compact revision.
         if from <= state.compacted {
             return from;
         }

@@ -1,4 +1,4 @@
-//! Keys and their history: the rows, the index, and the code that reads them.
+//! The MVCC key-value store: row encoding, key index, reads and compaction.
 
 pub mod compactor;
 mod compare;

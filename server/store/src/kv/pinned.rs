@@ -1,4 +1,5 @@
-//! Reads that run during writes. A long read sees a single revision, and locks the state only for short periods.
+//! Snapshot reads that run concurrently with writes. A long read is pinned to one revision and holds the state lock
+//! only briefly.
 
 use std::cell::Cell;
 
@@ -20,7 +21,7 @@ const WALK: usize = 2048;
 /// whole duration.
 const ATTEMPTS: usize = 8;
 
-/// Answers a range request.
+/// Serves a range request.
 pub(crate) fn range(shared: &Shared, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     answer(shared, shared.read(), request)
 }
@@ -42,7 +43,7 @@ fn answer(
     read(shared, |source| range_reply(source, request))
 }
 
-/// Runs `work` on the current revision. Starts again if a compaction passes that revision in the meantime.
+/// Runs `work` on the current revision. Retries if a compaction passes that revision in the meantime.
 pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&Pinned<'_>) -> Result<T, Error>) -> Result<T, Error> {
     let mut attempt = 1;
     loop {
@@ -70,7 +71,7 @@ pub(crate) fn read<T>(shared: &Shared, work: impl Fn(&Pinned<'_>) -> Result<T, E
     }
 }
 
-/// Reports to the observer that a read uses a snapshot of the rows, until it is dropped.
+/// Guard that reports an open backend snapshot to the observer.
 struct RowsHeld<'a>(&'a Shared);
 
 impl<'a> RowsHeld<'a> {
@@ -95,7 +96,7 @@ pub(crate) struct Pinned<'a> {
     revision: i64,
     compacted: i64,
     generation: u64,
-    /// Whether the read must start again, because a compaction has passed its revision or a snapshot has replaced the store.
+    /// Whether the read must be retried, because a compaction has passed its revision or a snapshot has replaced the store.
     overtaken: Cell<bool>,
 }
 

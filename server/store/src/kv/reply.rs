@@ -1,4 +1,4 @@
-//! Builds the reply to a range request.
+//! Builds the response to a range request.
 
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ use crate::{
     error::{Error, Refusal},
 };
 
-/// Answers a range request. Sorts and filters by the data in the index, and then reads only the rows that the reply
+/// Serves a range request. Sorts and filters by the data in the index, and then reads only the rows that the response
 /// contains. To sort by value, it must read all rows in the range.
 pub(crate) fn range_reply(source: &impl Source, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     let now = source.revision();
@@ -51,7 +51,7 @@ pub(crate) fn range_reply(source: &impl Source, request: &pb::RangeRequest) -> R
         reply.more = true;
     }
     reply.kvs = match (request.keys_only, by_value) {
-        // As in etcd since release 3.7, this reply comes from the index alone. The lease isn't in the index and stays 0.
+        // As in etcd since release 3.7, this response comes from the index alone. The lease isn't in the index and stays 0.
         (true, false) => found.iter().map(key_only).collect(),
         (true, true) => rows.iter().map(without_value).collect::<Result<_, _>>()?,
         (false, true) => rows.into_iter().map(EncodedKeyValue::from).collect(),

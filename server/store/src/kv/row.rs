@@ -1,4 +1,4 @@
-//! The stored form of one version of a key: etcd's revision key, and an encoded `mvccpb.KeyValue`.
+//! The storage format of one version of a key: etcd's revision key, and an encoded `mvccpb.KeyValue`.
 
 use bytes::Bytes;
 use quorate_format::protobuf::{put_varint, take_varint, varint_len};
@@ -176,7 +176,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn a_pair_is_encoded_as_protobuf_does(
+        fn key_value_encoding_matches_prost(
             key: Vec<u8>, create_revision: i64, mod_revision: i64, version: i64, value: Vec<u8>, lease: i64,
         ) {
             let pair = Pair { key: &key, create_revision, mod_revision, version, value: &value, lease };
@@ -190,14 +190,14 @@ mod tests {
         }
 
         #[test]
-        fn reading_any_bytes_ends(bytes: Vec<u8>) {
+        fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = Pair::parse(&bytes);
             let _ = RowKey::parse(&bytes);
         }
     }
 
     #[test]
-    fn row_keys_sort_by_revision_and_read_back() {
+    fn row_keys_sort_by_revision_and_round_trip() {
         let rows = [
             RowKey::put(Revision::new(2, 0)),
             RowKey::tombstone(Revision::new(2, 1)),

@@ -14,7 +14,7 @@ use super::index::{Index, KeyRange, Order, Version};
 #[derive(Debug, Clone)]
 pub(crate) struct Selected {
     pub version: Version,
-    /// Empty unless the request is for keys only. Otherwise, the row with the key is read anyway.
+    /// Set only for `keys_only` requests. Other requests get the key from the stored row.
     pub key: Bytes,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Selection<'r> {
 impl<'r> Selection<'r> {
     pub(crate) fn new(request: &'r pb::RangeRequest) -> Self {
         let (target, order) = (request.sort_target(), request.sort_order());
-        // The search can end at the limit if the reply is in key order. As in etcd, it also ends there if the request
+        // The search can end at the limit if the response is in key order. As in etcd, it also ends there if the request
         // has neither an order nor filters, whatever the sort target. It finds one version more than the limit, to know
         // whether there are more.
         let limit_ends_walk = target == SortTarget::Key || (order == SortOrder::None && !filters(request));

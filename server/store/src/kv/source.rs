@@ -6,10 +6,10 @@ use super::{Selection, index::Version, revision::Revision};
 use crate::error::{Error, Refusal};
 
 pub(crate) trait Source {
-    /// Returns the revision for the headers of replies.
+    /// Returns the revision for the headers of responses.
     fn revision(&self) -> i64;
 
-    /// Returns the compact revision. Reads below it are refused.
+    /// Returns the compact revision. Reads below it are rejected.
     fn compacted(&self) -> i64;
 
     /// Returns the current version of a key.

@@ -31,7 +31,7 @@ impl Span {
         Self { target, previous, crc: 0, bytes: 0, next: RowKey::bound(previous + 1).to_vec() }
     }
 
-    /// Reads the checksum for this compaction. Returns `None` if the compactor hasn't begun with it.
+    /// Reads the checksum for this compaction. Returns `None` if the compactor hasn't started it.
     pub fn find(view: &(impl View + ?Sized), target: i64, previous: i64) -> Result<Option<Self>, Error> {
         let Some(row) = view.get(Family::Meta, meta::SPAN.as_bytes())? else { return Ok(None) };
         let span = Self::decode(&row).ok_or_else(|| meta::damaged(meta::SPAN))?;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_is_read_back_as_it_was_and_continues_after_its_last_row() {
+    fn checksum_round_trips_and_skips_rows_already_added() {
         let mut span = Span::new(9, -1);
         span.add(&[0, 0, 0, 0, 0, 0, 0, 2, 1], b"a");
         let mut again = Span::decode(&span.encode()).unwrap();

@@ -1,4 +1,4 @@
-//! The parts that read-only and writing transactions have in common.
+//! Branch selection for all transactions, and execution of read-only ones.
 
 use std::slice;
 
@@ -11,7 +11,7 @@ use crate::{
     shared::Shared,
 };
 
-/// Whether the compares of a transaction and of each nested one hold, in the order in which they are carried out.
+/// The compare results of a transaction and its nested transactions, in execution order. etcd calls this the txn path.
 pub(crate) struct Taken(Vec<bool>);
 
 impl Taken {
@@ -30,7 +30,7 @@ impl TakenBranches<'_> {
     }
 }
 
-/// Evaluates all compares before any operation is carried out, including those of nested transactions in the taken branches.
+/// Evaluates all compares before any operation is executed, including those of nested transactions in the taken branches.
 pub(crate) fn taken_branches(source: &impl Source, request: &pb::TxnRequest) -> Result<Taken, Error> {
     let mut taken = Taken(Vec::new());
     take(source, request, &mut taken)?;
@@ -54,7 +54,7 @@ fn take(source: &impl Source, request: &pb::TxnRequest, taken: &mut Taken) -> Re
     Ok(())
 }
 
-/// Carries out a transaction that only reads. All its reads see the same revision.
+/// Executes a read-only transaction at a single revision.
 pub(crate) fn read_txn(shared: &Shared, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
     pinned::read(shared, |source| {
         let taken = taken_branches(source, request)?;
@@ -71,7 +71,7 @@ fn check(source: &impl Source, request: &pb::TxnRequest, taken: &mut TakenBranch
             Some(Request::RequestRange(range)) => check_revision(source, range.revision)?,
             Some(Request::RequestTxn(nested)) => check(source, nested, taken)?,
             Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => {
-                return Err(Refusal::NotSupported("a write in a reading transaction"));
+                return Err(Refusal::NotSupported("a write in a read-only transaction"));
             }
             None => {}
         }

@@ -1,4 +1,4 @@
-//! Reports changes of leases as they are applied. The leader uses them to keep the expiry times.
+//! A feed of applied lease changes, from which the leader tracks expiry.
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::LeaseView;
 use crate::Store;
 
-/// Maximum number of changes that wait for the subscriber. If there are more, its subscription ends.
+/// Capacity of the subscriber's channel. An overflow ends the subscription.
 const QUEUE: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Change {
     Revoked {
         id: i64,
     },
-    /// The remaining time of a lease was recorded. 0 deletes the record.
+    /// The remaining TTL of a lease was checkpointed. 0 clears the checkpoint.
     Recorded {
         id: i64,
         remaining_ttl: i64,

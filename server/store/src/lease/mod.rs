@@ -1,4 +1,4 @@
-//! Leases and the keys that are attached to them. This module only records times. `jobs/lease` on the leader measures them.
+//! Leases and their attached keys. This module only stores TTLs; the leader's lease job tracks expiry.
 
 mod changes;
 
@@ -116,7 +116,7 @@ impl Leases {
 
     /// Detaches a key from its lease, if it has one.
     pub(super) fn detach(&mut self, key: &[u8]) {
-        // Every put calls this method, and in many stores no key has a lease.
+        // Fast path: every put gets here, and many stores have no leased keys.
         if self.by_key.is_empty() {
             return;
         }

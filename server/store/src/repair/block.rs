@@ -1,4 +1,4 @@
-//! Finds single flipped bits in the blocks of RocksDB's tables. Every block has a checksum.
+//! Finds single flipped bits in SST blocks, using each block's checksum.
 
 use std::{
     fs::File,
@@ -11,8 +11,8 @@ use twox_hash::XxHash3_64;
 use super::{Flip, flip};
 use crate::error::Error;
 
-/// Returns the flipped bit in the block that `error` names, of a table in `rows`. `None` if `error` names no block, or if more than one bit has
-/// changed.
+/// Returns the flipped bit in the SST block that `error` names, in the database directory `rows`. `None` if `error`
+/// names no block, or if more than one bit has changed.
 pub(super) fn find(rows: &Path, error: &Error) -> Result<Option<Flip>, Error> {
     let said: &str = match error {
         Error::Database(error) => error.as_ref(),
@@ -35,9 +35,9 @@ struct Mismatch {
     stored: u32,
 }
 
-/// RocksDB's number for XXH3, the default checksum type of its tables.
+/// RocksDB's number for XXH3, the default checksum type of its SST files.
 const XXH3: &str = "4";
-/// Size of what follows the data of a block: the compression type, and the checksum of both.
+/// Size of a block trailer: the compression type, and the checksum of data and type.
 pub(super) const TRAILER_BYTES: usize = 5;
 
 impl Mismatch {
@@ -68,14 +68,14 @@ pub(super) fn written(block: &[u8]) -> u32 {
     block.last_chunk().copied().map_or(0, u32::from_le_bytes)
 }
 
-/// Returns whether `block` has the checksum `stored`, which is as for [`correct`].
+/// Returns whether `block` matches the checksum `stored`, given without RocksDB's context modifier.
 pub(super) fn is_right(block: &[u8], stored: u32) -> bool {
     let [data @ .., last, _, _, _, _] = block else { return false };
     XxHash3_64::oneshot(data) as u32 ^ of_last(*last) == stored
 }
 
-/// Flips back the one bit that makes the checksum of `block` right, and returns its position. `None` if no single bit does. RocksDB adds a
-/// number to a checksum before it writes it. `stored` is the checksum at the end of `block` without that number.
+/// Flips the single bit that makes the checksum of `block` match, and returns its position. `None` if there is no such
+/// bit. `stored` is the trailer's checksum minus the context modifier that RocksDB adds to it.
 pub(super) fn correct(block: &mut [u8], stored: u32) -> Option<usize> {
     let (content, written) = block.split_last_chunk_mut()?;
     let (last, data) = content.split_last_mut()?;
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_damaged_block_is_found_in_the_message_of_rocksdb() {
+    fn parses_block_location_from_rocksdb_error() {
         let said = "Corruption: block checksum mismatch: stored(context removed) = 7, computed = 8, type = 4  in /data directory/000035.sst \
                     offset 4096 size 812, block_type = Data";
         let expected = Mismatch { table: "/data directory/000035.sst".into(), offset: 4096, bytes: 812, stored: 7 };
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn one_flipped_bit_is_corrected_and_two_are_not() {
+    fn corrects_one_flipped_bit_but_not_two() {
         const ADDED: u32 = 0x1234_5678;
         let mut block: Vec<u8> = (0..4097_u32).map(|at| (at * 7 % 251) as u8).collect();
         let checksum = XxHash3_64::oneshot(&block[..4096]) as u32 ^ of_last(block[4096]);

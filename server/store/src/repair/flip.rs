@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 const LANES: usize = 8;
 const STRIPE_BYTES: usize = 8 * LANES;
 const CHUNK_BYTES: usize = 16 * STRIPE_BYTES;
-/// XXH3 hashes blocks shorter than this in another way.
+/// XXH3 uses a different algorithm for inputs shorter than this.
 const LONG_BYTES: usize = 241;
 
 /// Offsets in XXH3's secret at which the keys for each part of the hash begin.
@@ -143,7 +143,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_flipped_bit_is_found_in_a_block_of_any_size(
+        fn finds_flipped_bit_in_block_of_any_size(
             mut block in proptest::collection::vec(any::<u8>(), 1..5000),
             bit: prop::sample::Index,
         ) {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_around_those_of_stripes_and_chunks_are_no_exception() {
+    fn finds_flipped_bit_at_stripe_and_chunk_boundaries() {
         for bytes in [1, 240, 241, 255, 256, 257, 1023, 1024, 1025, 1088, 1089, 2048, 2049, 3072] {
             let mut block: Vec<u8> = (0..bytes).map(|at| (at * 31 % 251) as u8).collect();
             let right = XxHash3_64::oneshot(&block);

@@ -1,17 +1,17 @@
-//! Finds single flipped bits in the footers of RocksDB's tables. A footer is the end of a table and leads to everything else in it.
+//! Finds single flipped bits in SST footers. The footer ends an SST file and locates its other blocks.
 //!
-//! A footer has a checksum of its own, to which RocksDB adds a number that depends on the table and on the footer's offset.
+//! A footer has its own checksum, to which RocksDB adds a context modifier that depends on the file and the offset.
 
 use twox_hash::XxHash3_64;
 
 use super::block::of_last;
 
 pub(super) const BYTES: usize = 53;
-/// The number of the checksum type XXH3, and the mark of a footer that has a checksum.
+/// The checksum type (XXH3), followed by the magic number of a checksummed footer.
 const BEGINNING: [u8; 5] = [4, 0x3e, 0, 0x7a, 0];
 /// Offset of the checksum. Its four bytes count as zeros when it is calculated.
 const CHECKSUM: usize = 5;
-/// Offset of the table's part of the number that is added.
+/// Offset of the base context checksum, the per-file part of the checksum modifier.
 const TABLE: usize = 9;
 /// Offset of the metaindex's size.
 const METAINDEX: usize = 13;
@@ -21,12 +21,12 @@ pub(super) fn metaindex_bytes(footer: &[u8; BYTES]) -> u64 {
     number(footer, METAINDEX).into()
 }
 
-/// Returns the number that is added to the checksum of the table's block or footer at `offset`.
+/// Returns the context modifier that RocksDB adds to the checksum of the block or footer at `offset`.
 pub(super) fn added(footer: &[u8; BYTES], offset: u64) -> u32 {
     number(footer, TABLE) ^ (offset as u32).wrapping_add((offset >> 32) as u32)
 }
 
-/// Returns the bit whose flip makes a footer right. `None` if the footer is right already, or has other damage.
+/// Returns the bit whose flip makes a footer valid. `None` if it is already valid, or if no single bit does.
 pub(super) fn wrong_bit(footer: &[u8; BYTES], offset: u64) -> Option<usize> {
     if is_right(footer, offset) {
         return None;
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
     use crate::{Options, Store, apply, repair::repair};
 
-    /// Writes a store, closes it, and returns the path of one of its tables.
+    /// Writes a store, closes it, and returns the path of one of its SST files.
     fn table_of_closed_store(dir: &Path) -> PathBuf {
         let (store, mut writer) = Store::open(dir, Options::default()).unwrap();
         writer.apply(vec![apply::Entry { position: Position::new(1, 1), payload: apply::Payload::Blank }]).unwrap();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_found_anywhere_in_a_footer() {
+    fn finds_flipped_bit_anywhere_in_footer() {
         let dir = tempfile::tempdir().unwrap();
         let table = fs::read(table_of_closed_store(dir.path())).unwrap();
         let (offset, footer) = ((table.len() - BYTES) as u64, *table.last_chunk().unwrap());
@@ -85,9 +85,10 @@ mod tests {
         assert_eq!(wrong_bit(&flipped(&flipped(&footer, 100), 200), offset), None);
     }
 
-    /// The bits are in the checksum type, the checksum, the format version, of which earlier ones have no checksum, and the last byte.
+    /// Flips bits in the checksum type, the checksum, the format version (older formats have no checksum) and the last
+    /// byte.
     #[test]
-    fn a_store_opens_again_after_a_flipped_bit_in_a_footer() {
+    fn store_opens_after_repair_of_flipped_footer_bit() {
         let dir = tempfile::tempdir().unwrap();
         let table = table_of_closed_store(dir.path());
         let whole = fs::read(&table).unwrap();

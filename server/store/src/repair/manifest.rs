@@ -1,5 +1,5 @@
-//! Finds single flipped bits in the files that lead RocksDB to its tables: `CURRENT` names the newest `MANIFEST-*`, which lists the
-//! tables.
+//! Finds single flipped bits in RocksDB's `CURRENT` and `MANIFEST` files. `CURRENT` names the newest `MANIFEST-*`, which lists the
+//! SST files.
 //!
 //! A manifest consists of records in blocks of 32 KiB. A record's checksum covers its type and its payload.
 
@@ -19,7 +19,7 @@ const TYPE: usize = 6;
 /// The polynomial of CRC-32C, with reversed bits.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// Returns a flipped bit in these files of the database in `rows`. Returns an error if they can't be read.
+/// Returns a flipped bit in `CURRENT` or the `MANIFEST` of the database in `rows`. Returns an error if they can't be read.
 pub(super) fn find(rows: &Path) -> Result<Option<Flip>, Error> {
     let read = |path: &Path| fs::read(path).map_err(Error::file(path));
     let current = rows.join("CURRENT");
@@ -52,12 +52,13 @@ fn flipped(bytes: &[u8], bit: usize) -> Vec<u8> {
     bytes
 }
 
-/// Returns the flipped bit in the first damaged record of a manifest. `None` if no record is damaged, or if one has other damage.
+/// Returns the flipped bit in the first corrupt record of a manifest. `None` if all records are valid, or if no single
+/// bit repairs it.
 fn wrong_bit(manifest: &[u8]) -> Option<usize> {
     let mut at = 0;
     while at + HEADER_BYTES <= manifest.len() {
         let block_end = (at / BLOCK_BYTES + 1) * BLOCK_BYTES;
-        // The end of a block is empty if no header fits there.
+        // The rest of a block is padding if no header fits.
         if block_end - at < HEADER_BYTES {
             at = block_end;
             continue;
@@ -82,7 +83,7 @@ fn is_right(record: &[u8]) -> bool {
     unmasked(u32::from_le_bytes(*stored)) == crc32c::crc32c(&record[TYPE..])
 }
 
-/// Returns a checksum as it was calculated. RocksDB changes checksums before it stores them.
+/// Reverses the masking that RocksDB applies to stored CRCs.
 fn unmasked(stored: u32) -> u32 {
     stored.wrapping_sub(0xa282_ead8).rotate_left(15)
 }
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_found_anywhere_in_a_manifest() {
+    fn finds_flipped_bit_anywhere_in_manifest() {
         let dir = tempfile::tempdir().unwrap();
         let manifest = fs::read(closed(dir.path()).0).unwrap();
         assert_eq!(wrong_bit(&manifest), None);
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_opens_again_after_a_flipped_bit_in_the_files_that_lead_to_its_tables() {
+    fn store_opens_after_repair_of_manifest_or_current() {
         let dir = tempfile::tempdir().unwrap();
         for is_manifest in [true, false] {
             let (manifest, current) = closed(dir.path());

@@ -1,7 +1,6 @@
 //! Corrects single flipped bits in the files of a closed store. Only `etcdutl repair` does this, and only to a copy.
 //!
-//! If a single bit has flipped, flipping it back makes a checksum right again. In a block with other damage, flipping some bit may also give the
-//! right checksum by chance, and the block then contains wrong data. The probability is the block's number of bits divided by 2^32: one in
+//! If a single bit has flipped, flipping it back makes the checksum match again. In a block with other corruption, flipping some bit may also match the checksum by chance, and the block then contains wrong data. The probability is the block's number of bits divided by 2^32: one in
 //! 130,000 for 4 KiB. So this is an administrator's decision, for data that no other member has.
 //!
 //! [`manifest`], [`table`] and [`block`] find the bits, and change nothing.
@@ -44,7 +43,7 @@ pub struct Whole {
 }
 
 /// Corrects flipped bits of the store in `dir` until all its rows can be read, and calls `corrected` for each of them. Returns an error if the
-/// store has other damage. Writes to the files in place, so they must not be links to those of another store.
+/// store has other corruption. Writes to the files in place, so they must not be links to those of another store.
 pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&Flip)) -> Result<Whole, Error> {
     let options = Options::default();
     let rows = Folder::open(options.engine.disk(), dir)?.rows();
@@ -66,16 +65,17 @@ pub fn repair(dir: &Path, corrected: &mut dyn FnMut(&Flip)) -> Result<Whole, Err
     }
 }
 
-/// Returns a flipped bit in the parts that lead RocksDB to the rows. They must be right before it reads them: it takes a manifest's record with a
-/// wrong length for a torn write, and opens an older state without an error.
+/// Returns a flipped bit in `CURRENT`, the `MANIFEST` or SST metadata. These must be repaired before RocksDB reads
+/// them: it treats a `MANIFEST` record with a wrong length as a torn write, and silently opens an older state.
 fn find_in_structure(rows: &Path) -> Result<Option<Flip>, Error> {
     manifest::find(rows)?.map_or_else(|| table::find(rows), |flip| Ok(Some(flip)))
 }
 
-/// Reads and decodes all rows. Opens them only for reading, because RocksDB otherwise removes the tables that a damaged manifest doesn't list.
+/// Reads and decodes all rows. Opens the database read-only, because RocksDB would otherwise delete SST files that a
+/// corrupt `MANIFEST` doesn't list.
 fn read_all(rows: &Path, options: &Options) -> Result<Whole, Error> {
     let backend = options.engine.open_for_reading(rows, options)?;
-    // A start reads only single rows of these families.
+    // `open::restore` reads only some rows of these column families.
     for family in [Family::Meta, Family::Auth] {
         open::for_each(&*backend, family, |_, _| Ok(()))?;
     }

@@ -1,6 +1,8 @@
-//! Finds single flipped bits in the parts that describe a table: its footer, the metaindex before it, and the blocks that the metaindex lists.
+//! Finds single flipped bits in the metadata of an SST file: the footer, the metaindex, and the blocks that the
+//! metaindex lists.
 //!
-//! RocksDB decodes a table's properties before it verifies their checksum, so its error may name neither the block nor the table.
+//! RocksDB decodes the properties block before it verifies its checksum, so its error may name neither the block nor
+//! the file.
 
 use std::{
     fs::{self, File},
@@ -14,7 +16,7 @@ use quorate_format::protobuf::take_varint;
 use super::{Flip, block, footer};
 use crate::error::Error;
 
-/// Returns a flipped bit in one of the tables in `rows`.
+/// Returns a flipped bit in one of the SST files in `rows`.
 pub(super) fn find(rows: &Path) -> Result<Option<Flip>, Error> {
     for file in fs::read_dir(rows).map_err(Error::file(rows))? {
         let path = file.map_err(Error::file(rows))?.path();
@@ -26,7 +28,8 @@ pub(super) fn find(rows: &Path) -> Result<Option<Flip>, Error> {
     Ok(None)
 }
 
-/// Returns the offset of the damaged part, and the bit in it. Follows only parts whose checksums are right.
+/// Returns the offset of the corrupt block or footer, and the flipped bit in it. Follows only block handles whose
+/// checksums are valid.
 fn find_in(table: &Path) -> io::Result<Option<(u64, usize)>> {
     let file = File::open(table)?;
     let Some(end) = file.metadata()?.len().checked_sub(footer::BYTES as u64) else { return Ok(None) };
@@ -56,7 +59,7 @@ fn find_in(table: &Path) -> io::Result<Option<(u64, usize)>> {
     Ok(None)
 }
 
-/// Returns the offset and size of each block in a metaindex. Its entries are followed by a list of 32-bit numbers, and by the length of that list.
+/// Returns the offset and size of each block in a metaindex. Its entries are followed by the 32-bit restart points and their count.
 fn listed(metaindex: &[u8]) -> Option<Vec<(u64, u64)>> {
     let (rest, numbers) = metaindex.split_last_chunk()?;
     let mut entries = rest.get(..rest.len().checked_sub(4 * u32::from_le_bytes(*numbers) as usize)?)?;

@@ -1,4 +1,4 @@
-//! Makes copies of the store that share its files.
+//! RocksDB checkpoints: hard-linked copies of the store.
 
 use std::path::Path;
 
@@ -7,18 +7,18 @@ use quorate_format::position::Position;
 
 use crate::{Store, backend::Family, error::Error, state::meta};
 
-/// The state of the store in a copy.
+/// Metadata of a checkpoint.
 #[derive(Debug)]
 pub struct Checkpoint {
     pub applied: Position,
     /// The membership and the position of its log entry.
     pub membership: Option<(Position, Bytes)>,
-    /// The id of the copied database. If two copies have the same id, their tables of the same name are identical.
+    /// ID of the source database. In checkpoints with the same ID, SST files of the same name are identical.
     pub source: u64,
 }
 
 impl Store {
-    /// Makes a durable copy of the store in `dir`, which must not exist. If `dir` is on the same file system, RocksDB
+    /// Creates a durable checkpoint in `dir`, which must not exist. If `dir` is on the same file system, RocksDB
     /// only creates hard links. The copy can be opened with [`Store::open`]. After [`Store::prepare`], it can also
     /// replace another store with [`super::super::Writer::replace_with`].
     pub fn checkpoint(&self, dir: &Path) -> Result<Checkpoint, Error> {
@@ -29,8 +29,8 @@ impl Store {
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             disk.sync_dir(parent).map_err(Error::file(parent))?;
         }
-        // Read the position from the copy, because entries were applied while RocksDB made it. This also proves that
-        // the copy can be opened.
+        // Read the position from the checkpoint, because entries may have been applied while it was created. This also
+        // proves that it can be opened.
         let copy = self.shared.options.engine.open_for_reading(dir, &self.shared.options)?;
         let fact = |name: &str| copy.get(Family::Meta, name.as_bytes());
         let applied = fact(meta::APPLIED)?.map(|row| meta::Applied::decode(&row)).transpose()?;

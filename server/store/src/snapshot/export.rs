@@ -69,20 +69,20 @@ impl Bucket {
     }
 }
 
-/// The exported data about members. `raft` can decode the membership.
+/// The applied position and the membership of an export. The membership is in the Raft layer's encoding.
 #[derive(Debug, Clone, Default)]
 pub struct Exported {
     pub applied: Position,
     pub membership: Option<(Position, Bytes)>,
     pub attributes: Vec<(u64, Attributes)>,
-    /// Ids of removed members.
+    /// IDs of removed members.
     pub removed: Vec<u64>,
 }
 
 /// Rows about members in etcd's format. `members` is sorted by key.
 #[derive(Debug, Clone, Default)]
 pub struct MemberRows {
-    /// Member id in lowercase hexadecimal -> JSON.
+    /// Member ID in lowercase hexadecimal -> JSON.
     pub members: Vec<(Bytes, Bytes)>,
     /// `raftpb.ConfState` as JSON.
     pub conf_state: Option<Bytes>,

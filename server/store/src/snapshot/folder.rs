@@ -15,8 +15,8 @@ use quorate_machine::disk::Disk;
 use crate::error::Error;
 
 const PREFIX: &str = "rows-";
-/// Name of a file that exists if the rows came from another member. It contains the position up to which that member
-/// had applied its log.
+/// Marker file in a database that was installed from another member's snapshot. It contains the snapshot's applied
+/// position.
 const INSTALLED: &str = "INSTALLED";
 
 pub struct Folder {
@@ -41,9 +41,9 @@ impl Folder {
             let rows = folder.rows();
             folder.disk.create_dir(&rows).map_err(Error::file(rows))?;
         }
-        // Sync even if the rows exist, because the process that renamed their directory may have been killed before it
-        // synced. The older rows are deleted next. Without this sync, a power failure could undo the rename and leave
-        // only these older rows, which may be incomplete by then.
+        // Fsync even if the database exists: the process that renamed it may have been killed before its fsync. Older
+        // databases are deleted next, so a power loss could otherwise undo the rename and leave only a partly deleted
+        // one.
         folder.sync(root)?;
         if let Some(parent) = root.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             folder.sync(parent)?;
@@ -55,12 +55,12 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Returns the directory that contains the rows.
+    /// Returns the directory of the current database.
     pub(crate) fn rows(&self) -> PathBuf {
         self.number.map_or_else(|| self.root.clone(), |number| self.place(number))
     }
 
-    /// Returns the position up to which the rows came from another member. `None` if this member has written all of them itself.
+    /// Returns the position of the last snapshot installed from another member, if any.
     pub(crate) fn installed(&self) -> Result<Option<Position>, Error> {
         let note = self.rows().join(INSTALLED);
         match self.disk.read(&note) {
@@ -70,8 +70,7 @@ impl Folder {
         }
     }
 
-    /// Replaces this store's rows with those in `from`, whose files must be durable. After a crash, the replacement is
-    /// either complete or hasn't happened.
+    /// Atomically replaces the database with the one in `from`, whose files must already be fsynced.
     pub(crate) fn adopt(&mut self, from: &Path, applied: Position) -> Result<(), Error> {
         let Some(number) = self.number else {
             return Err(Error::Folder(format!(

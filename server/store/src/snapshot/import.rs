@@ -1,4 +1,4 @@
-//! Makes a store from the buckets of etcd's database file.
+//! Creates a store from the buckets of etcd's bbolt database.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use crate::{
     state::meta,
 };
 
-/// Number of bytes that are written at a time, as one table. The memory has up to three times as many.
+/// Bytes of rows per SST file. An import holds up to three times as much in memory.
 const TABLE_BYTES: usize = 32 << 20;
 
 /// An import in progress. The store can be opened after [`Import::finish`].
@@ -31,7 +31,7 @@ pub struct Import {
     found: Imported,
 }
 
-/// The log position and the data about members in the imported file.
+/// The applied position and the membership of the imported file.
 #[derive(Debug, Clone, Default)]
 pub struct Imported {
     /// etcd's consistent index and the term of that entry.
@@ -64,7 +64,7 @@ struct Downgrade {
     enabled: bool,
 }
 
-/// Begins an import into `dir`, which must not contain a store.
+/// Starts the import into `dir`, which must not contain a store.
 pub fn import(dir: &Path, options: &Options) -> Result<Import, Error> {
     let folder = Folder::open(RocksEngine.disk(), dir)?;
     let rows = folder.rows();
@@ -112,7 +112,7 @@ impl Import {
         if self.batch_bytes >= TABLE_BYTES { self.write() } else { Ok(()) }
     }
 
-    /// Returns the log position and the data about members in the rows that were imported.
+    /// Returns the applied position and the membership found so far.
     pub fn found(&self) -> &Imported {
         &self.found
     }

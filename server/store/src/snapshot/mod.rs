@@ -1,4 +1,4 @@
-//! The store's files: its directory, copies of the store, and import and export in etcd's format.
+//! The store's files: its directory, checkpoints, snapshot installation, and import and export in etcd's format.
 
 pub mod checkpoint;
 pub mod export;

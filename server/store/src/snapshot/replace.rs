@@ -1,4 +1,4 @@
-//! Replaces the store's rows with those of another member.
+//! Verifies and installs a snapshot from another member.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ use crate::{Store, open};
 /// Number of the latest revisions whose rows are compared before the replacement.
 const COMPARED: i64 = 100;
 
-/// The rows of another member after all of them were read. This ensures that rows that can't be read never replace good ones.
+/// A snapshot that has been read in full, so that a corrupt snapshot never replaces good data.
 pub struct Prepared {
     folder: PathBuf,
     state: State,
@@ -56,7 +56,7 @@ fn continues(new: &State, shared: &Shared) -> Result<bool, Error> {
     if new.terms.at(applied.index).is_some_and(|term| term != applied.term) {
         return Ok(false);
     }
-    // Compare the rows too. If members have forgotten their votes, two leaders can write different entries in the same term.
+    // Compare the rows too. If members have lost their persisted votes, two leaders can write different entries in the same term.
     let first = (revision - COMPARED).max(new.compacted).max(compacted).min(revision) + 1;
     let (from, to) = (RowKey::bound(first), RowKey::bound(revision + 1));
     let mut same = Ok(true);
@@ -64,11 +64,12 @@ fn continues(new: &State, shared: &Shared) -> Result<bool, Error> {
         same = new.backend.get(Family::Key, key).map(|found| found.is_some_and(|found| found == value));
         if matches!(same, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
-    // If this store can't read its own rows, they may be replaced.
+    // If the local rows are unreadable, accept the snapshot.
     if compared.is_err() { Ok(true) } else { same }
 }
 
-/// Installs prepared rows. Reads in progress continue on the old rows, whose files are deleted after the last of these reads.
+/// Installs a prepared snapshot. Reads in progress continue on the old database, which is deleted when the last one
+/// finishes.
 pub(crate) fn replace(shared: &Shared, Prepared { folder: from, mut state }: Prepared) -> Result<(), Error> {
     let Some(folder) = &shared.folder else {
         return Err(Error::Folder("a store in memory has no directory to replace; open it in a directory".to_owned()));

@@ -1,4 +1,4 @@
-//! Writes the key rows of an import as tables. Threads compress and sync them, while the caller reads the next rows.
+//! Writes the key rows of an import as SST files. Threads compress and sync them, while the caller reads the next rows.
 
 use std::{
     collections::VecDeque,
@@ -10,16 +10,16 @@ use bytes::Bytes;
 
 use crate::{backend::write_table, error::Error, kv::row::RowKey, options::Options};
 
-/// Maximum number of tables that are written at the same time: one is compressed while the disk syncs another one.
+/// Maximum number of SST files that are written at the same time: one is compressed while the disk syncs another one.
 const AT_ONCE: usize = 2;
 
-/// The tables of an import. Dropping this waits for its threads, so that the directory can be removed.
+/// Writes the SST files of an import. Dropping it joins its threads, so that the directory can be removed.
 pub(super) struct Tables {
     folder: PathBuf,
     options: Options,
-    /// The paths of all tables, in the order of their rows.
+    /// The paths of all SST files, in the order of their rows.
     paths: Vec<PathBuf>,
-    /// Threads that write the last tables, oldest first.
+    /// Writer threads that haven't been joined yet, oldest first.
     threads: VecDeque<JoinHandle<Result<(), Error>>>,
 }
 
@@ -28,7 +28,7 @@ impl Tables {
         Self { folder, options, paths: Vec::new(), threads: VecDeque::new() }
     }
 
-    /// Begins to write a table. Waits while too many others are being written. Returns an error if one of them has failed.
+    /// Starts writing an SST file. Waits while too many others are being written. Returns an error if one of them has failed.
     pub(super) fn write(&mut self, rows: Vec<(RowKey, Bytes)>) -> Result<(), Error> {
         if rows.is_empty() {
             return Ok(());
@@ -45,7 +45,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Waits until all tables are written, and returns their paths.
+    /// Waits until all SST files are written, and returns their paths.
     pub(super) fn finish(mut self) -> Result<Vec<PathBuf>, Error> {
         while !self.threads.is_empty() {
             self.wait_for_oldest()?;
@@ -55,7 +55,7 @@ impl Tables {
 
     fn wait_for_oldest(&mut self) -> Result<(), Error> {
         let Some(oldest) = self.threads.pop_front() else { return Ok(()) };
-        oldest.join().unwrap_or_else(|_| Err(Error::Folder("a thread that wrote a table has panicked".to_owned())))
+        oldest.join().unwrap_or_else(|_| Err(Error::Folder("an SST writer thread panicked".to_owned())))
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_are_written_at_once_are_taken_in_together() {
+    fn sst_files_written_in_parallel_are_ingested_in_order() {
         let folder = tempfile::tempdir().unwrap();
         let (rows, options) = (folder.path().join("rows"), Options::default());
         let backend = Rocks::open(&rows, &options).unwrap();
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_cannot_be_written_is_an_error() {
+    fn finish_fails_when_rows_are_unsorted() {
         let folder = tempfile::tempdir().unwrap();
         let mut tables = Tables::new(folder.path().to_owned(), Options::default());
         tables.write(vec![row(3), row(2)]).unwrap();

@@ -1,4 +1,4 @@
-//! Reads history for watchers that lag, until they reach the cursor.
+//! Catch-up for lagging watchers (unsynced, in etcd's terms): replays history until they reach the stream's position.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::{Batch, Error};
 /// Maximum number of watchers in one step that skip revisions without events. Each takes up to 0.1 ms.
 const SKIPS: usize = 16;
 
-/// Consecutive frames of the past. They contain all events in `from..=through`.
+/// Consecutive frames read from history. They contain all events in `from..=through`.
 pub(super) struct Chunk {
     from: i64,
     through: i64,
@@ -55,8 +55,9 @@ impl Cursor {
         Ok(())
     }
 
-    /// Removes the first lagging watcher that may have events at its next revision from the queue. Returns its id and that revision.
-    /// The watchers before it skip the revisions that have no events for them. `None` if this was enough for one step.
+    /// Dequeues the first lagging watcher that may have events at its next revision, and returns its ID and that
+    /// revision. Watchers ahead of it in the queue are fast-forwarded. Returns `None` if there is nothing to read in
+    /// this step.
     fn first_with_events(&mut self, batches: &mut Vec<Batch>) -> Option<(i64, i64)> {
         for _ in 0..SKIPS {
             let (id, from) = self.first_behind()?;
@@ -73,7 +74,7 @@ impl Cursor {
         None
     }
 
-    /// Removes the first lagging watcher from the queue. Returns its id and the next revision that it needs.
+    /// Removes the first lagging watcher from the queue. Returns its ID and the next revision that it needs.
     fn first_behind(&mut self) -> Option<(i64, i64)> {
         while let Some(id) = self.behind.pop_front() {
             if let Some(watcher) = self.watchers.get(&id).filter(|watcher| watcher.behind) {
@@ -83,8 +84,7 @@ impl Cursor {
         None
     }
 
-    /// Skips the revisions that have no events for a lagging watcher. `from` is the next one that it needs. Returns false if that
-    /// one may have events.
+    /// Fast-forwards a lagging watcher past revisions without events for it. Returns false if its next revision, `from`, may have events.
     ///
     /// After a restart of the member, all watchers lag, but most have missed nothing. Each stream would otherwise read the whole
     /// history since its last event.
@@ -131,7 +131,7 @@ impl Cursor {
     }
 
     /// Records that the lagging watchers at or after `from` have received everything up to `through`. Watchers that
-    /// have reached the cursor don't lag from then on.
+    /// have reached the cursor become synced.
     fn move_on(&mut self, from: i64, through: i64) {
         let mut met = 0;
         for watcher in self.watchers.values_mut().filter(|watcher| watcher.behind) {

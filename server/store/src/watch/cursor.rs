@@ -24,19 +24,19 @@ pub struct Cursor {
     pub(super) watchers: HashMap<i64, Watcher>,
     pub(super) matcher: Matcher<i64>,
     next_id: i64,
-    /// Watchers that don't lag have received everything up to this revision.
+    /// Synced watchers have received all events up to this revision.
     pub(super) position: i64,
     /// Revisions after `position` that may have events for this stream.
     unread: Option<Span>,
     /// The newest revision that was checked for events for this stream. `position` moves here as soon as `unread` is empty.
     head: i64,
-    /// Ids of the lagging watchers, in the order in which they are served. May also contain ids of watchers that were
+    /// IDs of the lagging watchers, in the order in which they are served. May also contain IDs of watchers that were
     /// cancelled or have reached the cursor.
     pub(super) behind: VecDeque<i64>,
     pub(super) behind_count: usize,
     /// History that was read but isn't delivered yet.
     pub(super) chunk: Option<Chunk>,
-    /// Ids of the watchers with pending deliveries. `pending_bytes` is the size of these deliveries.
+    /// IDs of the watchers with pending deliveries. `pending_bytes` is the size of these deliveries.
     pub(super) dirty: Vec<i64>,
     pub(super) pending_bytes: usize,
 }
@@ -49,7 +49,7 @@ pub struct Created {
     pub revision: i64,
 }
 
-/// The reason why a watcher wasn't added. The first text is etcd's, because clients match on it.
+/// The reason why a watcher wasn't added. The first message is etcd's, because clients match on it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
@@ -85,7 +85,7 @@ impl Cursor {
         }
     }
 
-    /// Adds a watcher. If `id` is 0, chooses the next free id.
+    /// Adds a watcher. If `id` is 0, chooses the next free ID.
     pub fn watch(&mut self, id: i64, interest: Interest) -> Result<Created, Refusal> {
         self.pull();
         if id != 0 && self.watchers.contains_key(&id) {
@@ -99,8 +99,8 @@ impl Cursor {
         let next_revision = if start == 0 { revision + 1 } else { start };
         let behind = next_revision <= revision
             && (next_revision <= self.position || next_revision < self.history.compact_revision());
-        // The hub didn't compare the revisions up to this one with the new range. So those that the cursor hasn't reached
-        // yet count as unread. This is also true for a watcher that lags, because it may reach the cursor before them.
+        // The hub didn't match revisions up to `revision` against the new range, so mark those after the cursor's
+        // position as unread. Do so for a lagging watcher too, because it may catch up before the cursor reads them.
         let first = next_revision.max(self.position + 1);
         if first <= revision {
             self.unread = Some(Span { first, last: revision }.join(self.unread));
@@ -113,7 +113,7 @@ impl Cursor {
         Ok(Created { watch_id, revision })
     }
 
-    /// Removes a watcher. Returns false if no watcher has this id.
+    /// Removes a watcher. Returns false if no watcher has this ID.
     pub fn cancel(&mut self, id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(&id) else { return false };
         if watcher.behind {
@@ -171,7 +171,7 @@ impl Cursor {
         current.then_some(position)
     }
 
-    /// Returns the ids of the watchers that should get a progress notification. These have requested notifications,
+    /// Returns the IDs of the watchers that should get a progress notification. These have requested notifications,
     /// have received no event since the last call, and don't lag.
     pub fn tick(&mut self) -> Vec<i64> {
         let position = self.position();
@@ -223,7 +223,8 @@ impl Cursor {
 
     /// Updates the cursor with everything that the hub has published since the last call.
     fn pull(&mut self) {
-        // Read the revision before the mark. The hub updates the mark first, so it is complete up to this revision.
+        // Read the revision before the inbox. The hub updates the inbox first, so the inbox is complete up to this
+        // revision.
         self.head = self.head.max(self.hub.revision());
         if let Some(span) = self.mark.take() {
             self.head = self.head.max(span.last);
@@ -233,7 +234,7 @@ impl Cursor {
         self.position = self.unread.map_or(self.head, |span| self.position.max(span.first - 1));
     }
 
-    /// Compares unread frames of the ring with the watchers, until there are enough events for one message.
+    /// Matches unread frames in the ring buffer against the watchers, until there are enough events for one response.
     fn walk(&mut self) {
         let Some(span) = self.unread else { return };
         let Some(slots) = self.hub.frames(self.position + 1, span.last, STEP_FRAMES) else {

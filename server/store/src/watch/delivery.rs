@@ -1,4 +1,4 @@
-//! Finds the watchers of each event and prepares the messages for the client.
+//! Matches events to watchers and batches them into watch responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use quorate_machine::threads;
 use super::ring::Slot;
 use super::{Cursor, Error, Event, History};
 
-/// A message to the client.
+/// The content of one watch response.
 #[derive(Debug)]
 pub enum Batch {
     /// Events of whole revisions in ascending order. `revision` is the revision in the message's header.
@@ -35,14 +35,14 @@ impl Delivery {
         &self.slot.frame.events[self.event as usize]
     }
 
-    /// Returns the encoded previous version, if the watcher asked for it and it still exists.
+    /// Returns the encoded `prev_kv`, if the watcher requested it and it isn't compacted.
     pub fn previous(&self) -> Option<&Bytes> {
         if self.with_previous { self.slot.previous(self.event as usize)?.as_ref() } else { None }
     }
 }
 
 impl Cursor {
-    /// Adds the events of one frame to the pending deliveries. Serves the watchers that don't lag or, if
+    /// Adds the events of one frame to the pending deliveries. Serves the synced watchers or, if
     /// `catching_up_from` is given, the lagging ones whose next revision is at or after it.
     pub(super) fn deliver(&mut self, slot: &Arc<Slot>, catching_up_from: Option<i64>, compact_revision: i64) {
         const DELIVERY_OVERHEAD_BYTES: usize = 32;
@@ -71,7 +71,7 @@ impl Cursor {
         }
     }
 
-    /// Finds the previous versions that the pending deliveries need. Looks first in the frame, then in the store's
+    /// Loads the `prev_kv` values that the pending deliveries need. Looks first in the frame, then in the store's
     /// memory, and finally in its files, on a thread that may block.
     pub(super) async fn look_up_previous(&mut self) -> Result<(), Error> {
         let mut missing = BTreeMap::new();
@@ -109,7 +109,7 @@ impl Cursor {
         &self,
         read: impl FnOnce(&dyn History) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        // The semaphore is never closed. Without a permit, this would only be one read more than allowed.
+        // The semaphore is never closed. If it were, the read would merely exceed the concurrency limit.
         let _permit = self.hub.history_readers().acquire().await.ok();
         let history = Arc::clone(&self.history);
         threads::spawn_blocking(move || read(&*history)).await.map_err(Error::Task)?

@@ -1,4 +1,4 @@
-//! The interface through which watchers read the past from the store.
+//! The interface through which watchers read the MVCC history.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::{Frame, Range};
 use crate::kv::revision::Revision;
 
 /// Access to the history, for streams that need revisions that the ring doesn't contain. Methods that read the disk are
-/// called only on threads that may block. The other methods read only memory, which their description says. Every call
+/// called only on threads that may block. The other methods read only memory, as documented on each. Every call
 /// sees all revisions that were published before it.
 pub trait History: Send + Sync + 'static {
     /// Returns all frames within `from..=to`, in ascending order. May stop early after about `limit_bytes`, but always
@@ -19,13 +19,13 @@ pub trait History: Send + Sync + 'static {
     /// Returns the encoded `mvccpb.KeyValue` that was written at this revision, if it still exists.
     fn kv_at(&self, revision: Revision) -> Result<Option<Bytes>, Error>;
 
-    /// Like [`History::kv_at`], but looks only in memory and never blocks. `None` means that the caller must ask `kv_at`.
+    /// Like [`History::kv_at`], but looks only in memory and never blocks. `None` means that the caller must fall back to `kv_at`.
     fn kv_in_memory(&self, _revision: Revision) -> Option<Bytes> {
         None
     }
 
-    /// Returns the first revision from `from` on that has changed a key in the range, or one after the newest revision if
-    /// there is no such revision. May return an earlier one, from `from` on. Looks only in memory and never blocks.
+    /// Returns the first revision `>= from` that changed a key in the range, or the current revision + 1 if there is no
+    /// such change. May underestimate, but not below `from`. Reads only memory and never blocks.
     fn next_change(&self, _range: &Range, from: i64) -> i64 {
         from
     }

@@ -12,7 +12,7 @@ use super::matcher::Matcher;
 use super::ring::{Ring, Slot};
 use super::{Frame, Range};
 
-/// The connection between the writer and the watch streams. Clones are cheap and refer to the same hub.
+/// Fans out events from the writer to the watch streams. Clones are cheap and refer to the same hub.
 #[derive(Debug, Clone)]
 pub struct Hub {
     shared: Arc<Shared>,
@@ -88,7 +88,7 @@ struct Shared {
     counters: Counters,
     /// The newest published revision. Changes only while `index` is locked.
     revision: AtomicI64,
-    /// If both are needed, `index` must be locked first.
+    /// Lock order: `index` before `ring`.
     ring: RwLock<Ring>,
     index: Mutex<Index>,
     history_readers: Semaphore,
@@ -118,8 +118,7 @@ impl Hub {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Publishes frames to all streams. Must be called after their revisions are readable in the store, and before the
-    /// requests that caused them are answered. The frames must be in ascending order. Frames that were already
+    /// Publishes frames to all streams. Must be called after their revisions are readable in the store, and before the writes are acknowledged. The frames must be in ascending order. Frames that were already
     /// published are ignored.
     pub fn publish(&self, frames: Vec<Arc<Frame>>) {
         let shared = &*self.shared;
@@ -152,7 +151,8 @@ impl Hub {
                 });
             }
         }
-        // Update the revision after the marks. A stream that reads the new revision then finds its mark complete up to it.
+        // Update the revision after the inboxes, so that a stream that sees the new revision finds its inbox complete
+        // up to it.
         shared.revision.store(newest, Ordering::Release);
         drop(index);
         woken.iter().for_each(|mark| mark.wake());
@@ -189,10 +189,10 @@ impl Hub {
         &self.shared.counters
     }
 
-    /// Frees the memory of frames that were there at the previous call too. Streams that still need them read history.
+    /// Evicts the frames that were already buffered at the previous call. Streams that still need them read history.
     pub fn forget_old(&self) {
         let old = self.shared.ring.write().take_old();
-        // The ring isn't locked any more.
+        // Free the frames outside the lock.
         drop(old);
     }
 
@@ -209,8 +209,8 @@ impl Hub {
         &self.shared.history_readers
     }
 
-    /// Adds a stream. Returns its number, its mark and the newest revision. The mark records all later events that the
-    /// stream watches.
+    /// Registers a stream. Returns its slot, its inbox and the newest revision. The inbox records all later revisions
+    /// with events for the stream.
     pub(super) fn open(&self) -> (u32, Arc<Mark>, i64) {
         self.shared.counters.streams.fetch_add(1, Ordering::Relaxed);
         let mark = Arc::new(Mark::default());

@@ -227,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_look_up_finds_exactly_the_spans_that_contain_the_key(
+        fn lookup_finds_exactly_intervals_containing_key(
             steps in prop::collection::vec((any::<bool>(), key(), prop::option::of(key()), 0u8..4), 1..80),
             probes in prop::collection::vec(key(), 1..20),
         ) {

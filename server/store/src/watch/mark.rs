@@ -1,4 +1,4 @@
-//! Records for a watch stream which revisions it must read.
+//! A watch stream's inbox: the range of revisions that it has yet to read.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_watched_by_many_reaches_each_of_them_once_until_they_leave() {
+    fn key_matches_each_subscriber_once_until_removed() {
         let mut matcher = Matcher::default();
         let range = Range::Key(Bytes::from_static(b"k"));
         assert!(matcher.insert(&range, 0));

@@ -1,7 +1,6 @@
-//! Sends changes to watchers, in the order of their revisions.
+//! Watch: delivers events to watchers in revision order.
 //!
-//! For each revision, the writer publishes one immutable [`Frame`] to the [`Hub`]. The hub consists of a ring with the
-//! newest frames, whose size is limited, and an index of the watched ranges. Each client's stream is a [`Cursor`], a
+//! For each revision, the writer publishes one immutable [`Frame`] to the [`Hub`]. The hub consists of a bounded ring buffer of the newest frames and an index of the watched ranges. Each client's stream is a [`Cursor`], a
 //! position in the ring, and has no queue of its own. The stream sleeps until a frame has an event for one of its
 //! watchers. If a slow client needs frames that the ring has dropped, its cursor reads them from [`History`] (the
 //! store). The writer never waits for this.
@@ -53,7 +52,7 @@ mod tests {
         Snapshot,
         /// Compacts at this percentage of the newest revision.
         Compact(u8),
-        /// Does the same during the next read of history.
+        /// Like `Compact`, but during the next read of history.
         CompactInRead(u8),
         Watch {
             stream: usize,
@@ -88,7 +87,7 @@ mod tests {
         Bytes::from(vec![b'k', b'0' + number])
     }
 
-    /// Makes a range that begins at key `from`. `to` selects the kind: 0 is a single key, 1 a range without an end, and a
+    /// Returns a range that starts at key `from`. `to` selects the kind: 0 is a single key, 1 a range without an end, and a
     /// higher number a range with an end.
     fn range((from, to): (u8, u8)) -> Range {
         match to {
@@ -204,7 +203,7 @@ mod tests {
                     let start_revision = interest.start_revision;
                     let from = if start_revision == 0 { created.revision + 1 } else { start_revision };
                     let new = Seen { interest, from, events: Vec::new(), last_revision: 0 };
-                    assert!(seen.insert(created.watch_id, new).is_none(), "an id was given twice");
+                    assert!(seen.insert(created.watch_id, new).is_none(), "a watch ID was assigned twice");
                 }
                 Err(refusal) => assert!(refusal == Refusal::DuplicateId && seen.contains_key(&id)),
             }
@@ -222,7 +221,7 @@ mod tests {
             let due = cursor.tick();
             let revision = cursor.position();
             for id in due {
-                assert_eq!(seen[&id].events, seen[&id].expected(&log, revision), "a tick was ahead of events");
+                assert_eq!(seen[&id].events, seen[&id].expected(&log, revision), "a progress notification was ahead of events");
             }
         }
 
@@ -277,7 +276,7 @@ mod tests {
                 while self.streams[stream].0.has_work() {
                     self.advance(stream).await;
                     steps += 1;
-                    assert!(steps < 10_000, "the stream never comes to rest");
+                    assert!(steps < 10_000, "the stream never becomes idle");
                 }
                 assert_eq!(self.streams[stream].0.position(), self.hub.revision());
             }
@@ -310,7 +309,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn every_watcher_sees_every_event_once_and_in_order(steps in prop::collection::vec(step(), 1..120)) {
+        fn watchers_get_every_event_exactly_once_and_in_order(steps in prop::collection::vec(step(), 1..120)) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             runtime.block_on(async {
                 let mut world = World::new();
@@ -337,7 +336,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-    async fn watchers_that_come_while_the_writer_publishes_miss_and_repeat_nothing() {
+    async fn watchers_created_during_writes_miss_and_repeat_no_events() {
         const REVISIONS: i64 = 20_000;
         let store = Arc::new(MemoryHistory::default());
         let hub = Hub::new(Options { ring_bytes: 20_000, chunk_bytes: 2000, ..Options::default() }, 1);
@@ -407,7 +406,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_watcher_gets_events_after_those_that_the_stream_has_not_read_yet() {
+    async fn new_watcher_misses_no_events_on_stream_with_backlog() {
         let store = Arc::new(MemoryHistory::default());
         // The stream needs several steps for the events of its first watcher.
         let hub = Hub::new(Options { batch_bytes: 1, ..Options::default() }, store.revision());
@@ -446,7 +445,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn watchers_that_have_missed_nothing_read_no_history() {
+    async fn watchers_without_missed_events_skip_history_read() {
         let store = Arc::new(MemoryHistory::default());
         let write = |key: &[u8]| store.write(&[(key, Some(b"v"))]).unwrap();
         write(b"quiet");
@@ -457,7 +456,7 @@ mod tests {
         for id in 1..=3 {
             cursor.watch(id, of_key(b"quiet", 3)).unwrap();
         }
-        // A busy member has little time for each stream, so they must not take a step each.
+        // All watchers must catch up in one step, because a busy member has little time per stream.
         assert!(cursor.advance().await.unwrap().is_empty() && !cursor.has_work());
         assert!(drain(&mut cursor, store.revision()).await.is_empty());
         hub.publish(vec![write(b"quiet")]);
@@ -467,7 +466,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_take_memory_only_while_a_stream_may_need_them() {
+    async fn events_are_buffered_only_while_streams_exist() {
         let store = Arc::new(MemoryHistory::default());
         let hub = Hub::new(Options::default(), store.revision());
         let write = || hub.publish(vec![store.write(&[(b"k", Some(b"v"))]).unwrap()]);

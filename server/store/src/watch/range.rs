@@ -44,14 +44,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_range_end_means_one_key() {
+    fn empty_range_end_selects_single_key() {
         let range = range(b"a", b"").unwrap();
         assert!(range.contains(b"a"));
         assert!(!range.contains(b"aa"));
     }
 
     #[test]
-    fn a_zero_byte_as_range_end_means_every_key_from_the_start_on() {
+    fn zero_byte_range_end_is_unbounded() {
         let range = range(b"b", b"\0").unwrap();
         assert!(!range.contains(b"a"));
         assert!(range.contains(b"b"));
@@ -59,13 +59,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_key_is_the_smallest_key() {
+    fn empty_key_means_smallest_key() {
         assert_eq!(range(b"", b""), Some(Range::Key(Bytes::from_static(b"\0"))));
         assert!(range(b"", b"\0").unwrap().contains(b"\0"));
     }
 
     #[test]
-    fn a_range_that_ends_at_or_before_its_start_is_refused() {
+    fn empty_or_inverted_range_is_rejected() {
         assert_eq!(range(b"b", b"b"), None);
         assert_eq!(range(b"b", b"a"), None);
     }

@@ -1,4 +1,4 @@
-//! The newest frames, up to a limit in bytes.
+//! A ring buffer of the newest frames (the events of one revision each), bounded in bytes.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use super::Frame;
 
-/// A frame and the previous versions that watchers have requested so far. Each version is read only once for all watchers.
+/// A frame and its cached `prev_kv` values. Each value is read once and shared by all watchers.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) frame: Arc<Frame>,
     previous: Box<[OnceLock<Option<Bytes>>]>,
-    /// Size of the previous versions that the ring has counted.
+    /// Bytes of cached `prev_kv` values that count towards the ring's size.
     previous_bytes: AtomicUsize,
 }
 
@@ -81,8 +81,8 @@ impl Ring {
         self.complete_from = revision + 1;
     }
 
-    /// Removes the frames that were there at the previous call too, and those that can't be read. Returns them, because freeing many
-    /// frames takes long.
+    /// Evicts the frames that were already buffered at the previous call or that precede a gap. Returns them, so that
+    /// the caller can free them outside the lock.
     pub(super) fn take_old(&mut self) -> Vec<Arc<Slot>> {
         let through = self.old_through.max(self.complete_from - 1);
         let count = self.slots.partition_point(|slot| slot.revision() <= through);
@@ -93,7 +93,7 @@ impl Ring {
         old
     }
 
-    /// Updates the ring after a frame was removed.
+    /// Updates the accounting after a frame was evicted.
     fn count_out(&mut self, slot: &Slot) {
         self.frame_bytes -= slot.frame.cost();
         self.previous_bytes.fetch_sub(slot.previous_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_frames_leave_when_the_limit_is_passed() {
+    fn oldest_frames_are_evicted_over_size_limit() {
         let mut ring = Ring::new(frame(2, 1000).cost() * 3, 1);
         for revision in 2..=6 {
             ring.push(frame(revision, 1000));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_frame_stays_however_large() {
+    fn newest_frame_is_kept_even_if_oversized() {
         let mut ring = Ring::new(10, 1);
         ring.push(frame(2, 1000));
         ring.push(frame(3, 1000));
@@ -167,14 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_ring_is_complete_after_the_revision_that_history_holds() {
+    fn empty_ring_serves_only_revisions_after_its_start() {
         let ring = Ring::new(10, 7);
         assert_eq!(revisions(ring.read(8, 9, 10)), Some(vec![]));
         assert_eq!(revisions(ring.read(7, 9, 10)), None);
     }
 
     #[test]
-    fn frames_leave_at_the_second_look_at_the_latest() {
+    fn frames_are_evicted_by_second_sweep() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
         assert!(ring.take_old().is_empty());
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_before_skipped_ones_are_neither_read_nor_kept() {
+    fn frames_before_gap_are_unreadable_and_evicted() {
         let mut ring = Ring::new(3 * frame(2, 1000).cost(), 1);
         (2..=4).for_each(|revision| ring.push(frame(revision, 1000)));
         ring.skip_to(6);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn remembered_previous_versions_count_and_leave_with_their_frame() {
+    fn cached_prev_kv_counts_toward_size_until_frame_is_evicted() {
         let mut ring = Ring::new(1 << 20, 1);
         ring.push(frame(2, 10));
         let slot = ring.read(2, 2, 1).unwrap().remove(0);

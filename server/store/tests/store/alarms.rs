@@ -18,7 +18,7 @@ fn txn(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::Internal
 }
 
 #[test]
-fn the_nospace_alarm_refuses_only_requests_that_could_grow_the_store() {
+fn nospace_alarm_rejects_only_requests_that_grow_store() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         alarm(&mut subject, AlarmAction::Activate, 1, pb::AlarmType::Nospace);
@@ -35,7 +35,7 @@ fn the_nospace_alarm_refuses_only_requests_that_could_grow_the_store() {
 }
 
 #[test]
-fn the_corrupt_alarm_refuses_all_requests_about_keys_and_leases() {
+fn corrupt_alarm_rejects_all_kv_and_lease_requests() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         subject.grant(7);
@@ -55,7 +55,7 @@ fn the_corrupt_alarm_refuses_all_requests_about_keys_and_leases() {
 }
 
 #[test]
-fn alarms_are_raised_once_and_listed_by_kind() {
+fn alarms_are_idempotent_persisted_and_listed_by_type() {
     let folder = tempfile::tempdir().unwrap();
     let mut subject = Subject::in_folder(folder.path());
     use pb::AlarmType::{Corrupt, None, Nospace};
@@ -73,7 +73,7 @@ fn alarms_are_raised_once_and_listed_by_kind() {
 }
 
 #[test]
-fn version_downgrade_and_attributes_survive_a_restart() {
+fn cluster_version_downgrade_and_attributes_survive_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut subject = Subject::in_folder(folder.path());
     let attributes =
@@ -125,7 +125,7 @@ fn version_downgrade_and_attributes_survive_a_restart() {
 }
 
 #[test]
-fn total_size_stays_at_its_highest_until_defragmentation() {
+fn db_size_shrinks_only_on_defragmentation() {
     on_each_backend(|mut subject| {
         let empty = subject.store.size();
         assert_eq!(empty.total, empty.in_use);

@@ -29,7 +29,7 @@ fn rows(view: &dyn View) -> Vec<String> {
 }
 
 #[test]
-fn a_compaction_at_a_compacted_or_future_revision_is_refused() {
+fn compaction_rejects_compacted_or_future_revision() {
     on_each_backend(|mut subject| {
         for value in ["1", "2", "3"] {
             subject.put("a", value);
@@ -46,7 +46,7 @@ fn a_compaction_at_a_compacted_or_future_revision_is_refused() {
 }
 
 #[test]
-fn compaction_keeps_the_newest_live_rows_and_a_tombstone_at_its_revision() {
+fn compaction_keeps_latest_versions_and_tombstone_at_its_revision() {
     let memory = Memory::default();
     let mut subject = Subject::on(&memory);
     subject.put("stays", "1"); // revision 2
@@ -64,7 +64,7 @@ fn compaction_keeps_the_newest_live_rows_and_a_tombstone_at_its_revision() {
 }
 
 #[test]
-fn compaction_takes_a_lease_s_tombstones_and_many_keys_in_steps() {
+fn compaction_removes_all_rows_of_revoked_lease() {
     let directory = tempfile::tempdir().unwrap();
     for backend in [RocksEngine.open(directory.path(), &options()).unwrap(), Arc::new(Memory::default())] {
         let mut subject = Subject::of(Store::open_on(backend.clone(), options()).unwrap());
@@ -85,7 +85,7 @@ fn compaction_takes_a_lease_s_tombstones_and_many_keys_in_steps() {
 }
 
 #[test]
-fn a_batch_of_several_steps_removes_all_of_its_rows() {
+fn multi_step_compaction_batch_removes_all_rows() {
     let memory = Memory::default();
     let options = Options { compaction_batch_rows: 1000, ..options() };
     let mut subject = Subject::of(Store::open_on(Arc::new(memory.clone()), options).unwrap());
@@ -146,7 +146,7 @@ impl Backend for Unreadable {
 }
 
 #[test]
-fn a_deleted_key_stays_deleted_if_compaction_cannot_read_its_old_row() {
+fn compaction_read_error_does_not_resurrect_deleted_key() {
     let memory = Memory::default();
     let mut subject = Subject::on(&memory);
     subject.put("goes", "1"); // revision 2
@@ -165,7 +165,7 @@ fn a_deleted_key_stays_deleted_if_compaction_cannot_read_its_old_row() {
 }
 
 #[test]
-fn the_revision_never_goes_back_when_the_last_rows_are_gone() {
+fn revision_survives_restart_after_last_key_is_compacted() {
     let memory = Memory::default();
     let mut subject = Subject::on(&memory);
     subject.put("a", "1");
@@ -200,7 +200,7 @@ fn expected_hash(history: &[(Vec<u8>, Bytes)], compacted: i64, revision: i64) ->
 }
 
 #[test]
-fn the_hash_of_a_compaction_is_that_of_the_history_before_it() {
+fn compaction_hash_equals_hash_kv_before_compaction() {
     let hashing = Options { compaction_hashes: true, ..options() };
     let mut subject = Subject::of(Store::open_on(Arc::new(Memory::default()), hashing).unwrap());
     let mut expected = Vec::new();
@@ -219,7 +219,7 @@ fn the_hash_of_a_compaction_is_that_of_the_history_before_it() {
 }
 
 #[test]
-fn compactions_that_wait_are_hashed_one_by_one() {
+fn queued_compactions_are_hashed_separately() {
     let hashing = Options { compaction_hashes: true, ..options() };
     let memory = Memory::default();
     let mut subject = Subject::of(Store::open_on(Arc::new(memory), hashing).unwrap());
@@ -235,7 +235,7 @@ fn compactions_that_wait_are_hashed_one_by_one() {
 }
 
 #[test]
-fn the_hash_follows_etcds_rule_before_and_after_compaction() {
+fn hash_kv_matches_etcd_before_and_after_compaction() {
     let (memory, whole) = (Memory::default(), Memory::default());
     let (mut subject, mut copy) = (Subject::on(&memory), Subject::on(&whole));
     let mut both = |request: pb::InternalRaftRequest| {
@@ -316,7 +316,7 @@ fn members() -> [Member; 4] {
     [
         Member::new(options()),
         Member::new(Options { compaction_hashes: true, ..options() }),
-        // With such a long pause, the compactor carries out only one step after each start.
+        // With such a long pause, the compactor executes only one step after each start.
         Member::new(Options { compaction_pause: pause, ..options() }),
         Member::new(Options { compaction_pause: pause, compaction_batch_rows: 1, ..options() }),
     ]
@@ -326,7 +326,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_hash_at_a_compacted_revision_never_changes(
+    fn hash_kv_at_compact_revision_never_changes(
         actions in actions(60),
         restarts in proptest::collection::vec(0..4_usize, 60),
     ) {
@@ -366,7 +366,7 @@ proptest! {
 }
 
 #[test]
-fn the_hash_at_a_compaction_stays_if_it_deleted_the_last_key() {
+fn hash_kv_is_stable_when_compaction_removes_last_key() {
     on_each_backend(|mut subject| {
         subject.put("a", "1"); // revision 2
         subject.put("b", "1"); // revision 3

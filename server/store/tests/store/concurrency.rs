@@ -76,14 +76,14 @@ fn readers_see_whole_revisions(mut subject: Subject, rounds: i64) {
 }
 
 #[test]
-fn readers_see_whole_revisions_while_others_write_and_compact() {
+fn reads_are_atomic_during_writes_and_compaction() {
     let folder = tempfile::tempdir().unwrap();
     readers_see_whole_revisions(Subject::in_folder(folder.path()), 1500);
     readers_see_whole_revisions(Subject::in_memory(), 200);
 }
 
 #[test]
-fn a_replaced_store_answers_readers_all_the_while() {
+fn reads_succeed_during_snapshot_install() {
     let folder = tempfile::tempdir().unwrap();
     let mut leader = Subject::in_folder(&folder.path().join("leader"));
     let names: Vec<_> = (0..3000).map(|key| format!("key-{key:04}")).collect();
@@ -111,7 +111,7 @@ fn a_replaced_store_answers_readers_all_the_while() {
 }
 
 #[test]
-fn readers_continue_after_the_disk_became_full_during_a_write() {
+fn reads_succeed_after_write_hits_full_disk() {
     let (disk, patience) = (Memory::default(), Patience::new());
     patience.expect_restarts();
     let options = Options { patience: patience.clone(), ..options() };
@@ -122,6 +122,6 @@ fn readers_continue_after_the_disk_became_full_during_a_write() {
     let failed = subject.writer.apply(vec![Entry { position: Position::new(2, 2), payload }]);
     assert!(failed.unwrap_err().is_out_of_space() && patience.needs_restart());
     assert_eq!(subject.value("key").as_deref(), Some("before"));
-    // The writer can be closed, although the compaction may still want to write.
+    // This must not block, so that the writer can shut down even if the compactor hits the full disk too.
     patience.wait_for_restart();
 }

@@ -5,7 +5,7 @@ use pb::range_request::{SortOrder, SortTarget};
 use super::*;
 
 #[test]
-fn a_fresh_store_is_at_revision_1_and_the_first_write_at_2() {
+fn new_store_is_at_revision_1_and_first_write_at_2() {
     on_each_backend(|mut subject| {
         assert_eq!(subject.store.revision(), 1);
         assert_eq!(subject.store.compact_revision(), -1);
@@ -15,7 +15,7 @@ fn a_fresh_store_is_at_revision_1_and_the_first_write_at_2() {
 }
 
 #[test]
-fn a_deleted_key_restarts_at_version_1() {
+fn recreated_key_restarts_at_version_1() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         subject.put("a", "2");
@@ -30,7 +30,7 @@ fn a_deleted_key_restarts_at_version_1() {
 }
 
 #[test]
-fn a_delete_of_nothing_keeps_the_revision() {
+fn deleting_missing_key_does_not_bump_revision() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         let reply = subject.delete("b", "");
@@ -40,7 +40,7 @@ fn a_delete_of_nothing_keeps_the_revision() {
 }
 
 #[test]
-fn a_delete_of_a_range_is_one_revision_and_returns_the_pairs_in_key_order() {
+fn delete_range_uses_one_revision_and_sorts_prev_kvs() {
     on_each_backend(|mut subject| {
         for key in ["c", "a", "b", "d"] {
             subject.put(key, key);
@@ -54,7 +54,7 @@ fn a_delete_of_a_range_is_one_revision_and_returns_the_pairs_in_key_order() {
 }
 
 #[test]
-fn ranges_end_as_etcds_do() {
+fn range_end_follows_etcd_rules() {
     on_each_backend(|mut subject| {
         for key in ["a", "b", "c"] {
             subject.put(key, key);
@@ -69,7 +69,7 @@ fn ranges_end_as_etcds_do() {
 }
 
 #[test]
-fn a_read_at_an_old_revision_answers_with_the_current_one() {
+fn historical_read_has_current_revision_in_header() {
     on_each_backend(|mut subject| {
         subject.put("a", "old");
         subject.put("b", "other");
@@ -89,7 +89,7 @@ fn a_read_at_an_old_revision_answers_with_the_current_one() {
 }
 
 #[test]
-fn a_limit_cuts_the_pairs_but_not_the_count() {
+fn limit_truncates_kvs_but_not_count() {
     on_each_backend(|mut subject| {
         for key in ["a", "b", "c", "d"] {
             subject.put(key, key);
@@ -109,7 +109,7 @@ fn a_limit_cuts_the_pairs_but_not_the_count() {
 }
 
 #[test]
-fn filters_come_before_the_limit() {
+fn revision_filters_apply_before_limit() {
     on_each_backend(|mut subject| {
         for key in ["a", "b", "c", "d"] {
             subject.put(key, key);
@@ -128,7 +128,7 @@ fn filters_come_before_the_limit() {
 }
 
 #[test]
-fn every_target_sorts_both_ways_and_before_the_limit() {
+fn sorting_applies_before_limit_for_every_target_and_order() {
     on_each_backend(|mut subject| {
         for (key, value) in [("a", "3"), ("b", "1"), ("c", "2"), ("b", "1"), ("b", "1"), ("a", "3")] {
             subject.put(key, value);
@@ -156,7 +156,7 @@ fn every_target_sorts_both_ways_and_before_the_limit() {
 }
 
 #[test]
-fn without_an_order_the_limit_takes_keys_first_and_sorts_one_more_than_it_gives() {
+fn sort_order_none_sorts_only_first_limit_plus_one_keys() {
     on_each_backend(|mut subject| {
         for (key, value) in [("a", "3"), ("b", "2"), ("c", "1"), ("d", "0")] {
             subject.put(key, value);
@@ -169,7 +169,7 @@ fn without_an_order_the_limit_takes_keys_first_and_sorts_one_more_than_it_gives(
 }
 
 #[test]
-fn without_an_order_but_with_a_filter_all_keys_are_sorted_before_the_limit() {
+fn sort_order_none_with_filter_sorts_all_keys_before_limit() {
     on_each_backend(|mut subject| {
         for (key, value) in [("a", "3"), ("b", "2"), ("c", "1"), ("d", "0")] {
             subject.put(key, value);
@@ -185,7 +185,7 @@ fn without_an_order_but_with_a_filter_all_keys_are_sorted_before_the_limit() {
 }
 
 #[test]
-fn keys_only_leaves_out_value_and_lease_but_not_the_lease_when_values_sort() {
+fn keys_only_omits_value_and_keeps_lease_only_if_sorted_by_value() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         subject.apply(put_on("a", "1", 7)).unwrap();
@@ -202,7 +202,7 @@ fn keys_only_leaves_out_value_and_lease_but_not_the_lease_when_values_sort() {
 }
 
 #[test]
-fn a_put_can_keep_value_or_lease_and_return_the_old_pair() {
+fn put_honors_ignore_value_ignore_lease_and_prev_kv() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         subject.apply(put_on("a", "1", 7)).unwrap();
@@ -228,7 +228,7 @@ fn a_put_can_keep_value_or_lease_and_return_the_old_pair() {
 }
 
 #[test]
-fn entries_of_one_batch_see_each_other() {
+fn entries_see_earlier_writes_of_same_batch() {
     on_each_backend(|mut subject| {
         let old = |key: &str| {
             put_with(pb::PutRequest { key: bytes(key), value: bytes("2"), prev_kv: true, ..Default::default() })
@@ -244,7 +244,7 @@ fn entries_of_one_batch_see_each_other() {
 }
 
 #[test]
-fn an_entry_that_was_applied_is_not_taken_again() {
+fn apply_rejects_already_applied_entry() {
     let mut subject = Subject::in_memory();
     subject.put("a", "1");
     let again = Entry { position: Position::new(2, 1), payload: Payload::Request(Box::new(put("a", "2"))) };
@@ -253,7 +253,7 @@ fn an_entry_that_was_applied_is_not_taken_again() {
 }
 
 #[test]
-fn a_refused_request_leaves_nothing_but_its_position() {
+fn rejected_request_only_advances_applied_index() {
     let mut subject = Subject::in_memory();
     let request = pb::InternalRaftRequest { auth_enable: Some(Default::default()), ..Default::default() };
     assert_eq!(subject.apply(request), Err(Refusal::Auth(quorate_store::auth::Refusal::RootUserMissing)));
@@ -262,7 +262,7 @@ fn a_refused_request_leaves_nothing_but_its_position() {
 }
 
 #[test]
-fn a_list_longer_than_one_hold_of_the_lock_is_whole_both_ways() {
+fn large_range_returns_all_keys_in_both_orders() {
     on_each_backend(|mut subject| {
         let names: Vec<String> = (0..5000).map(|number| format!("key-{number:05}")).collect();
         subject.apply_all(names.iter().map(|name| put(name, name)).collect());

@@ -8,7 +8,7 @@ fn attached(subject: &Subject, id: i64) -> Vec<String> {
 }
 
 #[test]
-fn a_revoked_lease_takes_its_keys_in_one_revision() {
+fn revoke_deletes_attached_keys_in_one_revision() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         for key in ["b", "a", "c"] {
@@ -25,7 +25,7 @@ fn a_revoked_lease_takes_its_keys_in_one_revision() {
 }
 
 #[test]
-fn a_lease_without_keys_goes_without_a_revision() {
+fn revoking_lease_without_keys_does_not_bump_revision() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         subject.apply(revoke(7)).unwrap();
@@ -34,7 +34,7 @@ fn a_lease_without_keys_goes_without_a_revision() {
 }
 
 #[test]
-fn a_key_hangs_on_the_lease_of_its_last_put() {
+fn key_is_attached_to_lease_of_latest_put() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         subject.grant(8);
@@ -53,7 +53,7 @@ fn a_key_hangs_on_the_lease_of_its_last_put() {
 }
 
 #[test]
-fn grants_that_cannot_be_are_refused() {
+fn grant_rejects_duplicate_id_zero_id_and_excessive_ttl() {
     let mut subject = Subject::in_memory();
     let granted = |id, ttl| pb::InternalRaftRequest {
         lease_grant: Some(pb::LeaseGrantRequest { id, ttl }),
@@ -68,7 +68,7 @@ fn grants_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn leases_attachments_and_checkpoints_survive_a_restart() {
+fn leases_attachments_and_checkpoints_survive_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut subject = Subject::in_folder(folder.path());
     subject.grant(7);
@@ -98,7 +98,7 @@ fn leases_attachments_and_checkpoints_survive_a_restart() {
 }
 
 #[test]
-fn followers_get_the_changes_of_leases_in_order() {
+fn subscriber_receives_lease_changes_in_order() {
     let mut subject = Subject::in_memory();
     subject.grant(7);
     let (_, mut replaced) = subject.store.follow_leases();
@@ -118,7 +118,7 @@ fn followers_get_the_changes_of_leases_in_order() {
 }
 
 #[test]
-fn a_follower_that_falls_too_far_behind_is_cut_off_instead_of_holding_up_the_writer() {
+fn lagging_lease_subscriber_is_dropped_without_blocking_writer() {
     let mut subject = Subject::in_memory();
     let (_, mut changes) = subject.store.follow_leases();
     let most = changes.max_capacity() as i64;

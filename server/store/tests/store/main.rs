@@ -78,7 +78,7 @@ impl Subject {
         self.writer.apply(entries).unwrap()
     }
 
-    /// Replaces the rows with those of a checkpoint.
+    /// Installs a checkpoint as a snapshot.
     fn take_in(&mut self, folder: &Path) -> Result<(), Error> {
         let prepared = self.store.prepare(folder)?;
         self.writer.replace_with(prepared)
@@ -113,7 +113,7 @@ impl Subject {
     fn wait(&self, revision: i64) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let done = async { tokio::time::timeout(Duration::from_secs(30), self.store.wait_compaction(revision)).await };
-        runtime.block_on(done).expect("the compaction ends").unwrap();
+        runtime.block_on(done).expect("the compaction timed out").unwrap();
     }
 
     fn grant(&mut self, id: i64) {

@@ -1,4 +1,4 @@
-//! Compares the store with a reference that has a copy of all keys for every revision and does everything in the simplest way.
+//! Model-based tests against a naive reference that keeps a copy of all keys for every revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub(super) enum Action {
     Put(pb::PutRequest),
     Delete(pb::DeleteRangeRequest),
     Txn(pb::TxnRequest),
-    /// The revision is random, so this is often refused.
+    /// The revision is random, so this is often rejected.
     Compact(i64),
     Grant(i64),
     Revoke(i64),
@@ -134,7 +134,7 @@ fn a_txn(depth: u32) -> BoxedStrategy<pb::TxnRequest> {
         .boxed()
 }
 
-/// Returns false if a branch puts a key twice, or both puts and deletes it. The server refuses such transactions before
+/// Returns false if a branch puts a key twice, or both puts and deletes it. The server rejects such transactions before
 /// it proposes them.
 fn once(txn: &pb::TxnRequest) -> bool {
     [&txn.success, &txn.failure].into_iter().all(|branch| {
@@ -363,7 +363,7 @@ impl Model {
         pb::TxnResponse { header: header(0), succeeded, responses }
     }
 
-    /// Answers a range in the same steps as etcd: find, filter, sort and apply the limit.
+    /// Serves a range in the same steps as etcd: find, filter, sort and apply the limit.
     fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Refusal> {
         let at = if request.revision > 0 { request.revision } else { self.revision() };
         if at > self.revision() {
@@ -442,7 +442,7 @@ fn check(actions: &[Action], mut subject: Subject) -> Result<(), TestCaseError> 
                 Err(Error::Refused(refusal)) => prop_assert_eq!(Err(refusal), expected, "{:?}", request),
                 Err(error) => prop_assert!(false, "{}", error),
             }
-            // The same range must give the same result in a transaction, and below as a request in the log.
+            // The same range must give the same result in a transaction, and below as a Raft entry.
             let txn = pb::TxnRequest { success: vec![range_op(request.clone())], ..Default::default() };
             let expected = model.apply(&Action::Txn(txn.clone()));
             match subject.store.read_txn(&txn) {
@@ -474,7 +474,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn the_store_does_what_the_reference_does(actions in actions(80)) {
+    fn memory_store_matches_reference_model(actions in actions(80)) {
         check(&actions, Subject::in_memory())?;
     }
 }
@@ -483,7 +483,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
     #[test]
-    fn the_store_on_rocksdb_does_what_the_reference_does(actions in actions(120)) {
+    fn rocksdb_store_matches_reference_model(actions in actions(120)) {
         let folder = tempfile::tempdir().unwrap();
         check(&actions, Subject::in_folder(folder.path()))?;
     }

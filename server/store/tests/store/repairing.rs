@@ -1,4 +1,4 @@
-//! Flipped bits of a closed store are corrected.
+//! Tests of the offline repair of flipped bits.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -7,7 +7,7 @@ use quorate_store::repair::{Flip, Whole, repair};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// Writes a store with two tables of keys, and closes it. Returns its state and its files.
+/// Writes a store with two SST files of keys, and closes it. Returns its state and its files.
 fn closed(dir: &Path) -> (Whole, Files) {
     let mut subject = Subject::in_folder(dir);
     for key in 0..60 {
@@ -43,16 +43,16 @@ fn named<'a>(files: &'a Files, parts: &'a [&str]) -> impl Iterator<Item = (&'a P
 }
 
 #[test]
-fn an_intact_store_stays_as_it_is() {
+fn repair_leaves_intact_store_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let (whole, before) = closed(dir.path());
     assert_eq!(repaired(dir.path()).unwrap(), (whole, Vec::new()));
     assert!(files(dir.path()) == before);
 }
 
-/// The step in the table is small enough that each kind of block gets a flipped bit.
+/// The stride through the SST file is small enough to hit every kind of block.
 #[test]
-fn a_flipped_bit_is_corrected_anywhere_in_a_store() {
+fn repair_corrects_flipped_bit_anywhere_in_store() {
     let dir = tempfile::tempdir().unwrap();
     let (whole, before) = closed(dir.path());
     let table = named(&before, &[".sst"]).max_by_key(|(_, content)| content.len()).unwrap();
@@ -68,7 +68,7 @@ fn a_flipped_bit_is_corrected_anywhere_in_a_store() {
 }
 
 #[test]
-fn flipped_bits_in_all_files_are_corrected_together() {
+fn repair_corrects_flipped_bits_in_several_files() {
     let dir = tempfile::tempdir().unwrap();
     let (whole, before) = closed(dir.path());
     let mut flipped = Vec::new();
@@ -81,7 +81,7 @@ fn flipped_bits_in_all_files_are_corrected_together() {
 }
 
 #[test]
-fn other_damage_is_an_error() {
+fn repair_fails_on_multi_bit_corruption_or_missing_file() {
     let dir = tempfile::tempdir().unwrap();
     let (_, before) = closed(dir.path());
     for (path, content) in named(&before, &[".sst", "MANIFEST-", "CURRENT"]) {

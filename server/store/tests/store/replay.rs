@@ -43,7 +43,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn batches_and_crashes_change_nothing(
+    fn apply_is_deterministic_across_batching_and_crashes(
         actions in actions(60),
         cuts in proptest::collection::vec(0usize..8, 1..12),
     ) {
@@ -61,7 +61,7 @@ proptest! {
 }
 
 #[test]
-fn rocksdb_after_a_crash_is_at_an_older_position_and_the_log_brings_it_back() {
+fn replay_restores_unflushed_writes_after_crash() {
     let folder = tempfile::tempdir().unwrap();
     let (place, crashed) = (folder.path().join("store"), folder.path().join("crashed"));
     let mut subject = Subject::in_folder(&place);

@@ -1,4 +1,4 @@
-//! Damage is found while the store is in use.
+//! Tests of scrubbing, which detects corruption in a live store.
 
 use std::{os::unix::fs::FileExt, path::PathBuf};
 
@@ -7,7 +7,7 @@ use quorate_machine::disk::{Disk, MemoryDisk};
 use super::*;
 use quorate_store::backend::{Backend, Engine};
 
-/// Returns the number of parts that a complete check reads.
+/// Runs a full scrub and returns its number of steps.
 fn parts(store: &Store, folder: &Path) -> Result<usize, Error> {
     let mut scrub = store.scrub(folder)?;
     let mut parts = 1;
@@ -17,7 +17,7 @@ fn parts(store: &Store, folder: &Path) -> Result<usize, Error> {
     Ok(parts)
 }
 
-/// Returns the files of a store whose names have this part, the largest one last.
+/// Returns the store's files whose path contains `part`, smallest first.
 fn files(store: &Path, part: &str) -> Vec<PathBuf> {
     let files = std::fs::read_dir(store.join("rows-1")).unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<PathBuf> = files.filter(|path| path.to_string_lossy().contains(part)).collect();
@@ -26,16 +26,16 @@ fn files(store: &Path, part: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn damage_is_found_in_a_store_whose_rows_are_in_its_cache() {
+fn scrub_detects_corruption_hidden_by_block_cache() {
     let folder = tempfile::tempdir().unwrap();
     let copy = folder.path().join("copy");
     let mut subject = Subject::in_folder(&folder.path().join("store"));
     for key in 0..200 {
         subject.put(&format!("key {key}"), &format!("value {key}").repeat(10));
     }
-    // Each row has about a tenth of a part.
+    // Each step reads about ten rows.
     let read = parts(&subject.store, &copy).unwrap();
-    assert!((15..60).contains(&read), "{read} parts");
+    assert!((15..60).contains(&read), "{read} steps");
     assert!(!copy.exists() && subject.store.damage().found().is_none());
     // Puts all rows into the cache.
     assert_eq!(subject.range(range("key ", "key!")).kvs.len(), 200);
@@ -48,9 +48,9 @@ fn damage_is_found_in_a_store_whose_rows_are_in_its_cache() {
     assert!(subject.store.damage().found().is_some() && !copy.exists());
 }
 
-/// The bits are in a block and in the footer of a table, and in the list of tables.
+/// Flips bits in an SST block, an SST footer and the `MANIFEST`.
 #[test]
-fn a_flipped_bit_is_found_and_left_while_the_store_is_in_use() {
+fn verify_detects_flipped_bit_without_repairing_it() {
     let folder = tempfile::tempdir().unwrap();
     let (place, copy) = (folder.path().join("store"), folder.path().join("copy"));
     let mut subject = Subject::in_folder(&place);
@@ -77,7 +77,7 @@ fn a_flipped_bit_is_found_and_left_while_the_store_is_in_use() {
     }
 }
 
-/// Rows on a disk without free space.
+/// An engine whose disk is full.
 #[derive(Debug)]
 struct Full;
 
@@ -97,11 +97,11 @@ impl Engine for Full {
     }
 }
 
-/// The copy would need space, and keep that of tables which the store doesn't need any more.
+/// The checkpoint would need space, and would keep obsolete SST files on disk.
 #[test]
-fn a_store_on_a_full_disk_is_not_checked() {
+fn scrub_does_not_start_on_full_disk() {
     let options = Options { engine: Arc::new(Full), ..options() };
     let (store, _writer) = Store::open_on(Arc::new(Memory::default()), options).unwrap();
     let refused = store.scrub(Path::new("/copy")).err().unwrap().to_string();
-    assert!(refused.contains("too little space") && store.damage().found().is_none(), "{refused}");
+    assert!(refused.contains("not enough free disk space") && store.damage().found().is_none(), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Tests of copies, of replacing the store, and of export and import.
+//! Tests of checkpoints, snapshot installation, export and import.
 
 use std::fs;
 
@@ -28,7 +28,7 @@ fn filled(folder: &Path, value: &str) -> Subject {
 }
 
 #[test]
-fn a_checkpoint_is_a_store_as_of_its_position() {
+fn checkpoint_opens_as_point_in_time_copy() {
     let folder = tempfile::tempdir().unwrap();
     let mut subject = filled(&folder.path().join("store"), "1");
     let copy = folder.path().join("copy");
@@ -44,7 +44,7 @@ fn a_checkpoint_is_a_store_as_of_its_position() {
 }
 
 #[test]
-fn a_store_without_its_first_file_is_refused_and_keeps_the_others() {
+fn open_without_current_file_fails_and_keeps_sst_files() {
     let folder = tempfile::tempdir().unwrap();
     let subject = filled(folder.path(), "1");
     subject.store.flush().unwrap();
@@ -60,7 +60,7 @@ fn a_store_without_its_first_file_is_refused_and_keeps_the_others() {
 }
 
 #[test]
-fn every_handle_sees_the_store_that_replaced_the_old_one() {
+fn installed_snapshot_is_visible_to_all_handles() {
     let folder = tempfile::tempdir().unwrap();
     let leader = filled(&folder.path().join("leader"), "leader's");
     let received = folder.path().join("received");
@@ -88,7 +88,7 @@ fn every_handle_sees_the_store_that_replaced_the_old_one() {
 }
 
 #[test]
-fn applied_rows_are_not_replaced_by_rows_of_another_history() {
+fn snapshot_with_diverged_history_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let mut leader = Subject::in_folder(&folder.path().join("leader"));
     for key in ["a", "b", "c"] {
@@ -114,7 +114,7 @@ fn applied_rows_are_not_replaced_by_rows_of_another_history() {
 }
 
 #[test]
-fn a_checkpoint_that_cannot_be_read_replaces_nothing() {
+fn corrupt_snapshot_leaves_store_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let mut subject = filled(&folder.path().join("store"), "1");
     let broken = folder.path().join("broken");
@@ -122,7 +122,7 @@ fn a_checkpoint_that_cannot_be_read_replaces_nothing() {
     for file in fs::read_dir(&broken).unwrap() {
         let file = file.unwrap().path();
         if file.extension().is_some_and(|extension| extension == "sst") {
-            // Don't overwrite the file, because the store uses it too.
+            // Unlink the file first, because it is a hard link to the store's file.
             fs::remove_file(&file).unwrap();
             fs::write(file, b"not a table").unwrap();
         }
@@ -133,7 +133,7 @@ fn a_checkpoint_that_cannot_be_read_replaces_nothing() {
 }
 
 #[test]
-fn files_of_an_interrupted_replacement_are_deleted() {
+fn open_removes_old_database_after_interrupted_install() {
     let folder = tempfile::tempdir().unwrap();
     let leader = filled(&folder.path().join("leader"), "leader's");
     let place = folder.path().join("follower");
@@ -148,7 +148,7 @@ fn files_of_an_interrupted_replacement_are_deleted() {
 }
 
 #[test]
-fn an_export_imports_as_the_same_store() {
+fn export_and_import_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let mut subject = filled(&folder.path().join("store"), "1");
     let version = quorate_proto::membershippb::ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
@@ -195,7 +195,7 @@ fn an_export_imports_as_the_same_store() {
 }
 
 #[test]
-fn an_export_is_of_the_format_of_the_clusters_version() {
+fn exported_storage_version_follows_cluster_version() {
     let mut subject = Subject::in_memory();
     let format = |subject: &Subject| {
         let mut found = None;

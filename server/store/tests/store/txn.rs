@@ -30,7 +30,7 @@ fn holds(subject: &Subject, compare: pb::Compare) -> bool {
 }
 
 #[test]
-fn a_transaction_is_one_revision_and_its_reads_see_its_writes() {
+fn txn_uses_one_revision_and_reads_its_own_writes() {
     on_each_backend(|mut subject| {
         subject.put("a", "old");
         let reply = subject.txn(when(
@@ -69,7 +69,7 @@ fn a_transaction_is_one_revision_and_its_reads_see_its_writes() {
 }
 
 #[test]
-fn compares_of_nested_transactions_see_the_store_as_it_was() {
+fn nested_compares_see_state_before_txn() {
     on_each_backend(|mut subject| {
         let nested = when(vec![version_is("a", 0)], vec![put_op("b", "was missing")], vec![put_op("b", "was there")]);
         let reply = subject.txn(when(vec![], vec![put_op("a", "1"), op(Request::RequestTxn(nested))], vec![]));
@@ -83,7 +83,7 @@ fn compares_of_nested_transactions_see_the_store_as_it_was() {
 }
 
 #[test]
-fn nested_branches_are_taken_in_order() {
+fn nested_txns_each_take_their_own_branch() {
     let mut subject = Subject::in_memory();
     subject.put("x", "1");
     let inner = |name: &str, version| {
@@ -108,7 +108,7 @@ fn nested_branches_are_taken_in_order() {
 }
 
 #[test]
-fn a_refused_transaction_changes_nothing() {
+fn rejected_txn_changes_nothing() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         let bad_ops = [
@@ -138,7 +138,7 @@ fn a_refused_transaction_changes_nothing() {
 }
 
 #[test]
-fn a_transaction_may_not_read_a_compacted_revision() {
+fn txn_rejects_read_at_compacted_or_future_revision() {
     on_each_backend(|mut subject| {
         for value in ["1", "2", "3"] {
             subject.put("a", value);
@@ -153,7 +153,7 @@ fn a_transaction_may_not_read_a_compacted_revision() {
 }
 
 #[test]
-fn a_missing_key_compares_as_zero_but_its_value_as_nothing() {
+fn missing_key_compares_as_zero_but_fails_value_compares() {
     on_each_backend(|subject| {
         use CompareResult::*;
         use CompareTarget::*;
@@ -173,7 +173,7 @@ fn a_missing_key_compares_as_zero_but_its_value_as_nothing() {
 }
 
 #[test]
-fn every_target_compares_every_way() {
+fn compare_supports_every_target_and_operator() {
     on_each_backend(|mut subject| {
         subject.grant(7);
         subject.put("a", "m");
@@ -201,13 +201,13 @@ fn every_target_compares_every_way() {
                 }
             }
         }
-        // If the number is for another target, it counts as 0.
+        // An operand for a different target counts as 0.
         assert!(holds(&subject, compare("a", Version, CompareResult::Greater, TargetUnion::Lease(100))));
     });
 }
 
 #[test]
-fn a_compare_over_a_range_holds_for_every_key() {
+fn range_compare_must_hold_for_every_key() {
     on_each_backend(|mut subject| {
         for key in ["a", "b", "c"] {
             subject.put(key, "same");
@@ -226,7 +226,7 @@ fn a_compare_over_a_range_holds_for_every_key() {
 }
 
 #[test]
-fn a_transaction_without_writes_keeps_the_revision() {
+fn read_only_txn_does_not_bump_revision() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         let request = when(vec![version_is("a", 1)], vec![range_op(range("a", ""))], vec![]);

@@ -7,7 +7,7 @@ use quorate_store::{
 };
 
 #[test]
-fn history_has_the_same_events_as_were_published() {
+fn history_returns_events_grouped_by_revision() {
     on_each_backend(|mut subject| {
         subject.put("a", "1"); // revision 2
         subject.put("a", "2"); // revision 3
@@ -41,7 +41,7 @@ fn history_has_the_same_events_as_were_published() {
 }
 
 #[test]
-fn events_are_the_same_live_and_from_history_if_a_transaction_puts_and_deletes_a_key() {
+fn live_and_historical_events_match_for_put_and_delete_in_txn() {
     on_each_backend(|mut subject| {
         let mut cursor = Cursor::new(subject.store.watch(), Arc::new(subject.store.clone()));
         let interest = Interest {
@@ -68,7 +68,7 @@ fn events_are_the_same_live_and_from_history_if_a_transaction_puts_and_deletes_a
 }
 
 #[test]
-fn history_has_a_deletion_at_the_compact_revision_and_no_older_versions() {
+fn history_keeps_delete_at_compact_revision_without_prev_kv() {
     on_each_backend(|mut subject| {
         subject.put("a", "1");
         subject.delete("a", "");
@@ -83,7 +83,7 @@ fn history_has_a_deletion_at_the_compact_revision_and_no_older_versions() {
 }
 
 #[test]
-fn a_frame_is_published_when_its_revision_is_readable() {
+fn apply_publishes_new_revisions_to_watchers() {
     let mut subject = Subject::in_memory();
     let hub = subject.store.watch().clone();
     assert_eq!(hub.revision(), 1);
@@ -92,7 +92,7 @@ fn a_frame_is_published_when_its_revision_is_readable() {
 }
 
 #[test]
-fn the_next_change_of_a_range_is_known_without_reading_history() {
+fn next_change_finds_first_revision_touching_range() {
     on_each_backend(|mut subject| {
         for key in ["a", "b", "a", "c"] {
             subject.put(key, "1"); // revisions 2 to 5
@@ -108,6 +108,6 @@ fn the_next_change_of_a_range_is_known_without_reading_history() {
         assert_eq!((next(&first_two, 5), next(&key("missing"), 2)), (6, 7));
         subject.compact(6);
         let next = |range: &Range, from| subject.store.next_change(range, from);
-        assert_eq!(next(&key("b"), 6), 6, "the index has forgotten the deletion, but the history has it");
+        assert_eq!(next(&key("b"), 6), 6, "the index has dropped the tombstone, but the history has it");
     });
 }

@@ -110,8 +110,8 @@ impl Index {
         };
     }
 
-    /// Returns the first main revision from `from` on that has changed a key in the range, or else `i64::MAX`.
-    /// `from` must be after the last compaction. Returns `None` if the range has more than `limit` keys.
+    /// Returns the first main revision `>= from` that changed a key in the range, or `i64::MAX`. `from` must be after
+    /// the last compaction. Returns `None` if the range has more than `limit` keys.
     pub fn next_change(&self, range: &KeyRange, from: i64, mut limit: usize) -> Option<i64> {
         match range.single() {
             Some(key) => Some(self.root.find(key).map_or(i64::MAX, |(leaf, slot)| leaf.change_of(slot, from))),
@@ -159,7 +159,7 @@ impl Index {
     }
 }
 
-/// A main revision after all rows.
+/// Sentinel revision that selects the latest version.
 const NOW: i64 = i64::MAX;
 
 fn bounds(range: &KeyRange) -> Bounds<'_> {
@@ -371,7 +371,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn the_tree_answers_as_the_model_does(ops in prop::collection::vec(op(), 1..120)) {
+        fn index_matches_reference_model(ops in prop::collection::vec(op(), 1..120)) {
             let mut pair = Pair::default();
             ops.into_iter().for_each(|op| pair.run(op));
             pair.compare_all();
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_key_restarts_at_version_1() {
+    fn recreated_key_restarts_at_version_1() {
         let mut index = Index::new();
         index.put(b"a", at(2, 0));
         assert_eq!(index.put(b"a", at(3, 0)).0.version, 2);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn one_revision_may_put_delete_and_put_a_key_again() {
+    fn key_can_be_deleted_and_recreated_in_one_revision() {
         let mut index = Index::new();
         index.put(b"a", at(2, 0));
         index.delete(b"a", at(3, 0));
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_forgotten_when_compaction_drops_its_tombstone() {
+    fn compacting_tombstone_removes_key() {
         let mut index = Index::new();
         index.put(b"a", at(2, 0));
         index.delete(b"a", at(3, 0));
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_arrive_in_order_fill_their_leaves() {
+    fn sequential_inserts_keep_leaves_full() {
         let mut index = Index::new();
         for i in 0..100_000 {
             index.put(format!("{i:064}").as_bytes(), at(i + 2, 0));
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_in_chunks_sees_each_key_once_whatever_is_written_between() {
+    fn chunked_scan_is_unaffected_by_interleaved_writes() {
         let mut index = Index::new();
         for i in 0..1000 {
             index.put(&key(i), at(2, i.into()));
@@ -470,7 +470,7 @@ mod tests {
 
     /// The tree first grows to three levels of inner nodes, and then shrinks to a single leaf.
     #[test]
-    fn a_tree_that_shrinks_stays_whole() {
+    fn tree_keeps_invariants_while_shrinking() {
         let count = 150_000;
         // 7919 and `count` have no common factor. So this gives each key once, in an order that is spread over the whole tree.
         let name = |i: i64| format!("/registry/{:06}", i * 7919 % count).into_bytes();

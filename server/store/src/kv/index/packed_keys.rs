@@ -1,4 +1,4 @@
-//! Sorted keys in one buffer.
+//! Prefix-compressed sorted keys.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -16,7 +16,7 @@ pub struct PackedKeys {
     shared: u32,
 }
 
-/// The position in the buffer of a key without the common prefix. It begins where the key before it ends, or after the prefix.
+/// Locates a key's suffix in the buffer. It starts where the previous suffix ends, or after the common prefix.
 #[derive(Debug, Clone, Copy)]
 struct Rest {
     /// The first bytes after the common prefix. Most of a search needs only this small array.
@@ -65,8 +65,7 @@ impl PackedKeys {
         let Some(rest) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
         };
-        // This loop has no early exit, so that it compiles to conditional moves. A branch that the CPU predicts
-        // wrongly takes longer than one more comparison.
+        // This loop has no early exit, so that it compiles to conditional moves. A branch misprediction costs more than one more comparison.
         let head = head(rest);
         let (mut low, mut len) = (0, self.len());
         while len > 0 {

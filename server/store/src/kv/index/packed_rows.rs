@@ -1,4 +1,4 @@
-//! Stores rows in 16 bytes each.
+//! Bit-packed index rows, 16 bytes each.
 
 use std::ops::Range;
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_survives_packing_or_is_refused() {
+    fn pack_round_trips_or_rejects_oversized_fields() {
         let fits = [
             put(1, 0, 1, 1),
             put((1 << 48) - 1, 65_535, (1 << 48) - (1 << 40), (1 << 24) - 1),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_goes_wide_for_a_row_that_does_not_fit_and_narrow_again_without_it() {
+    fn list_is_wide_only_while_it_holds_unpackable_row() {
         let mut rows = PackedRows::default();
         let given = [put(3, 0, 3, 1), put(9, 70_000, 3, 2), Row::Tombstone(Revision { main: 10, sub: 0 })];
         given.into_iter().for_each(|row| rows.push(row));

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_range_follows_etcds_rules() {
+    fn range_end_follows_etcd_rules() {
         let keys: [&[u8]; 6] = [b"\0", b"a", b"a\0", b"ab", b"b", b"c"];
         let selected = |key: &[u8], end: &[u8]| -> Vec<&[u8]> {
             let range = KeyRange::new(key, end);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_continues_where_it_stopped() {
+    fn after_and_before_exclude_given_key() {
         let range = KeyRange::new(b"a", b"c");
         assert!(!range.after(b"b").contains(b"b") && range.after(b"b").contains(b"b\0"));
         assert!(!range.after(b"b").contains(b"c"));

@@ -20,7 +20,7 @@ pub enum Row {
     Tombstone(Revision),
 }
 
-/// A row that was read from disk at the start, for [`super::Index::restore`].
+/// A row that was read from disk at startup, for [`super::Index::restore`].
 pub type RestoredRow = Row;
 
 impl Row {

@@ -12,7 +12,7 @@ use crate::kv::revision::Revision;
 
 /// Maximum number of children of an inner node.
 pub const MAX_CHILDREN: usize = 64;
-/// A node with fewer children is joined with a neighbour if both together have at most three quarters of the maximum.
+/// A node with fewer children is merged with a sibling if both together have at most three quarters of the maximum.
 pub const FEW_CHILDREN: usize = MAX_CHILDREN / 4;
 
 #[derive(Debug)]
@@ -171,7 +171,7 @@ impl Inner {
         Split { separator, right: Node::Inner(right) }
     }
 
-    /// Must be called after child `i` has lost an entry. Removes the child if it is empty, or joins it with a neighbour
+    /// Must be called after child `i` has lost an entry. Removes the child if it is empty, or merges it with a sibling
     /// if it has few entries.
     fn tend(&mut self, i: usize) {
         let len = self.children[i].len();
@@ -202,7 +202,7 @@ impl Inner {
         }
     }
 
-    /// Joins child `i` with the next one.
+    /// Merges child `i` with the next one.
     fn join(&mut self, i: usize) {
         let separator = self.separators.key(i);
         let right = self.remove(i + 1);

@@ -15,9 +15,9 @@ use crate::kv::revision::Revision;
 pub const MAX_KEYS: usize = 64;
 /// Maximum number of bytes of the keys in a leaf, unless it has only one key. It prevents slow inserts between long keys.
 pub const MAX_BYTES: usize = 16 << 10;
-/// A leaf with fewer keys is joined with a neighbour if both together have at most three quarters of the maximum.
+/// A leaf with fewer keys is merged with a sibling if both together have at most three quarters of the maximum.
 pub const FEW_KEYS: usize = MAX_KEYS / 4;
-/// Number of inserts, each directly after the one before, after which the leaf expects more of them.
+/// Number of consecutive ascending inserts after which the leaf assumes a sequential workload.
 const SERIES: u8 = 8;
 
 #[derive(Debug, Default)]
@@ -26,8 +26,8 @@ pub struct Leaf {
     /// The newest row of each key.
     rows: PackedRows,
     older: Older,
-    /// Position of the latest insert. `series` counts the inserts up to this one that each came directly after the one
-    /// before. 0 means that `latest` isn't known.
+    /// Slot of the latest insert. `series` is the length of the run of sequential inserts that ends there; 0 means that
+    /// `latest` is invalid.
     latest: u8,
     series: u8,
 }
@@ -105,7 +105,7 @@ impl Leaf {
         Some(slots.map(|slot| self.change_of(slot, from)).min().unwrap_or(i64::MAX))
     }
 
-    /// Returns the first main revision from `from` on that has changed the key at `slot`, or else `i64::MAX`.
+    /// Returns the first main revision `>= from` that changed the key at `slot`, or `i64::MAX`.
     pub fn change_of(&self, slot: usize, from: i64) -> i64 {
         let newest = self.rows.get(slot).at().main;
         if newest < from {
@@ -139,7 +139,7 @@ impl Leaf {
         (live, self.rows.iter().map(|row| row.turned()).max().unwrap_or(i64::MIN))
     }
 
-    /// Returns true if this leaf can take the keys of the next leaf and still has room to grow.
+    /// Returns true if merging with the next leaf would leave spare capacity.
     pub fn can_absorb(&self, next: &Self) -> bool {
         self.len() + next.len() <= MAX_KEYS / 4 * 3
             && self.keys.plain_bytes() + next.keys.plain_bytes() <= MAX_BYTES / 2

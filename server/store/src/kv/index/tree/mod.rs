@@ -1,4 +1,4 @@
-//! A B+tree that counts its keys. For each child, an inner node knows how many keys exist and the newest revision at
+//! A counted (order-statistic) B+tree. For each child, an inner node knows how many keys exist and the newest revision at
 //! which one was created or deleted. So it takes only two searches to count the keys in a range. For an old revision,
 //! only the leaves that have changed since must be visited too.
 
@@ -34,8 +34,7 @@ pub struct Split {
     right: Node,
 }
 
-/// The part of a node that a read needs: keys from `from` on that are less than `to`. `None` means that this part
-/// reaches the edge of the node.
+/// The key range `[from, to)` within a node. `None` means unbounded on that side.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds<'a> {
     pub from: Option<&'a [u8]>,
@@ -98,8 +97,8 @@ impl Node {
         }
     }
 
-    /// Returns the first main revision from `from` on that has changed a key within `bounds`, or `i64::MAX`. Returns `None` if
-    /// there are more keys than `left`, which is reduced by their number.
+    /// Returns the first main revision `>= from` that changed a key within `bounds`, or `i64::MAX`. Subtracts the
+    /// scanned keys from `left`, and returns `None` if there are more than that.
     pub fn next_change(&self, bounds: Bounds<'_>, from: i64, left: &mut usize) -> Option<i64> {
         match self {
             Node::Inner(inner) => inner.next_change(bounds, from, left),
