@@ -1,3 +1,5 @@
+//! A sparse index from Raft indexes to offsets in WAL segments.
+
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,15 +8,14 @@ use quorate_format::wal::SegmentName;
 
 use super::disk::File;
 
-/// Index of the entries on disk: the segments, and a mark about every 64 KiB.
+/// Sparse index of the entries on disk: the segments, and a seek point about every 64 KiB.
 ///
-/// It covers written entries, not queued ones. As on replay, an entry replaces those written before it with the same or a higher
+/// It covers written entries, not queued ones. As on replay, an entry overwrites earlier ones with the same or a higher
 /// index.
 #[derive(Default)]
 pub(super) struct Catalog {
     segments: VecDeque<Segment>,
-    /// Marks in ascending order of their indexes. A mark covers the entries from its own index to the next mark's, all in the same
-    /// segment.
+    /// Seek points in ascending index order. Each covers the entries up to the next one, all in the same segment.
     marks: VecDeque<Mark>,
 }
 
@@ -28,14 +29,14 @@ pub(super) struct Segment {
     pub(super) highest_index: u64,
 }
 
-/// A place in a segment where reading can begin.
+/// An offset in a segment at which decoding can start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) first_index: u64,
     pub(super) sequence: u64,
     /// Byte offset of the entry's frame.
     pub(super) offset: u64,
-    /// The crc chain before that frame, which is needed to verify what is read.
+    /// The rolling CRC before that frame, needed to verify the records from there on.
     pub(super) chain: u32,
 }
 
@@ -98,19 +99,19 @@ impl Catalog {
     }
 }
 
-/// Selection of the entries that get a mark.
+/// Decides which entries get a seek point.
 #[derive(Default)]
 pub(super) struct Marking {
-    /// The index that the next entry must have to be covered by the last mark, and that mark. `None` if the next entry needs a mark
-    /// in any case.
+    /// The next index that the last seek point would cover, and that seek point. `None` if the next entry needs a new
+    /// one.
     last: Option<(u64, Mark)>,
 }
 
-/// Reading an entry from disk begins at most about this many bytes before it.
+/// Approximate distance between seek points, which bounds the bytes decoded to reach an entry.
 const MARK_DISTANCE_BYTES: u64 = 64 << 10;
 
 impl Marking {
-    /// Returns a mark for an entry written at this place, if it needs one.
+    /// Returns a seek point for an entry written at this offset, if it needs one.
     pub(super) fn entry(&mut self, index: u64, sequence: u64, offset: u64, chain: u32) -> Option<Mark> {
         if let Some((next_index, mark)) = &mut self.last
             && *next_index == index
@@ -125,7 +126,7 @@ impl Marking {
         Some(mark)
     }
 
-    /// Makes the next entry get a mark, because it doesn't follow the entries before it.
+    /// Forces a seek point at the next entry, because it isn't contiguous with the previous ones.
     pub(super) fn reset(&mut self) {
         self.last = None;
     }

@@ -1,3 +1,5 @@
+//! Raft entries and the other values that the WAL stores.
+
 use bytes::Bytes;
 use quorate_format::position::Position;
 use quorate_format::wal as format;
@@ -6,7 +8,7 @@ use super::options::ENTRY_OVERHEAD_BYTES;
 
 pub use quorate_format::wal::{ConfState, EntryType as EntryKind, State as HardState};
 
-/// A log entry. Clones share its data.
+/// A Raft log entry. Clones share its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub kind: EntryKind,
@@ -15,7 +17,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-/// The member and cluster that a log belongs to. Every segment begins with it.
+/// The member and cluster that a WAL belongs to. Every segment begins with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {
     pub node_id: u64,

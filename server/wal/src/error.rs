@@ -1,3 +1,5 @@
+//! WAL errors.
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,7 +8,7 @@ use std::sync::Arc;
 use quorate_format::position::Position;
 use quorate_machine::{disk, full_disk};
 
-/// Error of a call on the log, or of opening it.
+/// An error from opening or using the WAL.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{action} {}", path.display())]
@@ -20,28 +22,28 @@ pub enum Error {
     Missing(PathBuf),
     #[error("{} already holds a write-ahead log: a new member needs an empty data directory", .0.display())]
     Exists(PathBuf),
-    #[error("the log {} is in use by another process; stop that server, or give this one a log of its own by --wal-dir", .0.display())]
+    #[error("the WAL {} is in use by another process; stop that server, or give this one its own --wal-dir", .0.display())]
     InUse(PathBuf),
     #[error(
-        "{} is not the name of a log segment (16 hex digits, '-', 16 hex digits, '.wal'): move the file out of the directory, or rename \
+        "{} is not the name of a WAL segment (16 hex digits, '-', 16 hex digits, '.wal'): move the file out of the directory, or rename \
          it back if it is one",
         .0.display()
     )]
     BadName(PathBuf),
-    #[error("log segment {missing:#018x} is missing before {}", before.display())]
+    #[error("WAL segment {missing:#018x} is missing before {}", before.display())]
     MissingSegment { missing: u64, before: PathBuf },
-    #[error("{} is damaged at byte {offset}: {reason}", file.display())]
+    #[error("{} is corrupt at byte {offset}: {reason}", file.display())]
     Damaged { file: PathBuf, offset: u64, reason: String },
     #[error(
-        "{} ends at byte {end}, and the log was synced through byte {offset} of segment {sequence:#018x}: the disk has lost the last \
+        "{} ends at byte {end}, but the WAL was fsynced through byte {offset} of segment {sequence:#018x}: the disk has lost the last \
          writes, which may have been acknowledged",
         file.display()
     )]
     EndLost { file: PathBuf, end: u64, sequence: u64, offset: u64 },
-    #[error("the log in {} has no snapshot marker to start from", .0.display())]
+    #[error("the WAL in {} has no snapshot marker to start from", .0.display())]
     NoStart(PathBuf),
 
-    /// A write or sync has failed. The log writes nothing more, and the process should stop.
+    /// A write or fsync has failed. The WAL writes nothing more, and the process should stop.
     #[error("the write-ahead log has failed")]
     Failed(#[from] Failure),
     #[error("the write-ahead log is closed")]
@@ -55,16 +57,16 @@ pub enum Error {
     TermWentBack { last: Position, found: Position },
     #[error("configuration change {0} is empty")]
     EmptyConfChange(Position),
-    #[error("state of term {found} after one of term {last}")]
+    #[error("the term of the hard state would decrease from {last} to {found}")]
     StateWentBack { last: u64, found: u64 },
     /// Happens only if a leader sends entries that conflict with committed ones.
     #[error(
         "the other members have lost entries that this one knows to be committed, {} to {committed}. Keep this data directory: it may be the only \
-         complete copy. docs/recovery.md says how to make a new cluster of it",
+         complete copy. docs/recovery.md explains how to create a new cluster from it",
         index + 1
     )]
     TruncatesCommitted { index: u64, committed: u64 },
-    #[error("{0} is not a position of this log")]
+    #[error("{0} is not in the Raft log")]
     NotInLog(Position),
     #[error("entry {index} is purged, the first is {first_index}")]
     Purged { index: u64, first_index: u64 },
@@ -76,10 +78,10 @@ impl Error {
         matches!(self, Self::Damaged { .. } | Self::EndLost { .. } | Self::MissingSegment { .. } | Self::NoStart(_))
     }
 
-    /// Returns whether the disk can't read a file of the log. Unlike other damage, this can pass.
+    /// Returns whether reading a WAL file failed with `EIO`. Unlike corruption, this may be transient.
     pub fn is_unreadable(&self) -> bool {
         let Self::Io { action, source, .. } = self else { return false };
-        // Rewriting the end of the log reads it too.
+        // Rewriting the end of the WAL reads it too.
         matches!(*action, "read" | "rewrite the end of") && disk::is_unreadable(source)
     }
 
@@ -89,10 +91,10 @@ impl Error {
     }
 }
 
-/// The write or sync whose failure ended the log. The data may or may not be on the disk. So it must neither be acknowledged nor
-/// be proposed again as if it had failed.
+/// The failed write or fsync that poisoned the WAL. The data may or may not be on disk, so it must neither be
+/// acknowledged nor be proposed again as if it had failed.
 ///
-/// A sync is never tried again: after a failed one, the kernel may have marked the lost pages clean (Rebello et al., "Can
+/// An fsync is never retried: after a failure, the kernel may have marked the lost pages clean (Rebello et al., "Can
 /// Applications Recover from fsync Failures?", ATC 2020).
 #[derive(Debug, Clone)]
 pub struct Failure {
@@ -106,7 +108,7 @@ impl Failure {
         Self { action, path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// Returns whether the disk or the quota is full. After a restart, the log works without more space until the current segment is
+    /// Returns whether the disk or the quota is full. After a restart, the WAL works without more space until the current segment is
     /// full.
     pub fn is_out_of_space(&self) -> bool {
         full_disk::is_out_of_space(&self.source)
@@ -135,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_read_that_fails_makes_a_log_unreadable() {
+    fn only_eio_on_read_counts_as_unreadable() {
         const INPUT_OUTPUT: i32 = 5;
         const INTERRUPTED: i32 = 4;
         for (action, code, expected) in [

@@ -1,15 +1,15 @@
-//! The write-ahead log (WAL). It stores log entries, votes and snapshot markers durably and in order, and doesn't interpret the
-//! entries.
+//! The write-ahead log (WAL). It stores Raft entries, hard state and snapshot markers durably and in order, without
+//! interpreting the entries.
 //!
-//! A log is a directory of segment files in etcd's format ([`quorate_format::wal`]), so etcd's tools can read it.
-//! - [`Wal`] is the handle. It checks and queues commands, and reads entries from memory or disk.
-//! - [`writer`]: the one thread that writes. It takes all queued commands, syncs once (group commit), and calls their callbacks.
-//! - [`recovery`] reads the log at start. It cuts off a torn write at the end, and refuses to open a damaged log.
-//! - [`Disk`](disk::Disk) abstracts the file operations, so that a simulation can tear writes and lose syncs.
+//! A WAL is a directory of segment files in etcd's format ([`quorate_format::wal`]), so etcd's tools can read it.
+//! - [`Wal`] is the handle. It validates and queues commands, and reads entries from memory or disk.
+//! - [`writer`] is the single writer thread. It drains the queue, fsyncs once (group commit), and runs the callbacks.
+//! - [`recovery`] replays the WAL at startup. It discards a torn write at the end, and rejects a corrupt WAL.
+//! - [`Disk`](disk::Disk) abstracts the file system, so that tests can inject torn writes and fsync failures.
 //!
 //! Invariants:
-//! - A callback reports success only when its command is durable. Callbacks come in the order of the commands.
-//! - A failed write or sync ends the log, and is never tried again.
+//! - A callback reports success only when its command is durable. Callbacks run in command order.
+//! - A failed write or fsync poisons the WAL and is never retried.
 //! - All queues and caches are bounded by [`Options`].
 //!
 //! This crate is internal to Quorate's binaries.

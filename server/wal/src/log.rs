@@ -1,3 +1,5 @@
+//! The WAL's public handle.
+
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -18,15 +20,15 @@ use super::recovery::{self, Recovered};
 use super::shared::{Command, Shared};
 use super::writer::{Writer, create};
 
-/// A handle to the log and to the thread that writes it. Clones share the same log.
+/// A handle to the WAL and to the thread that writes it. Clones share the same WAL.
 ///
 /// Commands ([`append`](Self::append), [`save_state`](Self::save_state), [`mark_snapshot`](Self::mark_snapshot),
-/// [`purge_through`](Self::purge_through)) return once they are queued. Readers see their changes from then on. The log's thread calls
+/// [`purge_through`](Self::purge_through)) return once they are queued. Readers see their changes from then on. The writer thread calls
 /// `done` when the command is durable, in the order of the commands. `done` must be quick and must not block. If a command returns an
-/// error, it wasn't queued, and its `done` is dropped without a call. If the queue is full, a command waits. Dropping its future while
+/// error, it wasn't queued, and its `done` is dropped without a call. If the queue is full, a command waits (backpressure). Dropping its future while
 /// it waits cancels it.
 ///
-/// A failed write or sync makes all further commands fail, see [`failed`](Self::failed).
+/// A failed write or fsync makes all further commands fail, see [`failed`](Self::failed).
 #[derive(Clone)]
 pub struct Wal {
     owner: Arc<Owner>,
@@ -38,19 +40,19 @@ struct Owner {
 }
 
 impl Wal {
-    /// Returns whether the directory holds a log. False if the directory doesn't exist.
+    /// Returns whether the directory holds a WAL. False if the directory doesn't exist.
     pub fn exists(dir: &Path, options: &Options) -> Result<bool, Error> {
         create::exists(&*options.disk, dir)
     }
 
-    /// Removes a log that isn't needed any more.
+    /// Removes a WAL that isn't needed any more.
     pub fn remove(dir: &Path, options: &Options) -> Result<(), Error> {
         create::remove(&*options.disk, dir)
     }
 
-    /// Makes a new log of what can be read of a damaged, incomplete or missing one. It begins after `start`, the store's last entry. The
-    /// old segments stay in a directory beside it. Returns false if there is nothing to continue with. Returns [`Error::Purged`] if the log
-    /// begins later, so that entries would be missing.
+    /// Rebuilds a corrupt, truncated or missing WAL from its readable entries after `start`, the store's applied
+    /// position. The old segments are moved to a subdirectory. Returns false if neither the store nor the WAL has any
+    /// entry, and [`Error::Purged`] if there is a gap between `start` and the WAL.
     pub fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<bool, Error> {
         salvage::salvage(dir, owner, start, options)
     }
@@ -60,42 +62,41 @@ impl Wal {
         options.disk.exists(&dir.join(salvage::DAMAGED))
     }
 
-    /// Returns what [`salvage`](Self::salvage) would continue with. Changes nothing.
+    /// Returns what [`salvage`](Self::salvage) would recover, as a dry run.
     pub fn readable(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<Readable, Error> {
         salvage::readable(dir, owner, start, options)
     }
 
-    /// Returns the member that a log belongs to, even if the log is damaged. `None` if that can't be read.
+    /// Returns the member that a WAL belongs to, even if the WAL is corrupt. `None` if that can't be read.
     pub fn owner(dir: &Path, options: &Options) -> Option<Metadata> {
         salvage::owner(dir, options)
     }
 
-    /// Creates an empty log. The directory may exist, and may be a volume, but must have no log yet. After a crash, the log exists
-    /// completely or not at all.
+    /// Creates an empty WAL atomically. The directory may exist, and may be a mount point, but must not contain a WAL.
     pub fn create(dir: &Path, metadata: Metadata, options: Options) -> Result<Self, Error> {
         Self::create_with(dir, metadata, &[], options)
     }
 
-    /// Creates a log as [`create`](Self::create) does, with the entries `first`.
+    /// Creates a WAL as [`create`](Self::create) does, with the entries `first`.
     pub fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], options: Options) -> Result<Self, Error> {
         Self::write_new(dir, metadata, first, &options)?;
         Self::open(dir, options).map(|(log, _)| log)
     }
 
-    /// Creates a log as [`create_with`](Self::create_with) does, but doesn't open it.
+    /// Creates a WAL as [`create_with`](Self::create_with) does, but doesn't open it.
     pub fn write_new(dir: &Path, metadata: Metadata, first: &[Entry], options: &Options) -> Result<(), Error> {
         create::create_with(dir, metadata, first, options)
     }
 
-    /// Creates an empty log as [`write_new`](Self::write_new) does. Its first entry follows `start`, the last entry of a store that was
-    /// made without this log.
+    /// Like [`write_new`](Self::write_new), but creates an empty WAL that starts after `start`, the applied position of
+    /// an existing store.
     pub fn write_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
         create::create_after(dir, metadata, start, options)
     }
 
-    /// Reads and checks the whole log, and starts the thread that writes it.
+    /// Replays and verifies the whole WAL, and starts the writer thread.
     ///
-    /// Cuts off a torn write at the end, which a crash leaves. Returns an error for any other damage.
+    /// Discards a torn write at the end. Returns an error for any other corruption.
     pub fn open(dir: &Path, options: Options) -> Result<(Self, Recovered), Error> {
         let (log, recovered, mut writer) = Self::open_by_hand(dir, options)?;
         writer.prepare_ahead();
@@ -107,7 +108,7 @@ impl Wal {
         Ok((log, recovered))
     }
 
-    /// Opens a log as [`open`](Self::open) does, but without its thread: a simulation calls the writer itself.
+    /// Like [`open`](Self::open), but without a writer thread: a test or simulation calls [`Writer::step`] itself.
     pub fn open_by_hand(dir: &Path, options: Options) -> Result<(Self, Recovered, Writer), Error> {
         let (recovered, shared, writer) = recovery::open(dir, &options)?;
         Ok((Self { owner: Arc::new(Owner { shared, thread: Mutex::new(None) }) }, recovered, writer))
@@ -130,8 +131,8 @@ impl Wal {
                     if found.term < last.term {
                         return Err(Error::TermWentBack { last, found });
                     }
-                    // An empty configuration change is encoded like a state. So if the record's type was damaged, replay couldn't
-                    // detect it.
+                    // An empty configuration change has the same encoding as a hard state, so replay couldn't detect a
+                    // corrupt record type.
                     if entry.kind != EntryKind::Normal && entry.data.is_empty() {
                         return Err(Error::EmptyConfChange(found));
                     }
@@ -173,7 +174,7 @@ impl Wal {
     }
 
     /// Raises the commit index to `index`, or to the last entry if that comes first. The index is written with the next command and
-    /// never causes a sync. If it is lost, Raft finds it again.
+    /// never causes an fsync. If it is lost, Raft recovers it.
     pub fn save_commit_lazily(&self, index: u64) {
         let mut state = self.shared().state.lock();
         let last = state.last.index;
@@ -182,12 +183,12 @@ impl Wal {
         }
     }
 
-    /// Deletes all entries after `index`. Readers see this at once.
+    /// Deletes all entries after `index`. Readers see this immediately.
     ///
-    /// Writes nothing, because etcd's format has no record for a truncation. On disk, the entries are replaced when an entry with the
-    /// same or a lower index is written. If the process ends before that, they come back. This is safe: only uncommitted entries are
-    /// ever truncated, so the member returns to its state from before the truncation. It hasn't acknowledged anything that contradicts
-    /// this state. Before acknowledging other entries at these indexes, it would have synced them, which replaces the old ones.
+    /// Writes nothing, because etcd's format has no truncation record: on disk, entries are superseded by a later entry
+    /// with the same or a lower index. If the process exits before that, they reappear. This is safe, because only
+    /// uncommitted entries are truncated, and the member has acknowledged nothing that contradicts them: it would have
+    /// had to fsync the conflicting entries first.
     pub fn truncate_after(&self, index: u64) -> Result<(), Error> {
         let mut state = self.shared().state.lock();
         state.check_open()?;
@@ -204,9 +205,9 @@ impl Wal {
         Ok(())
     }
 
-    /// Records that a snapshot at `position` exists, as etcd does for every snapshot. The entries up to `position` stay until they are
-    /// purged, but can't be truncated any more. If the log later begins at this marker, replay couldn't detect that the entry at its
-    /// index was replaced.
+    /// Writes a snapshot marker for `position`, as etcd does for every snapshot. Entries up to `position` stay until
+    /// they are purged, but can no longer be truncated: a replay that starts at this marker couldn't detect that its
+    /// entry was overwritten.
     pub async fn mark_snapshot(
         &self,
         position: Position,
@@ -226,10 +227,10 @@ impl Wal {
     }
 
     /// Deletes the entries through `position`. Readers see this at once. Does nothing if they are purged already. `done` is called
-    /// when the new start of the log is durable. Then segments without other entries are removed.
+    /// when the new start of the WAL is durable. Then segments without other entries are removed.
     ///
-    /// If the log doesn't contain `position`, because its end is lower or the term differs, the position belongs to a snapshot from
-    /// another member. Then this deletes the whole log, and the next entry follows `position`.
+    /// If the WAL doesn't contain `position`, because its end is lower or the term differs, the position belongs to a snapshot from
+    /// another member. Then this deletes the whole WAL, and the next entry follows `position`.
     pub async fn purge_through(
         &self,
         position: Position,
@@ -246,14 +247,14 @@ impl Wal {
     }
 
     /// Returns the entries in a range of indexes. Recent entries come from memory. Others are read from disk, which blocks the thread
-    /// and verifies their checksums. Returns fewer entries if the log ends before the range does, or if their data would exceed
+    /// and verifies their checksums. Returns fewer entries if the WAL ends before the range does, or if their data would exceed
     /// `limit_bytes`. But it always returns at least one entry if the range has any.
     pub fn read(&self, range: Range<u64>, limit_bytes: usize) -> Result<Vec<Entry>, Error> {
         read::read(self.shared(), range, limit_bytes)
     }
 
     /// Reads the next entries from disk, even if they are in memory, and verifies their checksums. Blocks the thread. Returns the index at
-    /// which to continue, or `None` at the end of the log.
+    /// which to continue, or `None` at the end of the WAL.
     pub fn verify(&self, start: u64, limit_bytes: usize) -> Result<Option<u64>, Error> {
         read::verify(self.shared(), start, limit_bytes)
     }
@@ -263,12 +264,12 @@ impl Wal {
         self.shared().state.lock().tail.first_index().is_none_or(|first| index >= first)
     }
 
-    /// Returns the latest state, which may not be durable yet. `None` if no state was ever saved.
+    /// Returns the latest hard state, which may not be durable yet. `None` if it was never saved.
     pub fn state(&self) -> Option<HardState> {
         self.shared().state.lock().hard_state
     }
 
-    /// Returns the index of the first entry. If the log is empty, returns the index that its first entry will have.
+    /// Returns the index of the first entry. If the WAL is empty, returns the index that its first entry will have.
     pub fn first_index(&self) -> u64 {
         self.purged().index + 1
     }
@@ -278,13 +279,13 @@ impl Wal {
         self.shared().state.lock().purged
     }
 
-    /// Returns whether the next [`open`](Self::open) finds every entry since the first. Purged entries come back as long as no segment was
-    /// removed.
+    /// Returns whether the next [`open`](Self::open) will find all entries from index 1. Purged entries reappear as
+    /// long as no segment was removed.
     pub fn is_complete(&self) -> bool {
         self.shared().state.lock().is_complete
     }
 
-    /// Returns the position of the last entry, which may not be durable yet. Returns [`purged`](Self::purged) if the log is empty.
+    /// Returns the position of the last entry, which may not be durable yet. Returns [`purged`](Self::purged) if the WAL is empty.
     pub fn last(&self) -> Position {
         self.shared().state.lock().last
     }
@@ -296,19 +297,19 @@ impl Wal {
         if state.last_on_disk < state.purged.index { 0 } else { state.last_on_disk }
     }
 
-    /// Returns the term of an entry, or of the position directly before the first entry. `None` if the log doesn't have the index.
+    /// Returns the term of an entry, or of the position directly before the first entry. `None` if the WAL doesn't have the index.
     pub fn term_of(&self, index: u64) -> Option<u64> {
         let state = self.shared().state.lock();
         (index >= state.purged.index).then(|| state.terms.term_of(index)).flatten()
     }
 
-    /// Returns a receiver that becomes `Some` when a write or sync has failed. Then all commands fail, including queued ones, and the
+    /// Returns a receiver that becomes `Some` when a write or fsync has failed. Then all commands fail, including queued ones, and the
     /// process must stop.
     pub fn failed(&self) -> watch::Receiver<Option<Failure>> {
         self.shared().failure.subscribe()
     }
 
-    /// Makes all queued commands durable and ends the thread. Refuses further commands, also from other handles.
+    /// Flushes all queued commands and stops the writer thread. Further commands fail on all handles.
     pub async fn close(self) -> Result<(), Error> {
         let (done, closed) = oneshot::channel();
         let queued = self.shared().enqueue(|state| {
@@ -336,7 +337,7 @@ impl Wal {
 }
 
 impl Drop for Owner {
-    /// Lets the thread write what is queued and then end: without a handle, no more commands can come.
+    /// Makes the writer thread drain its queue and exit.
     fn drop(&mut self) {
         self.shared.state.lock().closed = true;
         self.shared.work.notify_one();

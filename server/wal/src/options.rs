@@ -1,3 +1,5 @@
+//! WAL configuration and metrics hooks.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -5,24 +7,24 @@ use quorate_machine::full_disk::Patience;
 
 use super::disk::{Disk, RealDisk};
 
-/// Limits of a log, and the interfaces that it uses.
+/// WAL configuration.
 #[derive(Clone)]
 pub struct Options {
-    /// Size of a segment in bytes, which is reserved in advance. Default 64 MB, as in etcd. A segment is larger only if it holds a
+    /// Size of a segment in bytes, which is preallocated. Default 64 MB, as in etcd. A segment is larger only if it holds a
     /// single larger record.
     pub segment_bytes: u64,
-    /// Most bytes of durable entries to keep in memory. Each entry counts as its data plus [`ENTRY_OVERHEAD_BYTES`]. Default 16
+    /// Maximum bytes of durable entries to keep in memory. Each entry counts as its data plus [`ENTRY_OVERHEAD_BYTES`]. Default 16
     /// MiB. Entries that aren't durable yet don't count: `queue_bytes` limits those.
     pub tail_bytes: usize,
-    /// Most bytes that may wait to be written. Default 16 MiB. The command that exceeds the limit is still accepted.
+    /// Maximum bytes that may wait to be written. Default 16 MiB. The command that exceeds the limit is still accepted.
     pub queue_bytes: usize,
-    /// Most commands that may wait to be written. Default 4096.
+    /// Maximum number of commands that may wait to be written. Default 4096.
     pub queue_commands: usize,
-    /// Receives the durations of writes and syncs.
+    /// Receives the durations of writes and fsyncs.
     pub observer: Arc<dyn Observer>,
-    /// The file system that holds the log.
+    /// The file system that holds the WAL.
     pub disk: Arc<dyn Disk>,
-    /// Whether to wait for space when the disk is full. By default the log fails at once.
+    /// Whether to wait for space when the disk is full. By default the WAL fails at once.
     pub patience: Patience,
 }
 
@@ -44,11 +46,11 @@ impl Default for Options {
     }
 }
 
-/// Receiver of measurements. The log's thread calls it, so it must be quick.
+/// Metrics hooks. They run on the writer thread, so they must be fast.
 pub trait Observer: Send + Sync + 'static {
-    /// A segment was synced, which took this long.
+    /// Reports the latency of a WAL fsync.
     fn fsync(&self, _took: Duration) {}
-    /// This many bytes were written to the file system, which took this long.
+    /// Reports the size and latency of a write.
     fn written(&self, _bytes: usize, _took: Duration) {}
 }
 

@@ -13,14 +13,14 @@ use super::entry::Entry;
 use super::error::Error;
 use super::shared::Shared;
 
-/// Bytes that one read from a segment takes.
+/// Buffer size for segment reads.
 pub(super) const READ_BYTES: usize = 128 << 10;
 
 pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Result<Vec<Entry>, Error> {
     let mut budget = Budget { limit_bytes, taken_bytes: 0, full: false };
     let mut entries = Vec::new();
 
-    // Looks up both parts under one lock. Otherwise they might not fit together after a truncation or a purge.
+    // Look up the on-disk and cached parts under one lock, so that a truncation or purge can't come between them.
     let (runs, recent) = {
         let state = shared.state.lock();
         let end = range.end.min(state.last.index + 1);
@@ -42,8 +42,8 @@ pub(super) fn read(shared: &Shared, range: Range<u64>, limit_bytes: usize) -> Re
         let disk_end = memory_from.min(end);
         let runs =
             state.catalog.runs(range.start, disk_end).ok_or(Error::Purged { index: range.start, first_index })?;
-        // The entries on disk will use a part of the budget, but how much isn't known yet. So this may take too many
-        // entries from memory. That is cheap, because clones share their data.
+        // It isn't known yet how much of the size limit the entries on disk will use, so this may clone too many cached
+        // entries. That is cheap, because clones share their data.
         (runs, recent(&mut budget.clone()))
     };
 
@@ -91,7 +91,7 @@ fn read_run(run: &Run, start: u64, budget: &mut Budget, entries: &mut Vec<Entry>
         let offset = decoder.offset();
         let record = match decoder.next() {
             Ok(Some(record)) => record,
-            Ok(None) => return Err(damaged(offset, format!("the log ends before entry {next_index}"))),
+            Ok(None) => return Err(damaged(offset, format!("the WAL ends before entry {next_index}"))),
             Err(format::Error::Read { source, .. }) => return Err(Error::io("read", &segment.path)(source)),
             Err(format::Error::Torn { offset, reason } | format::Error::Damaged { offset, reason }) => {
                 return Err(damaged(offset, reason.to_owned()));
@@ -113,7 +113,7 @@ fn read_run(run: &Run, start: u64, budget: &mut Budget, entries: &mut Vec<Entry>
     Ok(())
 }
 
-/// The caller's limit, and how much of it the entries' data has used.
+/// Tracks the bytes read against the caller's limit.
 #[derive(Clone)]
 struct Budget {
     limit_bytes: usize,
@@ -135,7 +135,7 @@ impl Budget {
     }
 }
 
-/// Reader of a file from an offset on.
+/// Adapts a [`File`] to [`Read`], starting at an offset.
 pub(super) struct FileReader {
     file: Arc<dyn File>,
     offset: u64,

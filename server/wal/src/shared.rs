@@ -1,3 +1,5 @@
+//! The bounded command queue and the state shared with the writer thread.
+
 use std::collections::VecDeque;
 use std::io;
 
@@ -12,27 +14,27 @@ use super::error::{Error, Failure};
 use super::tail::Tail;
 use super::terms::Terms;
 
-/// Callback of a command. The log's thread calls it once, in the order of the commands, with `Ok` when the command is
+/// Callback of a command. The writer thread calls it once, in the order of the commands, with `Ok` when the command is
 /// durable.
 pub(super) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// State that the handles and the log's thread share.
+/// State that the handles and the writer thread share.
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
-    /// Notified when a command is queued or the log is closed. The log's thread waits on it.
+    /// Notified when a command is queued or the WAL is closed. The writer thread waits on it.
     pub(super) work: Condvar,
-    /// Notified when the queue has room again. Callers wait on it.
+    /// Notified when the queue is drained. Blocked callers wait on it.
     pub(super) room: Notify,
     pub(super) failure: watch::Sender<Option<Failure>>,
     pub(super) queue_bytes_max: usize,
     pub(super) queue_commands_max: usize,
 }
 
-/// The log as readers see it. It includes queued commands that aren't durable yet.
+/// The WAL as readers see it. It includes queued commands that aren't durable yet.
 pub(super) struct State {
     /// Position directly before the first entry.
     pub(super) purged: Position,
-    /// Position of the last entry, or `purged` if the log is empty.
+    /// Position of the last entry, or `purged` if the WAL is empty.
     pub(super) last: Position,
     pub(super) terms: Terms,
     pub(super) tail: Tail,
@@ -42,17 +44,17 @@ pub(super) struct State {
     pub(super) catalog: Catalog,
     /// Index of the last entry on disk. Truncated entries don't count, although the disk may still have them.
     pub(super) last_on_disk: u64,
-    /// Whether the segments have every entry that was ever written, although some may be purged.
+    /// Whether the segments still contain every entry from index 1, including purged ones.
     pub(super) is_complete: bool,
     pub(super) queue: VecDeque<Command>,
     pub(super) queued_bytes: usize,
-    /// Number of appends so far.
+    /// Sequence number of the latest append.
     pub(super) ticket: u64,
     pub(super) closed: bool,
     pub(super) failure: Option<Failure>,
 }
 
-/// A request to the log's thread. Requests become durable in order.
+/// A request to the writer thread. Requests become durable in order.
 pub(super) enum Command {
     Append { entries: Vec<Entry>, ticket: u64, done: Done },
     State { state: HardState, done: Done },
@@ -62,7 +64,7 @@ pub(super) enum Command {
 }
 
 impl Shared {
-    /// Waits until the queue has room, and queues one command. `change` creates the command and applies its effect for
+    /// Waits until the queue has capacity, and queues one command. `change` creates the command and applies its effect for
     /// readers, under the lock.
     pub(super) async fn enqueue(&self, change: impl FnOnce(&mut State) -> Result<Command, Error>) -> Result<(), Error> {
         loop {
@@ -101,13 +103,13 @@ impl State {
         self.hard_state.map_or(0, |state| state.commit).max(self.purged.index).max(self.marked_index)
     }
 
-    /// Returns whether the log has this position. The one directly before the first entry counts too.
+    /// Returns whether the WAL has this position. The one directly before the first entry counts too.
     pub(super) fn has(&self, position: Position) -> bool {
         position == self.purged
             || position.index > self.purged.index && self.terms.term_of(position.index) == Some(position.term)
     }
 
-    /// Moves the start of the log after `position`. If `reset` is set, also deletes all later entries.
+    /// Moves the start of the WAL after `position`. If `reset` is set, also deletes all later entries.
     pub(super) fn start_after(&mut self, position: Position, reset: bool) {
         if reset {
             self.tail.forget_through(u64::MAX);

@@ -1,22 +1,24 @@
+//! The in-memory cache of recent Raft entries.
+
 use std::collections::VecDeque;
 
 use super::entry::Entry;
 
-/// The newest entries, in memory. Their indexes are consecutive up to the end of the log, so an index gives the entry's
-/// place.
+/// Cache of the newest entries, contiguous up to the end of the Raft log.
 ///
-/// The size in bytes is limited. But an entry that isn't durable yet is never dropped, because it can't be read from disk.
+/// Its size in bytes is bounded, except that entries that aren't durable yet are never evicted, because they can't be
+/// read from disk.
 pub(super) struct Tail {
     slots: VecDeque<Slot>,
     bytes: usize,
     bytes_max: usize,
-    /// The last durable append at the last call of [`Tail::take_old`].
+    /// Sequence number of the last durable append at the previous call of [`Tail::take_old`].
     old_ticket: Option<u64>,
 }
 
 struct Slot {
     entry: Entry,
-    /// Number of the append that brought the entry, see [`Tail::shrink`].
+    /// Sequence number of the append that added the entry; see [`Tail::shrink`].
     ticket: u64,
 }
 
@@ -66,16 +68,16 @@ impl Tail {
         }
     }
 
-    /// Drops the oldest durable entries until the rest fits the limit. Tickets show what is durable. Indexes can't, because
-    /// an index can be written, truncated and written again.
+    /// Evicts the oldest durable entries until the cache fits its limit. Durability is tracked by append sequence
+    /// number, because an index can be written, truncated and written again.
     pub(super) fn shrink(&mut self, durable_ticket: u64) {
         while self.bytes > self.bytes_max && self.slots.front().is_some_and(|slot| slot.ticket <= durable_ticket) {
             self.pop(VecDeque::pop_front);
         }
     }
 
-    /// Removes the entries that were there and durable at the previous call too, but never the last entry. Returns them, because
-    /// freeing many entries takes long.
+    /// Evicts the entries that were already durable at the previous call, except the last entry. Returns them, so that
+    /// the caller can free them outside the lock.
     pub(super) fn take_old(&mut self, durable_ticket: u64) -> Vec<Entry> {
         let old_ticket = self.old_ticket.replace(durable_ticket);
         let old = old_ticket.map_or(0, |old| self.slots.partition_point(|slot| slot.ticket <= old));

@@ -1,6 +1,8 @@
+//! Term lookup by Raft index.
+
 use quorate_format::position::Position;
 
-/// The term of every index in the log. It stores one item per change of term, so it stays small.
+/// The term of every index in the Raft log, run-length encoded.
 #[derive(Debug, Clone)]
 pub(super) struct Terms {
     /// First position of each term's entries, in order. The first item may be the position directly before the first
@@ -15,7 +17,7 @@ impl Terms {
         Self { runs: vec![start], last_index: start.index }
     }
 
-    /// Creates a list for a log whose first entry is still to be read. The term of the position before it is unknown.
+    /// Creates a list for a WAL whose first entry is still to be read. The term of the position before it is unknown.
     pub(super) fn unknown_before(first_index: u64) -> Self {
         Self { runs: Vec::new(), last_index: first_index.saturating_sub(1) }
     }
@@ -46,7 +48,7 @@ impl Terms {
         self.last_index = self.last_index.max(start.index);
     }
 
-    /// Returns `None` if the log doesn't have the index.
+    /// Returns `None` if the WAL doesn't have the index.
     pub(super) fn term_of(&self, index: u64) -> Option<u64> {
         if index > self.last_index {
             return None;
@@ -65,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn every_index_has_the_term_it_was_written_in() {
+    fn term_lookup_follows_append_truncate_and_purge() {
         let mut terms = Terms::new(at(0, 0));
         for position in [at(1, 1), at(1, 2), at(3, 3), at(3, 4), at(4, 5)] {
             terms.push(position);

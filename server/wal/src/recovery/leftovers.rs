@@ -1,3 +1,5 @@
+//! Inspects the bytes after the last valid record, to distinguish a torn write from corruption.
+
 use std::io;
 
 use quorate_format::protobuf::take_varint;
@@ -5,19 +7,19 @@ use quorate_format::wal::{Encoder, Record};
 
 use crate::disk::File;
 
-/// The bytes after the last record of the last segment. After a clean end they are all zero.
+/// The bytes after the last valid record of the last segment. They are all zero after a clean shutdown.
 #[derive(Debug)]
 pub(crate) struct Leftovers {
     start: u64,
     /// End of the last byte that isn't zero.
     pub(crate) end: u64,
-    /// Offset of the first sync mark after `start`.
+    /// Offset of the first sync marker after `start`.
     pub(crate) sync_mark: Option<u64>,
 }
 
 /// Alignment of frames: they begin at multiples of this.
 const ALIGNMENT: usize = 8;
-/// The longest frame of a crc record: length field, type, tag and five bytes of crc.
+/// The longest frame of a CRC record: length field, type, tag and five bytes of CRC.
 const MARK_BYTES_MAX: usize = 16;
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
@@ -42,7 +44,7 @@ impl Leftovers {
             if filled < chunk.len() || at + filled as u64 >= size {
                 break;
             }
-            // Chunks overlap, so that the next one contains a mark that crosses the boundary.
+            // Chunks overlap, so that the next one contains a marker that crosses the boundary.
             at += (filled - MARK_BYTES_MAX) as u64;
         }
         Ok(found)
@@ -60,10 +62,10 @@ impl Leftovers {
     }
 }
 
-/// Returns whether the bytes begin with the frame of a crc record. A client could store such bytes in a value. If the write of exactly that
+/// Returns whether the bytes begin with the frame of a CRC record. A client could store such bytes in a value. If the write of exactly that
 /// value is torn, the member refuses to start, which is safe.
 fn is_sync_mark(bytes: &[u8]) -> bool {
-    // Checks the fixed bytes first, because that is fast: a length field of 4 to 8, then type 4 and the tag of the crc.
+    // Checks the fixed bytes first, because that is fast: a length field of 4 to 8, then type 4 and the tag of the CRC.
     let [4..=8, 0, 0, 0, 0, 0, 0, _, 8, 4, 16, crc @ ..] = bytes else { return false };
     let mut rest = crc;
     let Some(crc) = take_varint(&mut rest).and_then(|crc| u32::try_from(crc).ok()) else { return false };

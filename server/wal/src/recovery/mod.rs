@@ -1,17 +1,16 @@
-//! Opens a log: reads every segment once, in order, and checks everything in it.
+//! WAL recovery: replays and verifies every segment once, in order.
 //!
-//! There are two kinds of faults:
-//! - **A torn write at the end.** The machine stopped while the last batch was being written, so parts of it are missing: some sectors
-//!   are zero, or the file ends inside a record. Nothing in that batch was acknowledged. It is cut off, and its remaining bytes are
-//!   overwritten with zeros.
-//! - **Damage.** Data that was durable has changed, and the member must not start, because it may have lost entries that it
-//!   acknowledged. An apparently torn write is also damage if its batch is known to have been durable. This is so if a sync mark follows
-//!   it (see `writer`), or if it begins before the recorded end of the last sync (see `synced`). Logs written by etcd have neither, so
-//!   for them only etcd's own rule applies.
+//! It distinguishes two faults:
+//! - **A torn write at the end.** The machine crashed while writing the last batch, so some sectors are zero or the
+//!   file ends inside a record. Nothing in that batch was acknowledged, so its remains are overwritten with zeros.
+//! - **Corruption.** Durable data has changed. The member must not start, because it may have lost acknowledged
+//!   entries. What looks like a torn write is corruption if its batch is known to have been durable: a sync marker
+//!   follows it (see `writer`), or it starts before the recorded end of the last fsync (see `synced`). WALs written by
+//!   etcd have neither, so only etcd's own rule applies to them.
 //!
-//! A record's type isn't covered by its checksum, so one flipped bit can change it. The codec refuses data that doesn't have the form of
-//! its type. [`Replay`] refuses what Raft never writes: a gap between entries, a term or a state that goes back, a replaced committed
-//! entry, and a commit index without an entry.
+//! A record's checksum doesn't cover its type, so one flipped bit can change it. The codec rejects data that doesn't
+//! match its type. [`Replay`] rejects what Raft never writes: a gap between entries, a decreasing term or commit index,
+//! an overwritten committed entry, and a commit index beyond the last entry.
 
 pub(crate) mod leftovers;
 pub(crate) mod replay;
@@ -42,41 +41,41 @@ use super::writer::spare::Spare;
 use super::writer::synced::{self, Place, Synced};
 use super::writer::{Active, Writer, create};
 
-/// The content of an opened log.
+/// The state recovered by opening a WAL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
     pub metadata: Metadata,
-    /// The state that was saved last, with the highest commit index written.
+    /// The last saved hard state, with the highest commit index written.
     pub state: Option<HardState>,
     /// Position directly before the first entry. It is that of the oldest snapshot marker after which all entries exist.
     pub purged: Position,
-    /// Position of the last entry; `purged` if the log is empty.
+    /// Position of the last entry; `purged` if the WAL is empty.
     pub last: Position,
     /// Position of the newest snapshot marker.
     pub snapshot: Position,
-    /// Size of the torn write that was cut off.
+    /// Size of the torn write that was discarded.
     pub torn_bytes: u64,
 }
 
 impl Recovered {
-    /// Returns the index of the first entry. If the log is empty, returns the index that its first entry will have.
+    /// Returns the index of the first entry. If the WAL is empty, returns the index that its first entry will have.
     pub fn first_index(&self) -> u64 {
         self.purged.index + 1
     }
 }
 
-/// Every segment begins with a crc record and its metadata.
+/// Every segment begins with a CRC record and its metadata.
 const HEAD_RECORDS_MIN: usize = 2;
-/// Name of a directory beside the segments for the log of an etcd whose data was imported. Its database gets this name as a suffix.
+/// Subdirectory that keeps etcd's original WAL after a migration. etcd's database file gets this name as a suffix.
 pub const PUT_ASIDE: &str = "before-import";
-/// Directory that the root of a file system has.
+/// Present if the WAL directory is a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
-/// Bytes that one read takes during the scan.
+/// Read buffer size during replay.
 const SCAN_BYTES: u64 = 1 << 20;
 
 pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shared>, Writer), Error> {
     let disk = &*options.disk;
-    // Must come before anything is removed or written.
+    // Lock the directory before modifying anything in it.
     let lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     let names = segment_names(disk, dir)?;
     let Some(first) = names.first() else { return Err(Error::Missing(dir.to_owned())) };
@@ -130,7 +129,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<(Recovered, Arc<Shar
     Ok((recovered, shared, writer))
 }
 
-/// Reads all segments in order. Returns the last one, in which the log continues.
+/// Replays all segments in order, and returns the last one.
 fn scan_segments(
     disk: &dyn Disk,
     dir: &Path,
@@ -157,7 +156,7 @@ fn scan_segments(
     newest.ok_or_else(|| Error::Missing(dir.to_owned()))
 }
 
-/// Returns what the handles and the log's thread share.
+/// Builds the state shared by the handles and the writer thread.
 fn share(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
     Shared {
         state: Mutex::new(State {
@@ -184,7 +183,7 @@ fn share(replayed: Replayed, catalog: Catalog, options: &Options) -> Shared {
     }
 }
 
-/// The last segment of the log, in which it continues.
+/// The last segment, to which new records are appended.
 struct Newest {
     name: SegmentName,
     path: PathBuf,
@@ -193,8 +192,8 @@ struct Newest {
 }
 
 impl Newest {
-    /// Checks that the segment isn't shorter than it was made. A segment gets its full size before its name, so a crash can't have
-    /// shortened it: the disk has lost its end.
+    /// Checks that the segment isn't truncated. Segments are preallocated before they are renamed into place, so a
+    /// short one means data loss, not a crash.
     fn check_size(&self, segment_bytes: u64) -> Result<(), Error> {
         let Scanned { end, size, .. } = self.scanned;
         if size < segment_bytes {
@@ -204,35 +203,35 @@ impl Newest {
         Ok(())
     }
 
-    /// Checks that the log reaches the end of the last sync.
+    /// Checks that the WAL reaches the end of the last fsync.
     fn check_end(&self, synced: Option<Place>) -> Result<(), Error> {
         let found = Place { sequence: self.name.sequence, offset: self.scanned.end };
         let Some(Place { sequence, offset }) = synced.filter(|synced| *synced > found) else { return Ok(()) };
         Err(Error::EndLost { file: self.path.clone(), end: found.offset, sequence, offset })
     }
 
-    /// Extends the segment to its full size. This can fail on a full disk, which only makes syncs slower.
+    /// Extends the segment to its full size. This can fail on a full disk, which only makes fsyncs slower.
     fn reserve_space(&self, segment_bytes: u64) {
         if let Err(error) = self.file.allocate(segment_bytes) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot reserve space for the current log segment");
+            tracing::warn!(path = %self.path.display(), %error, "cannot reserve space for the current WAL segment");
         }
     }
 
-    /// Makes the segment, its name and the log directory's name durable. From here on, Raft relies on everything that was read, even if
-    /// an earlier process wrote it.
+    /// Fsyncs the segment, the WAL directory and its parent. Raft relies on everything that was replayed, even if the
+    /// previous process never fsynced it.
     fn make_durable(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         self.file.sync_all().map_err(Error::io("sync", &self.path))?;
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
-        // The process that created the log may have ended before it did this.
+        // The process that created the WAL may have crashed before this fsync.
         create::sync_name(disk, dir)
     }
 }
 
-/// Returns the names of the segments in order, and checks that they have no gap. Removes unfinished files and ignores other files.
+/// Returns the names of the segments in order, and checks that they have no gap. Removes temporary files and ignores other files.
 fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let listed = match disk.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Err(Error::Missing(dir.to_owned())),
-        listed => listed.map_err(Error::io("list log directory", dir))?,
+        listed => listed.map_err(Error::io("list WAL directory", dir))?,
     };
     let mut names = Vec::new();
     for file in listed {
@@ -242,11 +241,11 @@ fn segment_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error>
         } else if file.ends_with(".wal") {
             return Err(Error::BadName(path));
         } else if rewrite::is_note(&file) || synced::is_note(&file) {
-            // A crash doesn't leave these files, so they stay.
+            // These files have the temporary suffix, but are in use.
         } else if file.ends_with(TEMPORARY_SUFFIX) {
-            disk.remove_file(&path).map_err(Error::io("remove unfinished log segment", &path))?;
+            disk.remove_file(&path).map_err(Error::io("remove unfinished WAL segment", &path))?;
         } else if ![PUT_ASIDE, salvage::DAMAGED, LOST_AND_FOUND].contains(&file.as_str()) {
-            tracing::warn!(path = %path.display(), "ignoring a file in the log directory that is not a log segment");
+            tracing::warn!(path = %path.display(), "ignoring a file in the WAL directory that is not a WAL segment");
         }
     }
     names.sort_unstable();
@@ -276,7 +275,7 @@ struct Scanned {
     size: u64,
     crc: u32,
     highest_index: u64,
-    /// Whether the last whole record is a sync mark.
+    /// Whether the last whole record is a sync marker.
     sealed: bool,
     /// Why the record at `end` counts as torn, if it does.
     torn: Option<&'static str>,
@@ -319,14 +318,14 @@ impl Scan<'_> {
             }
             match replay.record(record) {
                 Ok(false) => {}
-                // The marker has replaced all earlier entries.
+                // A snapshot marker has discarded all earlier entries.
                 Ok(true) => self.marking.reset(),
                 Err(reason) => return Err(self.damaged(offset, reason)),
             }
         }
-        // A segment gets its name only when its head is durable, so a crash can't tear the head.
+        // A segment is renamed into place only after its header is fsynced, so a crash can't tear the header.
         if records < HEAD_RECORDS_MIN {
-            return Err(self.damaged(decoder.offset(), torn.unwrap_or("its head is missing").to_owned()));
+            return Err(self.damaged(decoder.offset(), torn.unwrap_or("its header is missing").to_owned()));
         }
         self.catalog.raise(self.name.sequence, highest_index);
         Ok(Scanned { end: decoder.offset(), size, crc: decoder.crc(), highest_index, sealed, torn })
@@ -337,14 +336,15 @@ impl Scan<'_> {
     }
 }
 
-/// Overwrites what follows the last whole record with zeros, if it can be the rest of a torn write. Returns its size in bytes.
+/// Zeroes a torn write after the last complete record and returns its size in bytes. Returns an error if a later sync
+/// marker proves that the data was durable.
 fn cut(path: &Path, file: &dyn File, scanned: &Scanned) -> Result<u64, Error> {
     let Scanned { end, size, torn, .. } = scanned;
     let leftovers = Leftovers::find(file, *end, *size).map_err(Error::io("read", path))?;
     if let Some(mark) = leftovers.sync_mark {
         let reason = torn.unwrap_or("its length field is zero");
         let reason = format!(
-            "{reason}, and this is no torn write: the sync mark at byte {mark} shows that the data had been synced"
+            "{reason}, and this is not a torn write: the sync marker at byte {mark} shows that the data was fsynced"
         );
         return Err(Error::Damaged { file: path.to_owned(), offset: *end, reason });
     }
@@ -354,7 +354,7 @@ fn cut(path: &Path, file: &dyn File, scanned: &Scanned) -> Result<u64, Error> {
     let torn_bytes = leftovers.end - end;
     tracing::warn!(
         path = %path.display(), offset = end, bytes = torn_bytes, reason = torn.unwrap_or("its first sector is missing"),
-        "removing an incomplete write at the end of the log, as a crash leaves it",
+        "discarding a torn write that a crash left at the end of the WAL",
     );
     leftovers.zero(file).map_err(Error::io("write", path))?;
     Ok(torn_bytes)

@@ -1,3 +1,5 @@
+//! WAL replay: rebuilds the Raft log and checks its invariants.
+
 use quorate_format::position::Position;
 use quorate_format::wal::{self as format, ConfState, Record};
 
@@ -5,27 +7,28 @@ use crate::entry::{Entry, HardState, Metadata};
 use crate::tail::Tail;
 use crate::terms::Terms;
 
-/// Returns the empty membership. In a snapshot marker, it means that all earlier entries are deleted. etcd's tools ignore it.
+/// Returns the empty `ConfState`, which flags a snapshot marker as a reset that discards all earlier entries. etcd's
+/// tools ignore it.
 pub(crate) fn reset_mark() -> ConfState {
     ConfState::default()
 }
 
-/// Result of applying the records of a log in the order in which they were written.
+/// Validates WAL records in write order and rebuilds the Raft log from them.
 pub(crate) struct Replay {
     metadata: Option<Metadata>,
     state: Option<HardState>,
-    /// Index of the first entry. In an empty log, the index that it can have.
+    /// Index of the first entry, or of the next one if there are no entries.
     first_index: u64,
     last_index: u64,
     terms: Terms,
     tail: Tail,
-    /// Position where the log can start: the oldest marker after which all entries exist.
+    /// Position where the WAL can start: the oldest marker after which all entries exist.
     start: Option<Position>,
     /// Position of the newest marker.
     snapshot: Option<Position>,
 }
 
-/// The result of reading a whole log.
+/// The result of reading a whole WAL.
 pub(crate) struct Replayed {
     pub(crate) state: Option<HardState>,
     pub(crate) purged: Position,
@@ -36,7 +39,7 @@ pub(crate) struct Replayed {
 }
 
 impl Replay {
-    /// Begins a replay. `first_index` comes from the name of the first segment; it is 0 in a new log.
+    /// Starts the replay. `first_index` comes from the name of the first segment; it is 0 in a new WAL.
     pub(crate) fn new(first_index: u64, tail_bytes: usize) -> Self {
         let first_index = first_index.max(1);
         Self {
@@ -55,12 +58,12 @@ impl Replay {
         self.metadata
     }
 
-    /// Returns the index of the last entry read, or of the marker to which the log was reset.
+    /// Returns the index of the last entry read, or of the marker to which the WAL was reset.
     pub(crate) fn last_index(&self) -> u64 {
         self.last_index
     }
 
-    /// Applies the next record. Returns true if it deletes all earlier entries. `Err` says why the record can't be valid here.
+    /// Applies the next record. Returns true if it deletes all earlier entries. The error explains why the record can't be valid here.
     pub(crate) fn record(&mut self, record: Record) -> Result<bool, String> {
         match record {
             Record::Metadata { node_id, cluster_id } => {
@@ -76,7 +79,7 @@ impl Replay {
         }
     }
 
-    /// Returns `None` if the log has no marker to start from.
+    /// Returns `None` if the WAL has no marker to start from.
     pub(crate) fn finish(mut self) -> Option<Replayed> {
         let purged = self.start?;
         self.tail.forget_through(purged.index);
@@ -89,7 +92,7 @@ impl Replay {
     fn take_metadata(&mut self, metadata: Metadata) -> Result<(), String> {
         match self.metadata {
             Some(first) if first != metadata => Err(format!(
-                "it belongs to member {:x} in cluster {:x}, but the log before it belongs to member {:x} in cluster {:x}",
+                "it belongs to member {:x} in cluster {:x}, but the earlier segments belong to member {:x} in cluster {:x}",
                 metadata.node_id, metadata.cluster_id, first.node_id, first.cluster_id
             )),
             _ => {
@@ -142,11 +145,11 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies a snapshot marker. Returns true if it resets the log: the marker then belongs to a snapshot from another member. This
-    /// is so if the marker says it, if it comes after the last entry, or if the entry at its index has another term.
+    /// Applies a snapshot marker. Returns true if it resets the Raft log, because the snapshot came from another
+    /// member: the marker is flagged as a reset, lies beyond the last entry, or conflicts with the term at its index.
     ///
-    /// The marker has to say it, because the entry at its index may be missing. That entry may have been purged with its segment,
-    /// while a later entry that was replaced too is still there.
+    /// The flag is needed because the conflicting entry may have been purged with its segment, while later stale
+    /// entries remain.
     fn take_snapshot(&mut self, marker: Position, resets: bool) -> bool {
         self.snapshot = Some(marker);
         let conflicts = marker.index >= self.first_index && self.terms.term_of(marker.index) != Some(marker.term);

@@ -1,7 +1,8 @@
-//! Makes a new log of what can be read of a damaged, incomplete or missing one, so that an administrator can continue with that.
+//! Salvage: rebuilds a corrupt, truncated or missing WAL from its readable entries, at an administrator's request.
 //!
-//! The new log begins after the store's last entry. It is a single segment, which comes after the old ones and gets its name when it is complete.
-//! Then the old ones are moved to the directory [`DAMAGED`]. Until that is done, no start accepts the log, and another attempt has the same result.
+//! The new WAL starts after the store's applied position. It is a single segment, numbered after the old ones and
+//! renamed into place when complete. The old segments are then moved to [`DAMAGED`]. Until that is done, the WAL fails
+//! to open, and a retry gives the same result.
 
 use std::io::BufReader;
 use std::path::Path;
@@ -20,25 +21,25 @@ use crate::writer::create;
 use crate::writer::segment::{self, Blank};
 use crate::writer::synced::Place;
 
-/// Name of a directory beside the segments, for the original segments of a log that was replaced.
+/// Subdirectory to which salvage moves the original segments.
 pub(crate) const DAMAGED: &str = "damaged";
 
 type Segment = Decoder<BufReader<FileReader>>;
 
-/// What can be read of a damaged log after the store's last entry.
+/// Summary of the entries that a salvage would recover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readable {
-    /// Position of the last entry. In an empty log, that of the store's last entry.
+    /// Position of the last readable entry, or the store's applied position if there is no later one.
     pub last: Position,
     /// Data of the last configuration change.
     pub members: Option<Bytes>,
 }
 
-/// Replaces the log by one that begins after `start`, the store's last entry. Returns false if there is nothing to continue with. Returns
-/// [`Error::Purged`] if the log never had the entry after `start`, or has deleted it.
+/// Replaces the WAL with one that starts after `start`, the store's applied position. Returns false if neither the
+/// store nor the WAL has any entry, and [`Error::Purged`] if there is a gap between `start` and the WAL.
 pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<bool, Error> {
     let disk = &*options.disk;
-    disk.create_dir(dir).map_err(Error::io("create log directory", dir))?;
+    disk.create_dir(dir).map_err(Error::io("create WAL directory", dir))?;
     let _lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     let old = names(disk, dir)?;
     let rest = Rest::of(disk, dir, &old, owner, start)?;
@@ -46,7 +47,8 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
     if last.index == 0 {
         return Ok(false);
     }
-    // The segment must also come after the last one that is known to have existed. Otherwise the log would seem to have lost its end.
+    // Number the segment after the last fsynced one too, even if that is missing. Otherwise recovery would report lost
+    // writes.
     let synced = Place::read(disk, dir)?.map(|synced| synced.sequence);
     let newest = old.last().map(|name| name.sequence).max(synced);
     let name = SegmentName { sequence: newest.map_or(0, |newest| newest + 1), first_index: start.index + 1 };
@@ -58,12 +60,12 @@ pub(crate) fn salvage(dir: &Path, owner: Metadata, start: Position, options: &Op
         path = %dir.display(),
         store_ends_at = %start,
         log_ends_at = %last,
-        "made a new log of the entries that could be read; later writes are lost. The old segments are in the directory \"damaged\""
+        "rebuilt the WAL from its readable entries; later writes are lost. The old segments are in the directory \"damaged\""
     );
     Ok(true)
 }
 
-/// Returns what [`salvage`] would continue with. Changes nothing.
+/// Returns what [`salvage`] would recover, as a dry run.
 pub(crate) fn readable(dir: &Path, owner: Metadata, start: Position, options: &Options) -> Result<Readable, Error> {
     let disk = &*options.disk;
     let rest = Rest::of(disk, dir, &names(disk, dir)?, owner, start)?;
@@ -72,7 +74,7 @@ pub(crate) fn readable(dir: &Path, owner: Metadata, start: Position, options: &O
     Ok(Readable { last, members: rest.entries.into_iter().rfind(is_change).map(|entry| entry.data) })
 }
 
-/// Returns the member that the log belongs to, according to the first segment whose beginning can be read.
+/// Returns the member that the WAL belongs to, according to the first segment whose header can be read.
 pub(crate) fn owner(dir: &Path, options: &Options) -> Option<Metadata> {
     let disk = &*options.disk;
     names(disk, dir).ok()?.iter().find_map(|name| {
@@ -86,7 +88,7 @@ pub(crate) fn owner(dir: &Path, options: &Options) -> Option<Metadata> {
 
 /// Returns the names of the segments in order.
 fn names(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
-    let files = disk.list(dir).map_err(Error::io("list log directory", dir))?;
+    let files = disk.list(dir).map_err(Error::io("list WAL directory", dir))?;
     let mut names: Vec<SegmentName> = files.iter().filter_map(|file| file.parse().ok()).collect();
     names.sort_unstable();
     Ok(names)
@@ -99,7 +101,7 @@ fn open(disk: &dyn Disk, path: &Path) -> Result<Segment, Error> {
     Ok(Decoder::new(reader, size, None, false))
 }
 
-/// Moves segments to the directory [`DAMAGED`]. Begins with the newest, so that the log has a gap until all are moved.
+/// Moves segments to the directory [`DAMAGED`]. Begins with the newest, so that the WAL has a gap until all are moved.
 fn put_aside(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<(), Error> {
     if segments.is_empty() {
         return Ok(());
@@ -108,7 +110,7 @@ fn put_aside(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<()
     disk.create_dir(&folder).map_err(Error::io("create directory", &folder))?;
     let kept = disk.list(&folder).map_err(Error::io("list directory", &folder))?;
     for name in segments.iter().rev().map(SegmentName::to_string) {
-        // The directory may have a segment of the same name from an earlier log.
+        // The directory may have a segment of the same name from an earlier WAL.
         let (mut place, mut number) = (name.clone(), 0);
         while kept.contains(&place) {
             number += 1;
@@ -121,18 +123,18 @@ fn put_aside(disk: &dyn Disk, dir: &Path, segments: &[SegmentName]) -> Result<()
     disk.sync_dir(dir).map_err(Error::io("sync directory", dir))
 }
 
-/// The entries after the store's last one that can be read. They fit into memory, because the store had them there too.
+/// The readable entries after the store's applied position. They fit in memory, because the store held them there too.
 struct Rest {
-    /// The store's last entry.
+    /// The store's applied position.
     start: Position,
     entries: Vec<Entry>,
-    /// Whether the entry that is read next can follow `entries`. False if others are missing in between.
+    /// Whether the next entry can be appended to `entries` without a gap.
     is_whole: bool,
-    /// Term of the log's own entry at the index of `start`, if that was read directly before the following ones.
+    /// Term of the WAL's entry at the index of `start`, if it was read with no gap since.
     term_at_start: Option<u64>,
-    /// The state that was saved last.
+    /// The last saved hard state.
     state: Option<HardState>,
-    /// Checksum of all records so far. `None` after damage.
+    /// The rolling CRC so far. `None` after a corrupt record.
     chain: Option<u32>,
 }
 
@@ -160,14 +162,14 @@ impl Rest {
         self.entries.last().map_or(self.start, |entry| entry.position)
     }
 
-    /// Reads a segment up to its end or its damage.
+    /// Reads a segment up to its end or its first corrupt record.
     fn read(&mut self, mut segment: Segment, path: &Path, owner: Metadata) -> Result<(), Error> {
         loop {
             let record = match segment.next() {
                 Ok(Some(record)) => record,
                 Ok(None) => return Ok(()),
                 Err(damage) => {
-                    tracing::warn!(path = %path.display(), error = &damage as &dyn std::error::Error, "the log is damaged");
+                    tracing::warn!(path = %path.display(), error = &damage as &dyn std::error::Error, "the WAL is corrupt");
                     self.chain = None;
                     return Ok(());
                 }
@@ -183,7 +185,7 @@ impl Rest {
                 Record::Entry(entry) => self.take(Entry::from_record(entry)),
                 Record::State(state) => self.state = Some(state),
                 Record::Snapshot(Snapshot { index, conf_state: Some(members), .. }) if members == reset_mark() => {
-                    // The store lacks the snapshot after which the log continued.
+                    // The WAL was reset to a snapshot that the store doesn't have.
                     if index > self.start.index {
                         return Err(Error::Purged { index: self.start.index + 1, first_index: index + 1 });
                     }
@@ -195,7 +197,8 @@ impl Rest {
         }
     }
 
-    /// Takes the next entry, if it follows the others without a gap. As on replay, it replaces those with the same or a higher index.
+    /// Appends an entry unless there is a gap before it. As on replay, it overwrites entries with the same or a higher
+    /// index.
     fn take(&mut self, entry: Entry) {
         let Position { term, index } = entry.position;
         let Some(place) = index.checked_sub(self.start.index + 1) else {
@@ -204,7 +207,8 @@ impl Rest {
             return;
         };
         if place == 0 {
-            // The store may have applied an entry that the log lacks. Then the log has others from there on, which were never committed.
+            // The store may have applied an entry that never reached this WAL. The WAL's conflicting entries from that
+            // index on were never committed.
             self.is_whole = self.term_at_start.unwrap_or(self.start.term) == self.start.term && term >= self.start.term;
         }
         self.is_whole &= place <= self.entries.len() as u64;
@@ -217,7 +221,8 @@ impl Rest {
     /// Returns the content of the new segment.
     fn encode(&self, owner: Metadata) -> Vec<u8> {
         let Position { term, index } = self.start;
-        // Without the latest state, the member votes for itself. Its term must not be lower than that of its last entry.
+        // If the latest hard state is lost, vote for this member in the term of the last entry, which is the lowest
+        // valid term.
         let own = HardState { term: self.last().term, vote: owner.node_id, ..HardState::default() };
         let state = self.state.filter(|state| state.term >= own.term).unwrap_or(own);
         let mut encoder = Encoder::new(0);

@@ -1,8 +1,7 @@
-//! Creates a log. It begins with one segment, which gets its name when it is complete, so a crash never leaves an incomplete
-//! log.
+//! Creates a WAL atomically: its first segment is renamed into place only when it is complete.
 //!
-//! etcd makes the whole directory under another name and renames it. But the directory may be a volume, which can't be renamed and
-//! may contain `lost+found`.
+//! etcd renames a whole temporary directory instead. That fails if the directory is a mount point, which can't be
+//! renamed and may contain `lost+found`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,15 +20,15 @@ pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
     match disk.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(Error::io("list log directory", dir)(error)),
+        Err(error) => Err(Error::io("list WAL directory", dir)(error)),
     }
 }
 
-/// Removes the log's files. Keeps the directory and other files in it.
+/// Removes the WAL's files. Keeps the directory and other files in it.
 pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let names = match disk.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        names => names.map_err(Error::io("list log directory", dir))?,
+        names => names.map_err(Error::io("list WAL directory", dir))?,
     };
     for name in names.iter().filter(|name| name.ends_with(".wal") || name.ends_with(segment::TEMPORARY_SUFFIX)) {
         let path = dir.join(name);
@@ -46,33 +45,33 @@ pub(crate) fn create_with(dir: &Path, metadata: Metadata, first: &[Entry], optio
     write(dir, &content, options)
 }
 
-/// Creates a log that begins after `start`, the last entry of a store. The member votes for itself in the term of that entry.
+/// Creates a WAL that begins after `start`, the last entry of a store. The member votes for itself in the term of that entry.
 pub(crate) fn create_after(dir: &Path, metadata: Metadata, start: Position, options: &Options) -> Result<(), Error> {
     let Position { term, index } = start;
     let (mut encoder, mut content) = begin(metadata);
     if index > 0 {
         encoder.append(&Record::Snapshot(Snapshot { index, term, conf_state: Some(reset_mark()) }), &mut content);
     }
-    // The state must come after the marker, because replay refuses a commit index without an entry.
+    // The state must come after the marker, because replay rejects a commit index without an entry.
     let state = HardState { term, vote: metadata.node_id, commit: index, vote_committed: false };
     encoder.append(&Record::State(state), &mut content);
     write(dir, &content, options)
 }
 
-/// Returns the records with which every log begins, and the encoder for those that follow.
+/// Returns the records with which every WAL begins, and the encoder for those that follow.
 fn begin(metadata: Metadata) -> (Encoder, Vec<u8>) {
     let mut encoder = Encoder::new(0);
     let mut content = segment::head(&mut encoder, metadata, None);
-    // Replay begins at a snapshot marker, so a new log has one before its first entry.
+    // Replay begins at a snapshot marker, so a new WAL has one before its first entry.
     encoder.append(&Record::Snapshot(Snapshot::default()), &mut content);
     (encoder, content)
 }
 
-/// Creates the log's first segment with this content.
+/// Creates the WAL's first segment with this content.
 fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
     let disk = &*options.disk;
-    disk.create_dir(dir).map_err(Error::io("create log directory", dir))?;
-    // If two members have the same `--wal-dir`, the second one must not write to the log of the first.
+    disk.create_dir(dir).map_err(Error::io("create WAL directory", dir))?;
+    // If two members have the same `--wal-dir`, the second one must not write to the WAL of the first.
     let _lock = disk.lock(dir).map_err(|_| Error::InUse(dir.to_owned()))?;
     if exists(disk, dir)? {
         return Err(Error::Exists(dir.to_owned()));
@@ -83,23 +82,23 @@ fn write(dir: &Path, content: &[u8], options: &Options) -> Result<(), Error> {
     sync_name(disk, dir)
 }
 
-/// Removes what other logs have left. A note about how far such a log was synced would make the new one look damaged. Earlier
-/// versions made a log in a directory beside its own.
+/// Removes the remains of earlier WALs. A stale `synced.tmp` would make the new WAL look corrupt, and older releases
+/// built the WAL in a sibling `.tmp` directory.
 fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let mut beside = dir.as_os_str().to_owned();
     beside.push(segment::TEMPORARY_SUFFIX);
     let beside = PathBuf::from(beside);
-    disk.remove_dir_all(&beside).map_err(Error::io("remove unfinished log", &beside))?;
+    disk.remove_dir_all(&beside).map_err(Error::io("remove unfinished WAL", &beside))?;
     remove(disk, dir)
 }
 
-/// Makes the name of the log's directory durable.
+/// Fsyncs the parent of the WAL directory.
 pub(crate) fn sync_name(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     use io::ErrorKind;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match disk.sync_dir(parent).map_err(|error| (error.kind(), error)) {
-        // If a volume is mounted at the log's directory, the parent belongs to another file system. If that can't be written, it needs no
-        // sync.
+        // If the WAL directory is a mount point, its parent is on another file system, which needs no fsync if it isn't
+        // writable.
         Err((
             ErrorKind::PermissionDenied
             | ErrorKind::InvalidInput

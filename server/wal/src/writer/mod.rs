@@ -1,4 +1,4 @@
-//! The thread that writes the log.
+//! The WAL writer thread: group commit, segment rotation and purging.
 
 pub(crate) mod create;
 pub(crate) mod receipt;
@@ -24,16 +24,17 @@ use super::options::Options;
 use super::recovery::replay::reset_mark;
 use super::shared::{Command, Shared, State};
 
-/// The only writer of the log. It takes all queued commands, encodes them into one buffer, writes that with one call, syncs once, and
-/// then calls their callbacks in order. Commands that arrive during the sync form the next batch. There is no timer.
+/// The single writer of the WAL. It does group commit: it encodes all queued commands into one buffer, writes and
+/// fsyncs it once, and runs the callbacks in order. Commands that arrive during the fsync form the next batch. There is
+/// no timer.
 ///
-/// **Sync marks.** Each batch begins with a crc record that holds the chain so far, which etcd's tools accept anywhere. A batch is
-/// written only when the previous one is synced. So a sync mark proves that everything before it was durable. Replay needs this: an
-/// unreadable record before a sync mark is always damage and never a torn write, so it must not be cut off (see `recovery`). When the
-/// queue is empty, the next mark is written at once, without a sync, so that the last batch is soon protected as well. A loss of power may
-/// take that mark, so a start writes it again.
+/// **Sync markers.** Each batch starts with a record of the rolling CRC, which etcd's tools accept anywhere. A batch is
+/// written only after the previous one is fsynced, so this marker proves that everything before it was durable. An
+/// unreadable record before a marker is therefore corruption, not a torn write, and must not be discarded (see
+/// `recovery`). When the queue is empty, the next marker is written immediately, without an fsync, to protect the last
+/// batch too. A power loss may drop that marker, so recovery writes it again.
 pub struct Writer {
-    /// Keeps other processes from opening the log.
+    /// Keeps other processes from opening the WAL.
     pub(super) _lock: Option<std::fs::File>,
     pub(super) shared: Arc<Shared>,
     pub(super) options: Options,
@@ -45,15 +46,15 @@ pub struct Writer {
     /// Encoded records that aren't written yet. Reused for each batch.
     pub(super) buffer: Vec<u8>,
     pub(super) marking: Marking,
-    /// Marks for the catalog, of entries in the buffer or written since the last batch.
+    /// Seek points of the current batch, added to the catalog once it is durable.
     pub(super) marks: Vec<Mark>,
-    /// The state that was written last.
+    /// The last hard state written.
     pub(super) state: Option<HardState>,
-    /// Index of the entry written last, or of the snapshot to which the log was reset.
+    /// Index of the entry written last, or of the snapshot to which the WAL was reset.
     pub(super) last_index: u64,
-    /// Number of the last append that is durable.
+    /// Sequence number of the last durable append.
     pub(super) durable_ticket: u64,
-    /// Whether the last record is a sync mark.
+    /// Whether the last record is a sync marker.
     pub(super) sealed: bool,
     pub(super) synced: Synced,
     /// Number of the segment that contains the marker of the last purge.
@@ -67,25 +68,25 @@ pub(super) struct Active {
     pub(super) file: Arc<dyn File>,
     /// Offset of the next write.
     pub(super) offset: u64,
-    /// Whether the segment has records besides its head.
+    /// Whether the segment has records besides its header.
     pub(super) begun: bool,
     pub(super) highest_index: u64,
 }
 
 impl Active {
-    /// Returns the place of the next write.
+    /// Returns the offset of the next write.
     fn place(&self) -> Place {
         Place { sequence: self.name.sequence, offset: self.offset }
     }
 }
 
-/// Durable entries stay in memory for one to two of these intervals, unless newer ones need the space earlier.
+/// Durable entries stay cached for one to two of these intervals, unless newer entries evict them first.
 const MEMORY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Most bytes of the buffer's capacity to keep for the next batch.
+/// Maximum buffer capacity retained between batches.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
 
-/// Size of a crc record's frame. It stays free at the end of a segment, for the sync mark after the last batch.
+/// Size of a CRC record's frame. It stays free at the end of a segment, for the sync marker after the last batch.
 const SYNC_MARK_BYTES: usize = 16;
 
 /// Result of [`Writer::step`].
@@ -95,17 +96,17 @@ pub enum Step {
     Wrote,
     /// Nothing was queued.
     Idle,
-    /// The log is closed or has failed, and writes nothing more.
+    /// The WAL is closed or has failed, and writes nothing more.
     Ended,
 }
 
 impl Writer {
-    /// Starts preparing segments in advance, on another thread.
+    /// Starts preallocating segments on another thread.
     pub(super) fn prepare_ahead(&mut self) {
         self.spare.start();
     }
 
-    /// Writes batches until the log is closed or fails.
+    /// Writes batches until the WAL is closed or fails.
     pub(super) fn run(mut self) {
         let guard = PoisonOnUnwind { shared: self.shared.clone(), path: self.dir.clone() };
         let mut freed = Instant::now();
@@ -124,24 +125,25 @@ impl Writer {
         std::mem::forget(guard);
     }
 
-    /// Notes after a start that everything in the log is durable. `size` is that of the current segment.
+    /// Records after recovery that the whole WAL is durable. `size` is the size of the active segment.
     pub(super) fn note_start(&mut self, size: u64) -> Result<(), Failure> {
         self.synced.note_segment(self.active.place());
-        // After a record that was larger than its segment, the mark needs more space. A full disk must not prevent a start.
+        // After an oversized record, the marker would extend the file. Skip it then, so that a full disk can't prevent
+        // startup.
         if self.active.offset + SYNC_MARK_BYTES as u64 <= size { self.seal() } else { Ok(()) }
     }
 
-    /// Waits for commands, or until there may be memory to free.
+    /// Waits for commands, or until the next cache eviction is due.
     fn wait(&self) {
         let mut state = self.shared.state.lock();
         let is_idle = |state: &mut State| state.queue.is_empty() && !state.closed && state.failure.is_none();
         self.shared.work.wait_while_for(&mut state, is_idle, MEMORY_INTERVAL);
     }
 
-    /// Frees the memory of durable entries that were there at the previous call too. They are read from disk if they are needed again.
+    /// Evicts cached entries that were already durable at the previous call. Later reads of them go to disk.
     fn free_old(&mut self) {
         let old = self.shared.state.lock().tail.take_old(self.durable_ticket);
-        // The state isn't locked any more.
+        // Free the entries outside the lock.
         drop(old);
         self.buffer.shrink_to_fit();
     }
@@ -151,7 +153,7 @@ impl Writer {
         !self.shared.state.lock().queue.is_empty()
     }
 
-    /// Returns the size of the entries that the log has in memory.
+    /// Returns the size of the entries that the WAL has in memory.
     pub fn memory_bytes(&self) -> usize {
         self.shared.state.lock().tail.bytes()
     }
@@ -183,7 +185,7 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs a batch.
+    /// Writes and fsyncs a batch.
     fn persist(&mut self, batch: &VecDeque<Command>, commit: u64) -> Result<(), Failure> {
         if !self.sealed {
             self.put_sync_mark();
@@ -219,7 +221,8 @@ impl Writer {
             self.put(&Record::State(state))?;
         }
         self.write()?;
-        // The last quarter is for deletes and compactions if there is no room for the next segment.
+        // If there is no space for the next segment, the last quarter of this one is reserved for deletes and
+        // compactions.
         self.options.patience.end_segment(self.active.offset > self.options.segment_bytes / 4 * 3);
         self.sync()
     }
@@ -242,7 +245,7 @@ impl Writer {
             }
             state.catalog.raise(self.active.name.sequence, self.active.highest_index);
             self.durable_ticket = durable_ticket.unwrap_or(self.durable_ticket);
-            // The log may have truncated entries of this batch, and may have others at their indexes that aren't written yet.
+            // Entries of this batch may have been truncated meanwhile, and replaced by entries that aren't written yet.
             let volatile = state.tail.first_volatile(self.durable_ticket);
             let kept = volatile.map_or(state.last.index, |first| first.saturating_sub(1));
             state.last_on_disk = self.last_index.min(kept);
@@ -254,7 +257,7 @@ impl Writer {
                 command.into_done()(Ok(()));
                 continue;
             }
-            // Everything before this command is durable. Also makes the sync mark durable that proves it.
+            // Everything before the close is durable. Fsync a final sync marker to prove it.
             let sealed = self.seal().and_then(|()| self.sync());
             self.spare.stop();
             command.into_done()(sealed.as_ref().map_err(Failure::to_io).copied());
@@ -291,7 +294,7 @@ impl Writer {
     fn put(&mut self, record: &Record) -> Result<(), Failure> {
         let members = match record {
             Record::Snapshot(Snapshot { conf_state: Some(state), .. }) => {
-                // Each id takes at most 11 bytes.
+                // Each ID takes at most 11 bytes.
                 11 * (state.voters.len()
                     + state.learners.len()
                     + state.voters_outgoing.len()
@@ -310,7 +313,7 @@ impl Writer {
         self.sealed = true;
     }
 
-    /// Begins a new segment if the record doesn't fit into this one. A record that is larger than a whole segment gets its own segment,
+    /// Rotates to a new segment if the record doesn't fit into this one. A record that is larger than a whole segment gets its own segment,
     /// which grows.
     fn make_room(&mut self, data_bytes: usize) -> Result<(), Failure> {
         let end =
@@ -322,7 +325,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the segment and begins the next one.
+    /// Fsyncs the active segment and rotates to the next one, like etcd's `cut`.
     fn cut(&mut self) -> Result<(), Failure> {
         self.write()?;
         self.sync()?;
@@ -332,7 +335,7 @@ impl Writer {
         let begun = Instant::now();
         let (path, file) = blank.publish(&*self.options.disk, &self.dir, name, &head)?;
         self.options.observer.written(head.len(), begun.elapsed());
-        tracing::info!(path = %path.display(), note = "began a log segment", "created a new WAL segment");
+        tracing::info!(path = %path.display(), note = "rotated to a new WAL segment", "created a new WAL segment");
 
         let mut state = self.shared.state.lock();
         state.catalog.raise(self.active.name.sequence, self.active.highest_index);
@@ -351,14 +354,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the next segment. On a full disk, waits for space, because nothing is lost by that.
+    /// Returns the next preallocated segment. On a full disk, waits and retries, which is safe because no write has
+    /// failed.
     fn next_blank(&mut self) -> Result<Blank, Failure> {
         let patience = &self.options.patience;
         loop {
             match self.spare.take() {
                 Err(failure) if failure.is_out_of_space() && patience.wait() => {
                     if !patience.holds_up_log() {
-                        tracing::error!(error = %failure, "no space for the log: nothing is written until there is some");
+                        tracing::error!(error = %failure, "no space for the WAL: writes are paused until disk space is freed");
                         patience.hold_up_log(true);
                     }
                 }
@@ -393,7 +397,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a sync mark after the synced records.
+    /// Writes a sync marker after the fsynced records.
     fn seal(&mut self) -> Result<(), Failure> {
         if !self.sealed {
             self.put_sync_mark();
@@ -403,7 +407,7 @@ impl Writer {
     }
 
     /// Removes the segments before the one with the last purge marker, if they have no entry after `index`. That marker is durable, so
-    /// the log begins after `index`. If a segment can't be removed, the next purge tries again: it only takes space.
+    /// the WAL begins after `index`. If a segment can't be removed, the next purge tries again: it only takes space.
     fn remove_segments(&mut self, index: u64) {
         loop {
             let oldest = self
@@ -414,22 +418,22 @@ impl Writer {
                 .oldest_below(index, self.purge_sequence)
                 .map(|segment| segment.path.clone());
             let Some(path) = oldest else { return };
-            // Makes each removal durable before the next one. Otherwise a crash could leave a gap between segments, and the next start
+            // Fsync each removal before the next. Otherwise a crash could leave a gap between segments, and recovery
             // would fail.
             let disk = &self.options.disk;
             if let Err(error) = disk.remove_file(&path).and_then(|()| disk.sync_dir(&self.dir)) {
-                tracing::warn!(path = %path.display(), %error, "cannot remove a purged log segment");
+                tracing::warn!(path = %path.display(), %error, "cannot remove a purged WAL segment");
                 return;
             }
             let mut state = self.shared.state.lock();
             state.catalog.remove_oldest();
             state.is_complete = false;
-            tracing::info!(path = %path.display(), left = state.catalog.segment_count(), "removed a purged log segment");
+            tracing::info!(path = %path.display(), left = state.catalog.segment_count(), "removed a purged WAL segment");
         }
     }
 }
 
-/// Ends the log after a failure. The batch and all queued commands fail, in order, and no more are accepted.
+/// Poisons the WAL after a failure. The batch and all queued commands fail, in order, and no more are accepted.
 fn fail(shared: &Shared, failure: Failure, batch: VecDeque<Command>) {
     tracing::error!(error = %failure, source = ?std::error::Error::source(&failure), "the write-ahead log has failed");
     let queued = {
@@ -445,7 +449,7 @@ fn fail(shared: &Shared, failure: Failure, batch: VecDeque<Command>) {
     }
 }
 
-/// Guard that ends the log if its thread panics, for example in a callback. Otherwise callers would wait forever.
+/// Guard that poisons the WAL if its thread panics, for example in a callback. Otherwise callers would wait forever.
 struct PoisonOnUnwind {
     shared: Arc<Shared>,
     path: PathBuf,
@@ -466,7 +470,7 @@ mod tests {
     use crate::disk::{Disk, MemoryDisk};
     use crate::{EntryKind, Wal};
 
-    /// Returns an empty log with its writer, and entries for it.
+    /// Returns an empty WAL with its writer, and entries for it.
     fn open(tail_bytes: usize, count: u64) -> (Wal, Writer, Vec<Entry>) {
         let (disk, dir) = (MemoryDisk::default(), PathBuf::from("/member/wal"));
         disk.create_dir("/member".as_ref()).unwrap();
@@ -479,7 +483,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_stay_in_memory_until_they_are_durable_and_then_up_to_a_limit() {
+    async fn cache_limit_evicts_only_durable_entries() {
         let (wal, mut writer, entries) = open(1000, 100);
         wal.append(entries[..50].to_vec(), drop).await.unwrap();
         assert_eq!(writer.shared.state.lock().tail.first_index(), Some(1));
@@ -490,7 +494,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_durable_entry_leaves_the_memory_at_the_second_look() {
+    async fn durable_entry_is_evicted_on_second_sweep() {
         let (wal, mut writer, entries) = open(1 << 20, 10);
         wal.append(entries[..5].to_vec(), drop).await.unwrap();
         writer.step();

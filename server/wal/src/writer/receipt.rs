@@ -1,3 +1,5 @@
+//! Adapts a command's completion callback to a future.
+
 use std::io;
 
 use tokio::sync::oneshot;
@@ -10,5 +12,5 @@ pub fn receipt() -> (impl FnOnce(io::Result<()>) + Send + 'static, impl Future<O
         // The caller may have stopped waiting.
         let _ = done.send(result);
     };
-    (done, async { written.await.unwrap_or_else(|_| Err(io::Error::other("the log has ended"))) })
+    (done, async { written.await.unwrap_or_else(|_| Err(io::Error::other("the WAL is closed"))) })
 }

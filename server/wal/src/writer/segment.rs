@@ -1,4 +1,4 @@
-//! Creates segment files durably and encodes their heads.
+//! Creates segment files durably and encodes their headers.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,31 +9,32 @@ use crate::disk::{Disk, File};
 use crate::entry::{HardState, Metadata};
 use crate::error::Failure;
 
-/// A segment file without a name or content yet. Its space is reserved. Replay ignores it.
+/// An empty, preallocated segment under a temporary name. Replay ignores it.
 pub(crate) struct Blank {
     pub(crate) path: PathBuf,
     file: Arc<dyn File>,
 }
 
-/// Suffix of unfinished files, which the next start removes.
+/// Suffix of temporary files, which recovery removes.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 
 impl Blank {
-    /// Creates a file and reserves its space. `stem` is the name of the temporary file. An existing file of that name is emptied,
-    /// so it must not be a segment that is still to be published. After a failure, no file is left.
+    /// Creates and preallocates `<stem>.tmp`. An existing file is truncated, so the name must not belong to an
+    /// unpublished segment. Leaves no file behind on failure.
     pub(crate) fn prepare(disk: &dyn Disk, dir: &Path, stem: &str, bytes: u64) -> Result<Self, Failure> {
         let path = dir.join(format!("{stem}{TEMPORARY_SUFFIX}"));
-        let file = disk.create(&path).map_err(|source| Failure::new("create log segment", &path, source))?;
+        let file = disk.create(&path).map_err(|source| Failure::new("create WAL segment", &path, source))?;
         if let Err(source) = file.allocate(bytes) {
-            // The file may have got the last free space, which the store needs. If this fails, the next start removes the file.
+            // A partial allocation may hold the last free space, which the store needs. If the removal fails, recovery
+            // removes the file.
             let _ = disk.remove_file(&path);
-            return Err(Failure::new("reserve space for log segment", &path, source));
+            return Err(Failure::new("reserve space for WAL segment", &path, source));
         }
         Ok(Self { path, file })
     }
 
-    /// Writes the head and gives the segment its name. When this returns, the segment survives any crash. If a crash interrupts it,
-    /// the segment exists completely or not at all. All earlier segments must be durable.
+    /// Writes the header and renames the segment into place, atomically and durably. All earlier segments must already
+    /// be durable.
     pub(crate) fn publish(
         self,
         disk: &dyn Disk,
@@ -42,17 +43,17 @@ impl Blank {
         head: &[u8],
     ) -> Result<(PathBuf, Arc<dyn File>), Failure> {
         let Self { path, file } = self;
-        file.write_all_at(head, 0).map_err(|source| Failure::new("write log segment", &path, source))?;
-        file.sync_all().map_err(|source| Failure::new("sync log segment", &path, source))?;
+        file.write_all_at(head, 0).map_err(|source| Failure::new("write WAL segment", &path, source))?;
+        file.sync_all().map_err(|source| Failure::new("sync WAL segment", &path, source))?;
         let named = dir.join(name.to_string());
-        disk.rename(&path, &named).map_err(|source| Failure::new("name log segment", &named, source))?;
-        disk.sync_dir(dir).map_err(|source| Failure::new("sync log directory", dir, source))?;
+        disk.rename(&path, &named).map_err(|source| Failure::new("rename WAL segment", &named, source))?;
+        disk.sync_dir(dir).map_err(|source| Failure::new("sync WAL directory", dir, source))?;
         Ok((named, file))
     }
 }
 
-/// Encodes the head of a segment: the crc chain so far, the log's member and cluster, and the state. So the segment can be read
-/// without the earlier ones.
+/// Encodes a segment header: the rolling CRC, the member and cluster IDs, and the hard state. It makes the segment
+/// readable without the earlier ones.
 pub(crate) fn head(encoder: &mut Encoder, metadata: Metadata, state: Option<HardState>) -> Vec<u8> {
     let Metadata { node_id, cluster_id } = metadata;
     let mut head = Vec::new();

@@ -1,3 +1,5 @@
+//! Background preallocation of WAL segments.
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -10,13 +12,13 @@ use super::segment::Blank;
 use crate::disk::Disk;
 use crate::error::Failure;
 
-/// Interval between two checks for room.
+/// Interval between preallocation attempts on a full disk.
 const AGAIN: Duration = Duration::from_millis(200);
-/// Interval in which the log checks whether the thread still prepares the segment that it needs.
+/// Interval at which a waiting writer checks whether preallocation is blocked by a full disk.
 const BRIEF: Duration = Duration::from_millis(10);
 
-/// The next segment, which its own thread prepares in advance, so that writes don't stop while the file system reserves space.
-/// This also detects a full disk early, while the current segment still has room.
+/// Preallocates the next segment on a separate thread, like etcd's `filePipeline`, so that writes don't stall on
+/// `fallocate`. This also detects a full disk early, while the active segment still has capacity.
 pub(crate) struct Spare {
     maker: Maker,
     /// Holds at most one request.
@@ -27,7 +29,7 @@ pub(crate) struct Spare {
 #[derive(Clone)]
 struct Maker {
     disk: Arc<dyn Disk>,
-    /// Learns whether there is room for the next segment.
+    /// Records whether there is space for the next segment.
     patience: Patience,
     dir: PathBuf,
     segment_bytes: u64,
@@ -38,7 +40,7 @@ impl Spare {
         Self { maker: Maker { disk, patience, dir, segment_bytes }, requests: None, blanks: None }
     }
 
-    /// Starts preparing segments in advance. Before this call, each segment is created when it is needed.
+    /// Starts the preallocation thread. Before this call, each segment is created when it is needed.
     pub(crate) fn start(&mut self) {
         let (requests, asked) = sync_channel(1);
         let (made, blanks) = sync_channel(1);
@@ -70,7 +72,8 @@ impl Spare {
         blank
     }
 
-    /// Returns what the thread has prepared. `None` if there is no thread, or if it waits for room: then its next segment is for later.
+    /// Waits for the preallocated segment. Returns `None` if there is no thread, or if it is waiting for free space; a
+    /// later call then gets its segment.
     fn prepared(&self) -> Option<Result<Blank, Failure>> {
         let blanks = self.blanks.as_ref()?;
         loop {
@@ -82,7 +85,7 @@ impl Spare {
         }
     }
 
-    /// Ends the thread and removes the segment that it has prepared.
+    /// Stops the thread and removes its preallocated segment.
     pub(crate) fn stop(&mut self) {
         self.requests = None;
         if let Some(blanks) = self.blanks.take() {
@@ -98,25 +101,25 @@ impl Maker {
         Blank::prepare(&*self.disk, &self.dir, stem, self.segment_bytes)
     }
 
-    /// Creates a segment as [`Maker::make`] does, but only when enough space remains for the store: the log doesn't need this
-    /// segment yet. Returns `None` if the log was closed before that.
+    /// Like [`Maker::make`], but waits until the segment would leave enough space for the store, because it isn't
+    /// needed yet. Returns `None` if the WAL is closed first.
     fn make_ahead(&self, stem: &str, asked: &Receiver<()>) -> Option<Result<Blank, Failure>> {
         loop {
             let made = match self.disk.has_room(&self.dir, self.segment_bytes) {
                 true => self.make(stem),
-                false => Err(Failure::new("prepare a log segment in", &self.dir, io::ErrorKind::StorageFull.into())),
+                false => Err(Failure::new("prepare a WAL segment in", &self.dir, io::ErrorKind::StorageFull.into())),
             };
             let lack = made.as_ref().err().filter(|failure| failure.is_out_of_space());
             if let Some(failure) = lack
                 && !self.patience.lacks_segment()
             {
-                tracing::warn!(error = %failure, "no space for the next log segment; the current one still has room");
+                tracing::warn!(error = %failure, "no space for the next WAL segment; the current one isn't full yet");
             }
             self.patience.lack_segment(lack.is_some());
             if lack.is_none() {
                 return Some(made);
             }
-            // The next request comes only after the response to this one.
+            // No request can arrive while this one is pending, so this only sleeps or detects shutdown.
             if asked.recv_timeout(AGAIN) == Err(RecvTimeoutError::Disconnected) {
                 return None;
             }
@@ -125,7 +128,7 @@ impl Maker {
 
     fn discard(&self, blank: Result<Blank, Failure>) {
         if let Ok(blank) = blank {
-            // If this fails, the next start removes the file.
+            // If this fails, the next startup removes the file.
             let _ = self.disk.remove_file(&blank.path);
         }
     }
@@ -139,7 +142,7 @@ mod tests {
     use crate::disk::MemoryDisk;
 
     #[test]
-    fn the_next_segment_is_prepared_as_soon_as_there_is_room() {
+    fn preallocation_resumes_when_space_is_freed() {
         let (disk, patience) = (MemoryDisk::default(), Patience::default());
         let dir = Path::new("/wal");
         disk.create_dir(dir).unwrap();
@@ -152,7 +155,7 @@ mod tests {
             }
         };
         wait_until(true);
-        assert!(spare.take().err().unwrap().is_out_of_space(), "the log must learn that it can't continue");
+        assert!(spare.take().err().unwrap().is_out_of_space(), "the writer must see the full disk");
         disk.set_full(false);
         wait_until(false);
         assert_eq!(spare.take().unwrap().path, dir.join("0.tmp"));

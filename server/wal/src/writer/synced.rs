@@ -1,8 +1,9 @@
-//! Records in a separate file how far the log was synced.
+//! The fsync watermark: a small file that records how far the WAL is durable.
 //!
-//! Both a torn write and a write that the disk has lost leave only zeros at the end of a segment. A torn write was never acknowledged, but
-//! a lost one may have been. To distinguish them, the end of the last successful sync is also written to a small file. That file is
-//! synced only once for each segment. So after a power failure it names the newest segment. Its offset may be outdated, but is still true.
+//! A torn write and a write that the disk lost both leave zeros at the end of a segment, but only the lost one may have
+//! been acknowledged. To distinguish them, the end offset of each successful fsync is written to this file. The file
+//! itself is fsynced only once per segment. After a power loss it therefore names the newest segment, with an offset
+//! that may be stale but is a valid lower bound.
 
 use std::io;
 use std::path::Path;
@@ -12,20 +13,20 @@ use crate::disk::{Disk, File};
 use crate::error::Error;
 use crate::recovery::leftovers::fill;
 
-/// The file's name. It has the suffix of unfinished files, so that releases that don't know this file remove it.
+/// Has the temporary suffix, so that releases that don't maintain this file remove it.
 const NAME: &str = "synced.tmp";
 
 /// Three 8-byte words: segment, offset, and the checksum of both.
 const RECORD_BYTES: usize = 24;
 
-/// Position through which the log was durable: everything before `offset` in the segment.
+/// A byte offset in the WAL: a segment's sequence number and an offset in that segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) sequence: u64,
     pub(crate) offset: u64,
 }
 
-/// The open file. `None` if it can't be opened; then nothing is recorded.
+/// The watermark file. `None` if it couldn't be opened, in which case nothing is recorded.
 pub(crate) struct Synced(Option<Arc<dyn File>>);
 
 impl Place {
@@ -62,29 +63,29 @@ impl Synced {
         let path = dir.join(NAME);
         match disk.open(&path).or_else(|_| disk.create(&path)) {
             Ok(file) => Self(Some(file)),
-            // Not an error, because a log must open on a full disk.
+            // Not an error, because a WAL must open on a full disk.
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot note how far the log is synced");
+                tracing::warn!(path = %path.display(), %error, "cannot record the WAL's fsync watermark");
                 Self(None)
             }
         }
     }
 
-    /// Records `place`. Call it after a successful sync.
+    /// Records `place`. Call it after a successful fsync.
     pub(crate) fn note(&self, place: Place) {
         let Some(file) = &self.0 else { return };
-        // If this fails, the file keeps an earlier place, which is still true.
+        // On failure, the file keeps an earlier offset, which is still a valid lower bound.
         if let Err(error) = file.write_all_at(&place.encode(), 0) {
-            tracing::debug!(%error, "cannot note how far the log is synced");
+            tracing::debug!(%error, "cannot record the WAL's fsync watermark");
         }
     }
 
-    /// Records the first `place` of a segment so that it survives a power failure. Nothing in the earlier segments shows that another one
-    /// follows them.
+    /// Records and fsyncs the first offset of a new segment. The loss of that segment would otherwise be undetectable,
+    /// because earlier segments don't refer to it.
     pub(crate) fn note_segment(&self, place: Place) {
         self.note(place);
         if let Some(Err(error)) = self.0.as_ref().map(|file| file.sync_data()) {
-            tracing::warn!(%error, "cannot note how far the log is synced");
+            tracing::warn!(%error, "cannot record the WAL's fsync watermark");
         }
     }
 }
@@ -98,17 +99,17 @@ mod tests {
     use super::*;
     use crate::disk::RealDisk;
 
-    /// Otherwise, a log that is whole couldn't be opened.
+    /// An unreadable watermark must not prevent an intact WAL from opening.
     #[test]
-    fn a_record_that_the_disk_cannot_read_says_nothing() {
+    fn unreadable_watermark_is_ignored() {
         let folder = tempfile::tempdir().unwrap();
-        // The kernel answers a read at the beginning of this file with an I/O error, as for a bad sector.
+        // Reading this file at offset 0 fails with `EIO`, like a bad sector.
         std::os::unix::fs::symlink("/proc/self/mem", folder.path().join(NAME)).unwrap();
         assert_eq!(Place::read(&RealDisk::default(), folder.path()).unwrap(), None);
     }
 
     #[test]
-    fn a_record_with_any_flipped_bit_says_nothing() {
+    fn watermark_with_any_flipped_bit_is_ignored() {
         let place = Place { sequence: 3, offset: 4096 };
         let record = place.encode();
         assert_eq!(Place::decode(&record), Some(place));

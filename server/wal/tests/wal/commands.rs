@@ -1,7 +1,9 @@
+//! Tests of append, read, truncate, purge and hard state.
+
 use super::*;
 
 #[test]
-fn a_new_log_starts_in_front_of_entry_1() {
+fn new_wal_is_empty_and_starts_at_index_1() {
     let log = Log::new(4096, 1 << 20);
     assert_eq!(log.recovered.metadata, METADATA);
     assert_eq!(log.recovered.state, None);
@@ -10,14 +12,14 @@ fn a_new_log_starts_in_front_of_entry_1() {
 }
 
 #[test]
-fn a_second_log_is_not_made_in_the_same_folder() {
+fn create_fails_when_dir_already_has_wal() {
     let disk = new_disk(4096);
     let result = Wal::write_new(&dir(), METADATA, &[], &options(&disk, 4096, 0));
     assert!(matches!(result, Err(Error::Exists(_))));
 }
 
 #[test]
-fn a_log_that_is_made_for_a_store_continues_after_its_last_entry() {
+fn wal_for_existing_store_starts_after_applied_index() {
     let disk = new_disk(4096);
     Wal::remove(&dir(), &options(&disk, 4096, 0)).unwrap();
     Wal::write_after(&dir(), METADATA, at(4, 100), &options(&disk, 4096, 0)).unwrap();
@@ -25,14 +27,14 @@ fn a_log_that_is_made_for_a_store_continues_after_its_last_entry() {
     let Recovered { metadata, state: found, purged, last, .. } = log.recovered;
     assert_eq!((metadata, purged, last), (METADATA, at(4, 100), at(4, 100)));
     assert_eq!(found, Some(HardState { term: 4, vote: METADATA.node_id, commit: 100, vote_committed: false }));
-    assert!(!log.wal.is_complete(), "the store can't be rebuilt from this log");
+    assert!(!log.wal.is_complete(), "the store can't be rebuilt from this WAL");
     log.append(&[entry(5, 101, "next")]).unwrap();
     log.writer.step();
     assert_eq!(Log::open(&disk, 4096, 0).unwrap().all(), [entry(5, 101, "next")]);
 }
 
 #[test]
-fn entries_are_readable_before_they_are_durable_and_acknowledged_after() {
+fn entries_are_readable_before_fsync_and_acked_after() {
     let mut log = Log::new(4096, 1 << 20);
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b")]).unwrap();
     assert_eq!(log.all(), [entry(1, 1, "a"), entry(1, 2, "b")]);
@@ -44,7 +46,7 @@ fn entries_are_readable_before_they_are_durable_and_acknowledged_after() {
 }
 
 #[test]
-fn commands_queued_together_share_a_sync_and_are_answered_in_order() {
+fn group_commit_uses_one_fsync_and_acks_in_order() {
     let mut log = Log::new(1 << 20, 1 << 20);
     log.save_state(state(1, 7, 0)).unwrap();
     for index in 1..=20 {
@@ -53,7 +55,7 @@ fn commands_queued_together_share_a_sync_and_are_answered_in_order() {
     log.mark(at(1, 10));
     log.purge(at(1, 5));
     log.append(&[]).unwrap();
-    // Makes a second sync fail.
+    // A second fsync would fail.
     log.disk.set_fault(Some(disk::Fault {
         operation: disk::Operation::Sync,
         after: 1,
@@ -65,7 +67,7 @@ fn commands_queued_together_share_a_sync_and_are_answered_in_order() {
 }
 
 #[test]
-fn an_entry_is_appended_only_after_its_predecessor() {
+fn append_rejects_gaps_lower_terms_and_empty_conf_changes() {
     let mut log = Log::new(4096, 1 << 20);
     log.append(&[entry(2, 1, "a")]).unwrap();
     for wrong in [entry(2, 1, "b"), entry(2, 3, "b"), entry(1, 2, "b")] {
@@ -74,13 +76,13 @@ fn an_entry_is_appended_only_after_its_predecessor() {
     let blank_change = Entry { kind: EntryKind::ConfChangeV2, ..entry(2, 2, "") };
     assert!(matches!(log.append(&[blank_change]), Err(Error::EmptyConfChange(_))));
     assert_eq!(log.all(), [entry(2, 1, "a")]);
-    // A refused command changes nothing, even if its first entries are valid.
+    // A rejected command changes nothing, even if its first entries are valid.
     assert!(log.append(&[entry(2, 2, "b"), entry(2, 4, "c")]).is_err());
     assert_eq!(log.wal.last(), at(2, 1));
 }
 
 #[test]
-fn a_truncated_entry_does_not_count_as_one_on_disk() {
+fn durable_index_excludes_truncated_entries() {
     let mut log = Log::new(4096, 0);
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b"), entry(1, 3, "c")]).unwrap();
     log.writer.step();
@@ -95,7 +97,7 @@ fn a_truncated_entry_does_not_count_as_one_on_disk() {
 }
 
 #[test]
-fn entries_that_a_snapshot_has_replaced_do_not_count_as_on_disk() {
+fn durable_index_excludes_entries_replaced_by_snapshot() {
     let mut log = Log::new(4096, 0);
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b")]).unwrap();
     log.writer.step();
@@ -107,7 +109,7 @@ fn entries_that_a_snapshot_has_replaced_do_not_count_as_on_disk() {
 }
 
 #[test]
-fn a_truncated_entry_is_replaced_for_good_by_the_next_one() {
+fn truncation_survives_restart_after_next_append() {
     let mut log = Log::new(4096, 0);
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b"), entry(1, 3, "c")]).unwrap();
     log.writer.step();
@@ -122,7 +124,7 @@ fn a_truncated_entry_is_replaced_for_good_by_the_next_one() {
 }
 
 #[test]
-fn a_truncation_that_nothing_follows_is_forgotten_by_a_restart() {
+fn truncation_without_append_is_undone_by_restart() {
     let mut log = Log::new(4096, 1 << 20);
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b")]).unwrap();
     log.writer.step();
@@ -132,7 +134,7 @@ fn a_truncation_that_nothing_follows_is_forgotten_by_a_restart() {
 }
 
 #[test]
-fn committed_entries_are_not_truncated() {
+fn truncate_rejects_committed_entries() {
     let mut log = Log::new(4096, 1 << 20);
     log.save_state(state(1, 7, 0)).unwrap();
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b")]).unwrap();
@@ -144,7 +146,7 @@ fn committed_entries_are_not_truncated() {
 }
 
 #[test]
-fn a_lazy_commit_is_written_with_the_next_command_only() {
+fn lazy_commit_index_is_persisted_with_next_command() {
     let mut log = Log::new(4096, 1 << 20);
     log.save_state(state(1, 7, 0)).unwrap();
     log.append(&[entry(1, 1, "a"), entry(1, 2, "b")]).unwrap();
@@ -159,7 +161,7 @@ fn a_lazy_commit_is_written_with_the_next_command_only() {
 }
 
 #[test]
-fn a_commit_index_never_names_an_entry_that_was_truncated() {
+fn persisted_commit_index_excludes_truncated_entries() {
     let mut log = Log::new(4096, 1 << 20);
     log.save_state(state(1, 7, 0)).unwrap();
     log.append(&[entry(1, 1, "a"), entry(1, 2, "old")]).unwrap();
@@ -173,7 +175,7 @@ fn a_commit_index_never_names_an_entry_that_was_truncated() {
 }
 
 #[test]
-fn votes_are_kept_and_do_not_go_back() {
+fn hard_state_is_persisted_and_rejects_lower_term() {
     let mut log = Log::new(4096, 1 << 20);
     log.save_state(HardState { vote_committed: false, ..state(3, 5, 0) }).unwrap();
     log.save_state(state(3, 5, 0)).unwrap();
@@ -183,7 +185,7 @@ fn votes_are_kept_and_do_not_go_back() {
 }
 
 #[test]
-fn full_segments_are_followed_by_new_ones_and_all_of_them_are_read_back() {
+fn entries_are_readable_across_segment_rotation() {
     let mut log = Log::new(1024, 0);
     log.save_state(state(1, 7, 0)).unwrap();
     let entries: Vec<Entry> = (1..=100).map(|index| entry(1, index, &"v".repeat(index as usize))).collect();
@@ -206,7 +208,7 @@ fn full_segments_are_followed_by_new_ones_and_all_of_them_are_read_back() {
 }
 
 #[test]
-fn an_entry_larger_than_a_segment_gets_one_to_itself() {
+fn oversized_entry_gets_its_own_segment() {
     let mut log = Log::new(1024, 0);
     let entries = [entry(1, 1, "a"), entry(1, 2, &"b".repeat(5000)), entry(1, 3, "c")];
     log.append(&entries).unwrap();
@@ -216,7 +218,7 @@ fn an_entry_larger_than_a_segment_gets_one_to_itself() {
 }
 
 #[test]
-fn a_read_stops_at_its_limit_but_returns_at_least_one_entry() {
+fn read_respects_size_limit_but_returns_at_least_one_entry() {
     for tail_bytes in [0, 700, 1 << 20] {
         let mut log = Log::new(1 << 20, tail_bytes);
         let entries: Vec<Entry> = (1..=10).map(|index| entry(1, index, &"v".repeat(100))).collect();
@@ -233,7 +235,7 @@ fn a_read_stops_at_its_limit_but_returns_at_least_one_entry() {
 }
 
 #[test]
-fn purged_entries_are_gone_and_so_are_their_segments() {
+fn purge_removes_entries_and_their_segments() {
     let mut log = Log::new(1024, 0);
     let entries: Vec<Entry> = (1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect();
     log.append(&entries).unwrap();
@@ -260,7 +262,7 @@ fn purged_entries_are_gone_and_so_are_their_segments() {
 }
 
 #[test]
-fn a_log_is_complete_as_long_as_all_of_its_segments_are_there() {
+fn wal_is_complete_until_segment_removal_or_snapshot_install() {
     let mut log = Log::new(1024, 0);
     let again = |log: &Log| Log::open(&log.disk, 1024, 0).unwrap();
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
@@ -277,7 +279,7 @@ fn a_log_is_complete_as_long_as_all_of_its_segments_are_there() {
 }
 
 #[test]
-fn a_received_snapshot_restarts_the_log_after_it() {
+fn received_snapshot_resets_log_to_its_position() {
     for start in [at(4, 100), at(4, 3)] {
         let mut log = Log::new(1024, 0);
         log.append(&(1..=30).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
@@ -296,7 +298,7 @@ fn a_received_snapshot_restarts_the_log_after_it() {
 }
 
 #[test]
-fn only_positions_of_the_log_are_marked() {
+fn snapshot_marker_must_match_existing_entry() {
     let mut log = Log::new(4096, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     for wrong in [at(1, 2), at(2, 1)] {
@@ -310,7 +312,7 @@ fn only_positions_of_the_log_are_marked() {
 }
 
 #[test]
-fn a_full_queue_makes_the_caller_wait_and_not_lose_its_command() {
+fn full_queue_applies_backpressure_to_append() {
     let disk = new_disk(1 << 20);
     let options = Options { queue_commands: 2, ..options(&disk, 1 << 20, 0) };
     let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();

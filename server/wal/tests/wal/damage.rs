@@ -1,19 +1,21 @@
+//! Tests of corruption detection and salvage.
+
 use quorate_format::wal::SegmentName;
 
 use super::*;
 
-/// Result of opening a damaged log.
+/// Result of opening a corrupt WAL.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Refused,
-    /// The log has this many of the entries from its start, all unchanged.
+    /// The WAL opened with this many of the original entries, all intact.
     Prefix(usize),
 }
 
 const SEGMENT_BYTES: u64 = 2048;
 const SYNC_MARK_BYTES: usize = 16;
 
-/// Returns a log with two segments, several batches, votes and markers. `sealed`: whether a sync mark follows the last batch.
+/// Returns a WAL with two segments, several batches, votes and markers. `sealed`: whether a sync marker follows the last batch.
 fn sample(sealed: bool) -> (MemoryDisk, Vec<Entry>) {
     let mut log = Log::new(SEGMENT_BYTES, 0);
     let mut entries: Vec<Entry> = (1..=9).map(|index| entry(1, index, &"v".repeat(7 * index as usize))).collect();
@@ -30,7 +32,7 @@ fn sample(sealed: bool) -> (MemoryDisk, Vec<Entry>) {
         if batch < 4 || sealed {
             log.writer.step();
         } else {
-            // Stops the log right after a sync, before it writes the next sync mark.
+            // Stops the WAL right after an fsync, before it writes the next sync marker.
             log.disk.set_fault(Some(disk::Fault {
                 operation: disk::Operation::Write,
                 after: 4,
@@ -56,7 +58,7 @@ fn judge(disk: &MemoryDisk, entries: &[Entry]) -> Verdict {
         "{saved:?}"
     );
     assert!(saved.commit as usize <= found.len());
-    // A log that was opened once must open again and accept new entries.
+    // A WAL that was opened once must open again and accept new entries.
     drop(log);
     let mut log = Log::open(disk, SEGMENT_BYTES, 0).unwrap();
     assert_eq!(log.recovered.torn_bytes, 0);
@@ -82,7 +84,7 @@ fn with(disk: &MemoryDisk, path: &Path, bytes: Vec<u8>) -> MemoryDisk {
 }
 
 #[test]
-fn no_flipped_bit_changes_the_entries_of_a_closed_log() {
+fn bit_flip_in_closed_wal_is_detected_or_harmless() {
     let (disk, entries) = sample(true);
     assert_eq!(judge(&disk.crash(|| true), &entries), Verdict::Prefix(9));
     for (path, bytes) in files(&disk) {
@@ -102,7 +104,7 @@ fn no_flipped_bit_changes_the_entries_of_a_closed_log() {
 }
 
 #[test]
-fn a_flipped_bit_costs_at_most_a_last_batch_that_looks_torn() {
+fn bit_flip_after_crash_loses_at_most_last_batch() {
     let (disk, entries) = sample(false);
     for (path, bytes) in files(&disk) {
         for bit in 0..bytes.len() * 8 {
@@ -116,9 +118,9 @@ fn a_flipped_bit_costs_at_most_a_last_batch_that_looks_torn() {
     }
 }
 
-/// A loss of power takes the last sync mark and the record of the last sync. A start makes both again.
+/// A power loss drops the last sync marker and the latest fsync watermark. Recovery writes both again.
 #[test]
-fn a_start_protects_the_last_batch() {
+fn corruption_of_last_batch_is_detected_after_recovery() {
     let (disk, entries) = sample(false);
     drop(Log::open(&disk, SEGMENT_BYTES, 0).unwrap());
     let (path, bytes) = files(&disk).pop().unwrap();
@@ -140,7 +142,7 @@ fn a_start_protects_the_last_batch() {
 }
 
 #[test]
-fn a_last_segment_that_is_shorter_than_it_was_made_is_refused() {
+fn open_rejects_truncated_last_segment() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     for cut in 0..bytes.len() {
@@ -150,7 +152,7 @@ fn a_last_segment_that_is_shorter_than_it_was_made_is_refused() {
 }
 
 #[test]
-fn an_earlier_segment_cut_anywhere_is_refused_unless_only_zeros_are_missing() {
+fn open_rejects_truncated_older_segment_unless_only_padding_is_lost() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).remove(0);
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -165,7 +167,7 @@ fn an_earlier_segment_cut_anywhere_is_refused_unless_only_zeros_are_missing() {
 }
 
 #[test]
-fn zeroed_sectors_are_refused_where_a_later_batch_was_written() {
+fn open_rejects_zeroed_sector_before_later_batch() {
     let (disk, entries) = sample(true);
     for (path, bytes) in files(&disk) {
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -185,7 +187,7 @@ fn zeroed_sectors_are_refused_where_a_later_batch_was_written() {
 
 /// A disk that loses its last writes leaves the same zeros as a torn write, but these writes were acknowledged.
 #[test]
-fn an_end_that_was_synced_and_is_zero_is_refused() {
+fn open_rejects_loss_of_fsynced_tail() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -193,7 +195,7 @@ fn an_end_that_was_synced_and_is_zero_is_refused() {
         let mut bytes = bytes.clone();
         bytes[start..].fill(0);
         let verdict = judge(&with(&disk, &path, bytes), &entries);
-        // The sync mark after the last batch isn't synced yet, so the log is whole without it.
+        // The sync marker after the last batch isn't fsynced yet, so the WAL is intact without it.
         let is_whole = verdict == Verdict::Prefix(9) && start + SYNC_MARK_BYTES >= used;
         assert!(verdict == Verdict::Refused || is_whole, "zero from {start} of {used}: {verdict:?}");
     }
@@ -201,7 +203,7 @@ fn an_end_that_was_synced_and_is_zero_is_refused() {
 }
 
 #[test]
-fn damage_is_found_while_the_log_is_open() {
+fn verify_detects_corruption_in_open_wal() {
     let mut log = Log::new(SEGMENT_BYTES, 1 << 20);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     assert_eq!(log.wal.verify(0, 500).unwrap(), None);
@@ -220,22 +222,22 @@ fn damage_is_found_while_the_log_is_open() {
     log.disk.overwrite(&path, bytes).unwrap();
     let damage = check().unwrap_err();
     assert!(damage.is_loss() && damage.to_string().contains(&path.display().to_string()), "{damage}");
-    // The entries in memory are still right.
+    // The cached entries are unaffected.
     assert_eq!(log.all().len(), 60);
 }
 
 #[test]
-fn the_error_names_file_and_offset() {
+fn corruption_error_names_file_and_offset() {
     let (disk, _) = sample(true);
     let (path, mut bytes) = files(&disk).remove(0);
     bytes[300] ^= 4;
     let disk = with(&disk, &path, bytes);
     let text = Log::open(&disk, SEGMENT_BYTES, 0).err().unwrap().to_string();
-    assert!(text.starts_with(&format!("{} is damaged at byte ", path.display())), "{text}");
+    assert!(text.starts_with(&format!("{} is corrupt at byte ", path.display())), "{text}");
 }
 
 #[test]
-fn a_missing_segment_is_refused_also_after_a_power_failure() {
+fn open_rejects_missing_segment_even_after_power_loss() {
     let mut log = Log::new(1024, 0);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     log.writer.step();
@@ -249,12 +251,12 @@ fn a_missing_segment_is_refused_also_after_a_power_failure() {
             Err(Error::NoStart(_)) => assert_eq!(at, 0),
             Err(Error::EndLost { sequence, .. }) => assert_eq!((at, at as u64), (names.len() - 1, sequence)),
             Err(other) => panic!("{other}"),
-            Ok(_) => panic!("{name} isn't missed"),
+            Ok(_) => panic!("the missing segment {name} wasn't detected"),
         }
     }
 }
 
-/// Makes a new log after `start` of what can be read, and returns the index of its last entry. `None` if there is nothing to continue with.
+/// Salvages the WAL after `start` and returns its last index, or `None` if there was nothing to salvage.
 fn salvaged(disk: &MemoryDisk, start: Position, entries: &[Entry]) -> Option<u64> {
     if !Wal::salvage(&dir(), METADATA, start, &options(disk, SEGMENT_BYTES, 0)).unwrap() {
         return None;
@@ -269,7 +271,7 @@ fn salvaged(disk: &MemoryDisk, start: Position, entries: &[Entry]) -> Option<u64
 }
 
 #[test]
-fn a_damaged_log_can_be_read_up_to_its_damage_and_its_segments_are_kept() {
+fn salvage_keeps_entries_before_corruption_and_original_segments() {
     let (disk, entries) = sample(true);
     let (mut longest, mut kept) = (None, 0);
     for (path, bytes) in files(&disk) {
@@ -295,7 +297,7 @@ fn a_damaged_log_can_be_read_up_to_its_damage_and_its_segments_are_kept() {
 }
 
 #[test]
-fn a_damaged_log_says_where_its_readable_part_ends_and_which_members_it_has() {
+fn salvage_preview_reports_last_entry_and_membership() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     let disk = with(&disk, &path, bytes[..1000].to_vec());
@@ -307,7 +309,7 @@ fn a_damaged_log_says_where_its_readable_part_ends_and_which_members_it_has() {
 }
 
 #[test]
-fn damage_before_the_last_entry_of_the_store_costs_nothing_if_the_next_segment_is_whole() {
+fn salvage_skips_corrupt_segment_that_is_already_applied() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).remove(0);
     for byte in (0..bytes.len()).step_by(16) {
@@ -318,7 +320,7 @@ fn damage_before_the_last_entry_of_the_store_costs_nothing_if_the_next_segment_i
 }
 
 #[test]
-fn a_log_that_was_cut_can_be_read_up_to_there() {
+fn salvage_recovers_entries_of_truncated_segment() {
     let (disk, entries) = sample(true);
     let (path, bytes) = files(&disk).pop().unwrap();
     for size in (0..bytes.len()).step_by(96) {
@@ -327,7 +329,7 @@ fn a_log_that_was_cut_can_be_read_up_to_there() {
     }
 }
 
-/// Returns a log with several segments, their names, and the entries.
+/// Returns a WAL with several segments, their names, and the entries.
 fn long() -> (Log, Vec<SegmentName>, Vec<Entry>) {
     let mut log = Log::new(SEGMENT_BYTES, 0);
     let entries: Vec<Entry> = (1..=150).map(|index| entry(1, index, &"v".repeat(50))).collect();
@@ -339,7 +341,7 @@ fn long() -> (Log, Vec<SegmentName>, Vec<Entry>) {
 }
 
 #[test]
-fn entries_after_a_missing_segment_count_only_if_the_store_has_those_before_them() {
+fn salvage_continues_past_missing_segment_only_if_it_is_applied() {
     let (log, names, entries) = long();
     let [missing, next] = [2, 3].map(|number: usize| names[number].first_index - 1);
     for (start, expected) in [(Position::default(), missing), (at(1, next - 1), next - 1), (at(1, next), 150)] {
@@ -350,7 +352,7 @@ fn entries_after_a_missing_segment_count_only_if_the_store_has_those_before_them
 }
 
 #[test]
-fn a_log_that_begins_after_the_end_of_the_store_is_left_alone() {
+fn salvage_fails_on_gap_between_store_and_wal() {
     let (mut log, ..) = long();
     log.purge(at(1, 150));
     log.writer.step();
@@ -361,7 +363,7 @@ fn a_log_that_begins_after_the_end_of_the_store_is_left_alone() {
 }
 
 #[test]
-fn a_store_without_a_log_gets_a_new_one() {
+fn salvage_creates_wal_when_it_is_missing() {
     let disk = MemoryDisk::default();
     disk.create_dir(Path::new("/member")).unwrap();
     assert_eq!(salvaged(&disk, Position::default(), &[]), None);
@@ -370,7 +372,7 @@ fn a_store_without_a_log_gets_a_new_one() {
 }
 
 #[test]
-fn an_interrupted_attempt_is_repeated_and_never_taken_for_a_log() {
+fn interrupted_salvage_is_atomic_and_can_be_retried() {
     let (disk, entries) = sample(true);
     let (path, mut bytes) = files(&disk).remove(0);
     bytes[300] ^= 4;
@@ -392,11 +394,11 @@ fn an_interrupted_attempt_is_repeated_and_never_taken_for_a_log() {
 }
 
 #[test]
-fn segments_that_were_kept_earlier_are_not_overwritten() {
+fn salvage_does_not_overwrite_quarantined_segments() {
     let disk = new_disk(SEGMENT_BYTES);
     let options = options(&disk, SEGMENT_BYTES, 0);
     for count in 1..4 {
-        // The store has entries that the log lacks.
+        // The store has entries that the WAL lacks.
         assert!(Wal::salvage(&dir(), METADATA, at(1, 5), &options).unwrap());
         assert_eq!(disk.list(&dir().join("damaged")).unwrap().len(), count);
         Wal::remove(&dir(), &options).unwrap();
@@ -405,7 +407,7 @@ fn segments_that_were_kept_earlier_are_not_overwritten() {
 }
 
 #[test]
-fn a_damaged_log_says_to_which_member_it_belongs() {
+fn member_id_is_readable_from_corrupt_wal() {
     let (disk, _) = sample(true);
     let (path, mut bytes) = files(&disk).remove(0);
     bytes[20] ^= 4;
@@ -415,7 +417,7 @@ fn a_damaged_log_says_to_which_member_it_belongs() {
 }
 
 #[test]
-fn files_that_are_not_segments_are_recognised() {
+fn open_removes_temp_files_and_rejects_misnamed_segments() {
     let (disk, entries) = sample(true);
     for name in ["0.tmp", "1.tmp", "notes.txt"] {
         disk.create(&dir().join(name)).unwrap();
@@ -428,7 +430,7 @@ fn files_that_are_not_segments_are_recognised() {
 }
 
 #[test]
-fn another_members_segment_is_refused() {
+fn open_rejects_segment_of_another_member() {
     let (disk, _) = sample(true);
     let (path, _) = files(&disk).remove(1);
     let other = MemoryDisk::default();
@@ -439,7 +441,7 @@ fn another_members_segment_is_refused() {
 }
 
 #[test]
-fn a_missing_log_is_reported() {
+fn open_reports_missing_wal() {
     let disk = MemoryDisk::default();
     assert!(matches!(Log::open(&disk, 1024, 0), Err(Error::Missing(_))));
     disk.create_dir(&dir()).unwrap();

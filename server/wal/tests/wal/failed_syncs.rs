@@ -1,5 +1,4 @@
-//! Tests with failed syncs after which the process restarts, but the machine doesn't. Then the next process reads data
-//! that isn't on the disk.
+//! Fsync failures followed by a process restart without a reboot, so that the page cache holds data that isn't on disk.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +18,9 @@ enum Action {
     Write,
     /// An operation fails while the queue is written.
     FailWriting(Failing),
-    /// The process ends and starts again.
+    /// The process restarts.
     Restart,
-    /// The process ends, and its next start fails as well.
+    /// The process restarts, and an operation fails during recovery.
     FailStarting(Failing),
     PowerLoss {
         seed: u64,
@@ -50,7 +49,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// A log, and the entries that it must keep.
+/// A WAL, and the entries that it must keep.
 struct Subject {
     log: Log,
     asked: BTreeMap<u64, Vec<Entry>>,
@@ -69,7 +68,7 @@ impl Subject {
             prop_assert_eq!(found.get(index), Some(entry), "entry {} is lost", index);
         }
         self.asked.clear();
-        // Raft relies on everything that it finds at a start.
+        // Raft treats all recovered entries as durable.
         self.promised = found;
         Ok(())
     }
@@ -77,7 +76,7 @@ impl Subject {
     fn append(&mut self, term: u64, count: u64, bytes: usize) {
         let next = self.log.wal.last().index + 1;
         let entries: Vec<Entry> = (next..next + count).map(|index| entry(term, index, &"d".repeat(bytes))).collect();
-        // Fails if the log has failed.
+        // Fails if the WAL has failed.
         let number = self.log.next_answer;
         if self.log.append(&entries).is_ok() {
             self.asked.insert(number, entries);
@@ -135,13 +134,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_acknowledged_entry_is_lost_when_syncs_fail(seed in any::<u64>(), actions in prop::collection::vec(action(), 1..40)) {
+    fn acked_entries_survive_fsync_failures(seed in any::<u64>(), actions in prop::collection::vec(action(), 1..40)) {
         check(seed, actions)?;
     }
 }
 
 #[test]
-fn data_that_a_failed_sync_left_only_in_memory_is_written_again_at_the_next_start() {
+fn recovery_rewrites_data_left_in_page_cache_by_failed_fsync() {
     let mut log = Log::new(1 << 20, 0);
     log.append(&[entry(1, 1, "a")]).unwrap();
     log.disk.set_fault(Some(Fault { operation: Operation::Sync, after: 0, error: std::io::ErrorKind::Other }));
@@ -152,7 +151,7 @@ fn data_that_a_failed_sync_left_only_in_memory_is_written_again_at_the_next_star
 }
 
 #[test]
-fn only_the_end_after_the_last_sync_mark_is_written_again() {
+fn recovery_rewrites_only_from_last_sync_marker() {
     let mut log = Log::new(1 << 20, 0);
     for index in 1..=50 {
         log.append(&[entry(1, index, &"v".repeat(1000))]).unwrap();
@@ -162,6 +161,6 @@ fn only_the_end_after_the_last_sync_mark_is_written_again() {
     let log = Log::open(&log.disk, 1 << 20, 0).unwrap();
     assert_eq!(log.recovered.last, at(1, 50));
     let written = log.disk.written_bytes() - before;
-    // A sync mark, and the record of how far the log is synced.
+    // One sync marker and the fsync watermark.
     assert!((1..=16 + 24).contains(&written), "{written}");
 }

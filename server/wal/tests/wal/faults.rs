@@ -1,3 +1,5 @@
+//! Tests of I/O errors, full disks and power loss.
+
 use std::io::ErrorKind;
 
 use quorate_machine::full_disk::Patience;
@@ -10,7 +12,7 @@ fn fault(operation: Operation, error: ErrorKind) -> Option<Fault> {
 }
 
 #[test]
-fn a_failed_sync_poisons_the_log_for_good() {
+fn failed_fsync_poisons_wal_permanently() {
     let mut log = Log::new(1 << 20, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     log.writer.step();
@@ -22,7 +24,7 @@ fn a_failed_sync_poisons_the_log_for_good() {
     assert_eq!(log.answered(), [0, 1, 2]);
     assert!(log.answers.lock()[1..].iter().all(|(_, result)| result.is_err()));
     assert!(log.wal.failed().borrow().is_some());
-    // The disk works again, but a later sync wouldn't write what the failed one has lost.
+    // The disk works again, but a later fsync wouldn't write what the failed one has lost.
     assert!(matches!(log.append(&[entry(1, 4, "d")]), Err(Error::Failed(_))));
     assert!(matches!(log.save_state(state(1, 7, 0)), Err(Error::Failed(_))));
     assert!(matches!(log.wal.truncate_after(3), Err(Error::Failed(_))));
@@ -33,7 +35,7 @@ fn a_failed_sync_poisons_the_log_for_good() {
 }
 
 #[test]
-fn a_failed_write_poisons_the_log_and_its_rest_is_cut_at_the_next_start() {
+fn failed_write_poisons_wal_and_recovery_discards_torn_write() {
     let mut log = Log::new(1 << 20, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     log.writer.step();
@@ -50,7 +52,7 @@ fn a_failed_write_poisons_the_log_and_its_rest_is_cut_at_the_next_start() {
 }
 
 #[test]
-fn a_waiting_caller_learns_of_the_failure() {
+fn append_blocked_on_full_queue_sees_fsync_failure() {
     let disk = new_disk(1 << 20);
     let options = Options { queue_commands: 1, ..options(&disk, 1 << 20, 0) };
     let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
@@ -67,7 +69,7 @@ fn a_waiting_caller_learns_of_the_failure() {
 }
 
 #[test]
-fn a_full_disk_is_recognised_and_the_log_can_be_opened_on_it() {
+fn full_disk_is_reported_and_does_not_prevent_reopen() {
     let mut log = Log::new(1024, 0);
     log.append(&[entry(1, 1, &"a".repeat(500))]).unwrap();
     log.writer.step();
@@ -75,7 +77,7 @@ fn a_full_disk_is_recognised_and_the_log_can_be_opened_on_it() {
     log.disk.set_fault(fault(Operation::Allocate, ErrorKind::StorageFull));
     log.append(&[entry(1, 2, &"b".repeat(500))]).unwrap();
     assert_eq!(log.writer.step(), Step::Ended);
-    assert_eq!(log.disk.list(&dir()).unwrap(), files, "no file keeps the last free space");
+    assert_eq!(log.disk.list(&dir()).unwrap(), files, "the partly allocated segment must be removed");
     let failure = log.wal.failed().borrow().clone().unwrap();
     assert!(failure.is_out_of_space());
     assert!(failure.to_string().contains("free some space"), "{failure}");
@@ -88,7 +90,7 @@ fn a_full_disk_is_recognised_and_the_log_can_be_opened_on_it() {
 }
 
 #[test]
-fn a_log_reports_that_it_waits_for_space_until_it_continues() {
+fn wal_reports_blocked_until_space_is_freed() {
     let (disk, patience) = (new_disk(1024), Patience::new());
     let options = Options { patience: patience.clone(), ..options(&disk, 1024, 0) };
     let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
@@ -109,7 +111,7 @@ fn a_log_reports_that_it_waits_for_space_until_it_continues() {
 }
 
 #[test]
-fn a_log_is_short_when_its_segment_ends_and_the_next_one_has_no_room() {
+fn wal_reports_almost_full_when_next_segment_has_no_space() {
     let (disk, patience) = (new_disk(1024), Patience::default());
     let options = Options { patience: patience.clone(), ..options(&disk, 1024, 0) };
     let (wal, _, mut writer) = Wal::open_by_hand(&dir(), options).unwrap();
@@ -127,7 +129,7 @@ fn a_log_is_short_when_its_segment_ends_and_the_next_one_has_no_room() {
 }
 
 #[test]
-fn a_segment_that_cannot_be_removed_is_removed_with_the_next_purge() {
+fn failed_segment_removal_is_retried_on_next_purge() {
     let mut log = Log::new(1024, 0);
     log.append(&(1..=60).map(|index| entry(1, index, &"v".repeat(50))).collect::<Vec<_>>()).unwrap();
     log.writer.step();
@@ -143,7 +145,7 @@ fn a_segment_that_cannot_be_removed_is_removed_with_the_next_purge() {
 }
 
 #[test]
-fn a_crash_at_any_sync_of_a_new_log_leaves_a_complete_log_or_no_log() {
+fn create_is_atomic_under_io_errors() {
     for operation in [Operation::Sync, Operation::SyncDir, Operation::Write, Operation::Allocate] {
         for after in 0..3 {
             let disk = MemoryDisk::default();
@@ -165,7 +167,7 @@ fn a_crash_at_any_sync_of_a_new_log_leaves_a_complete_log_or_no_log() {
 }
 
 #[test]
-fn a_power_loss_at_any_operation_of_a_new_log_leaves_a_complete_log_or_no_log() {
+fn create_is_atomic_under_power_loss() {
     let mut made = 0;
     for operations in 0..40 {
         for seed in 0..20 {
@@ -188,9 +190,9 @@ fn a_power_loss_at_any_operation_of_a_new_log_leaves_a_complete_log_or_no_log() 
     assert!((20..20 * 40).contains(&made), "{made}");
 }
 
-/// On a volume, an administrator may delete only the segments. Earlier versions may have been interrupted while they made a log.
+/// An administrator may delete only the segments, and an older release may have left a partly created `wal.tmp`.
 #[test]
-fn a_new_log_ignores_files_of_other_logs() {
+fn create_removes_leftovers_of_earlier_wal() {
     let mut log = Log::new(4096, 1 << 20);
     log.append(&[entry(1, 1, "a")]).unwrap();
     assert_eq!(log.writer.step(), Step::Wrote);

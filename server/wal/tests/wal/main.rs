@@ -1,4 +1,4 @@
-//! Tests of the log on a simulated disk that may lose everything that wasn't synced.
+//! Tests of the WAL on a simulated disk that may lose everything that wasn't fsynced.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "in a test, that is the report")]
 
@@ -20,7 +20,7 @@ use quorate_wal::*;
 
 const METADATA: Metadata = Metadata { node_id: 0x8e9e_05c5_2164_694d, cluster_id: 0xcdf8_18194e3a8c32 };
 
-/// A log in memory whose writer is called by the test.
+/// An in-memory WAL whose writer the test steps manually.
 struct Log {
     disk: MemoryDisk,
     wal: Wal,
@@ -58,7 +58,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-/// Returns a disk that has a parent directory and a new log in it.
+/// Returns a disk that has a parent directory and a new WAL in it.
 fn new_disk(segment_bytes: u64) -> MemoryDisk {
     let disk = MemoryDisk::default();
     disk.create_dir(Path::new("/member")).unwrap();

@@ -1,3 +1,5 @@
+//! Model-based tests with random operations and crashes.
+
 use std::ops::{Range, RangeInclusive};
 
 use proptest::prelude::*;
@@ -5,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use quorate_machine::disk::{Fault, Operation};
 
-/// Something that a caller or the disk can do. The numbers are adapted to the log's content at that time.
+/// A random operation or fault. Its numbers are relative to the current Raft log.
 #[derive(Debug, Clone)]
 enum Action {
     Append {
@@ -28,7 +30,7 @@ enum Action {
     Purge {
         kept: u64,
     },
-    /// A snapshot from another member, which is newer than the log.
+    /// A snapshot from another member, which is newer than the WAL.
     Jump {
         ahead: u64,
     },
@@ -43,7 +45,7 @@ enum Action {
     Crash {
         seed: u64,
     },
-    /// A power loss at a sync while the queue is written, after `synced` successful syncs.
+    /// A power loss at an fsync while the queue is written, after `synced` successful fsyncs.
     Tear {
         seed: u64,
         synced: u64,
@@ -73,7 +75,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// A log as a plain list.
+/// Reference model of the Raft log.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Plain {
     /// Position directly before the first entry.
@@ -109,13 +111,13 @@ impl Plain {
     }
 }
 
-/// Expected content of the log, both for callers and on disk.
+/// Expected content of the WAL, both for callers and on disk.
 struct Model {
     seen: Plain,
     /// Index of the newest snapshot.
     marked: u64,
-    /// The log as replay may find it. The first item is durable, and each further item has one more record. Entries are never
-    /// purged here, only reset.
+    /// The states that recovery may find. The first is durable, and each later one has one more record. Entries are
+    /// never purged here, only reset.
     replays: Vec<Plain>,
 }
 
@@ -130,7 +132,7 @@ impl Model {
         self.replays.drain(..self.replays.len() - 1);
     }
 
-    /// Continues from the recovered log, which must equal one of the possible states on disk.
+    /// Continues from the recovered WAL, which must equal one of the possible states on disk.
     fn recover(&mut self, log: &Log) -> Result<(), TestCaseError> {
         let found = Plain { start: log.recovered.purged, entries: log.all(), state: log.recovered.state };
         prop_assert_eq!(found.last(), log.recovered.last);
@@ -176,7 +178,7 @@ pub(super) fn sectors(seed: u64) -> impl FnMut() -> bool {
     }
 }
 
-/// A log, and the model that it must equal.
+/// A WAL, and the model that it must equal.
 struct Compared {
     log: Log,
     model: Model,
@@ -291,7 +293,7 @@ impl Compared {
 
     fn tear(&mut self, seed: u64, synced: u64) -> Result<(), TestCaseError> {
         self.plan_fault(Operation::Sync, synced);
-        // The writes of the failed sync are lost, as if the power had failed then.
+        // The writes of the failed fsync are lost, as if the power had failed then.
         let before = self.log.disk.clone();
         self.log.writer.step();
         self.reopen(&before.crash(sectors(seed)))
@@ -334,7 +336,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_log_is_a_list_that_survives_crashes(actions in prop::collection::vec(action(), 1..60)) {
+    fn wal_matches_reference_model_across_crashes(actions in prop::collection::vec(action(), 1..60)) {
         check(actions)?;
     }
 }
@@ -342,16 +344,16 @@ proptest! {
 /// Replay must not keep old entries after a received snapshot. It can't recognise the snapshot by the entry at its index, because
 /// that was purged with its segment.
 #[test]
-fn entries_after_a_received_snapshot_stay_gone_when_those_before_it_are_purged() {
+fn stale_entries_stay_discarded_after_snapshot_and_purge() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
     let fill = [append(4, 421), append(4, 325), append(3, 309), append(4, 318), append(5, 437)];
     let jump = [Action::Truncate { dropped: 5 }, Action::Jump { ahead: 3 }, Action::Write, Action::Close];
     check(fill.into_iter().chain(jump).collect()).unwrap();
 }
 
-/// If the log begins at a snapshot marker, replay can't detect that the entry at the marker's index was replaced later.
+/// If the WAL begins at a snapshot marker, replay can't detect that the entry at the marker's index was replaced later.
 #[test]
-fn entries_before_a_snapshot_marker_are_never_replaced() {
+fn entries_before_snapshot_marker_are_never_overwritten() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
     let fill = [append(3, 733), append(3, 517), append(5, 525), append(4, 588)];
     let replace = [
@@ -368,7 +370,7 @@ fn entries_before_a_snapshot_marker_are_never_replaced() {
 
 /// Covers new segments, purges and resets to a received snapshot, in one batch and in several.
 #[test]
-fn a_power_loss_at_any_operation_leaves_a_log_with_all_that_was_acknowledged() {
+fn acked_entries_survive_power_loss_at_any_operation() {
     let append = |count, bytes| Action::Append { count, bytes, new_term: false };
     let fill = [append(5, 800), append(5, 800), Action::Write, append(5, 800), Action::Commit { behind: 2 }];
     let purge = [append(5, 700), Action::Purge { kept: 2 }, append(3, 500)];

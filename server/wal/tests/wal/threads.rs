@@ -1,3 +1,5 @@
+//! Tests with real files and the writer thread.
+
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -21,7 +23,7 @@ impl Observer for Counts {
 }
 
 #[test]
-fn real_files_keep_a_log_over_restarts() {
+fn wal_on_real_disk_survives_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("member/wal");
     std::fs::create_dir(folder.path().join("member")).unwrap();
@@ -54,7 +56,7 @@ fn real_files_keep_a_log_over_restarts() {
 }
 
 #[test]
-fn a_volume_takes_a_log_beside_its_own_files() {
+fn wal_can_be_created_at_mount_point() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("volume");
     std::fs::create_dir_all(dir.join("lost+found")).unwrap();
@@ -64,12 +66,12 @@ fn a_volume_takes_a_log_beside_its_own_files() {
     block_on(Wal::create(&dir, METADATA, options.clone()).unwrap().close()).unwrap();
     block_on(Wal::open(&dir, options).unwrap().0.close()).unwrap();
     assert!(dir.join("lost+found").exists());
-    // A directory at which a volume is mounted can't be replaced by another one.
+    // The inode must be the same, because a mount point can't be replaced.
     assert_eq!(number(), before);
 }
 
 #[test]
-fn a_log_in_use_is_refused_and_left_alone() {
+fn locked_wal_cannot_be_opened_or_modified() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("wal");
     let options = Options { segment_bytes: 64 << 10, ..Options::default() };
@@ -86,7 +88,7 @@ fn a_log_in_use_is_refused_and_left_alone() {
 }
 
 #[test]
-fn queued_commands_are_written_when_the_last_handle_is_dropped() {
+fn dropping_last_handle_flushes_queued_commands() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("wal");
     let counts = Arc::new(Counts::default());
@@ -96,8 +98,8 @@ fn queued_commands_are_written_when_the_last_handle_is_dropped() {
     block_on(wal.append(vec![entry(1, 1, "a")], move |result| sender.send(result.is_ok()).unwrap())).unwrap();
     drop(wal);
     assert!(answers.recv().unwrap());
-    // Waits until the log's threads have removed their prepared segment. A server needn't wait, because it opens a log
-    // only after the previous process has ended.
+    // Waits until the writer threads have removed their preallocated segment. A server needn't wait, because it opens a WAL
+    // only after the previous process has exited.
     while Arc::strong_count(&counts) > 2 {
         std::thread::yield_now();
     }
@@ -105,7 +107,7 @@ fn queued_commands_are_written_when_the_last_handle_is_dropped() {
 }
 
 #[test]
-fn readers_see_each_entry_as_written_and_find_no_damage_while_it_is_appended_truncated_and_purged() {
+fn reads_are_consistent_during_append_truncate_and_purge() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("wal");
     let counts = Arc::new(Counts::default());
