@@ -1,4 +1,4 @@
-//! Tells gRPC calls from other requests to the same port.
+//! Distinguishes gRPC from plain HTTP requests on the same port.
 
 use http::Request;
 use http::header::CONTENT_TYPE;
@@ -13,7 +13,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_known_by_their_content_type() {
+    fn grpc_is_detected_by_content_type() {
         for (kind, expected) in [("application/grpc", true), ("application/grpc+proto", true), ("text/plain", false)] {
             let request = Request::post("/etcdserverpb.KV/Range").header(CONTENT_TYPE, kind).body(()).unwrap();
             assert_eq!(is_grpc(&request), expected, "{kind}");

@@ -1,11 +1,11 @@
 //! The servers of the client, peer and metrics ports. This crate is internal to Quorate's binaries.
 //!
-//! - [`listener`] accepts connections, and [`kind`] tells which requests are gRPC calls.
+//! - [`listener`] accepts connections, and [`kind`] detects which requests are gRPC calls.
 //! - [`client`] serves etcd's gRPC API, and [`gateway`] the same calls as JSON.
 //! - [`peer`] serves the other members.
 //! - [`admin`] serves health, metrics and version.
-//! - [`waiting`] answers for a member that can't start yet.
-//! - [`status`] is the only table from our errors to gRPC codes and etcd's messages.
+//! - [`waiting`] serves requests while the member can't start yet.
+//! - [`status`] is the only mapping from our errors to gRPC codes and etcd's messages.
 
 pub mod admin;
 pub mod client;

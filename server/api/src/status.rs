@@ -1,6 +1,6 @@
-//! The only table from our errors to gRPC codes and etcd's texts. Clients match on the exact text.
+//! The only mapping from our errors to gRPC codes and etcd's messages. Clients match on the exact message.
 //!
-//! Codes and texts come from etcd's `rpctypes` (API 3.7). No `match` has a wildcard arm, so the compiler reports every error
+//! Codes and messages come from etcd's `rpctypes` (API 3.7). No `match` has a wildcard arm, so the compiler reports every error
 //! that is missing here.
 
 use quorate_consensus::{self as consensus, ChangeRefusal, StrictRefusal};
@@ -18,7 +18,7 @@ pub enum Invalid {
     TooManyOps,
     DuplicateKey,
     SortOption,
-    /// Operation without content in a transaction. etcd's text for it is that of a missing key.
+    /// Empty operation in a transaction. etcd reports it as "key not found".
     EmptyOp,
 }
 
@@ -131,7 +131,7 @@ pub fn store(error: store::Error) -> Status {
         | store::Error::OutOfOrder { .. }
         | store::Error::OtherHistory
         | store::Error::Folder(_) => {
-            tracing::error!(error = &error as &dyn std::error::Error, "the store failed to answer");
+            tracing::error!(error = &error as &dyn std::error::Error, "store request failed");
             Status::new(Code::Internal, "etcdserver: the store failed, see the server's log")
         }
     }
@@ -147,9 +147,9 @@ pub fn raft(error: consensus::Error) -> Status {
         consensus::Error::ApplyTooSlow => {
             (Code::Unavailable, "etcdserver: request timed out, waiting for the applied index took too long")
         }
-        // `etcdctl` recognises "this member", and then tries only others.
+        // `etcdctl` matches on "this member" and fails over to other endpoints.
         consensus::Error::DiskFull => (Code::Unavailable, "etcdserver: no space left on the disk of this member"),
-        // With `Unavailable`, clients would try again many times.
+        // Not `Unavailable`, which clients would keep retrying.
         consensus::Error::MostDisksFull => (
             Code::ResourceExhausted,
             "etcdserver: no space left on the disk: free some first, because even deletes and compactions need a little",
@@ -179,7 +179,7 @@ fn change_refusal(refusal: ChangeRefusal) -> Status {
             return Status::unknown("etcdserver: re-configuration failed due to not enough started members");
         }
         ChangeRefusal::Strict(StrictRefusal::Unhealthy) => return Status::unavailable("etcdserver: unhealthy cluster"),
-        // Only a member that asks for its own replacement can get these refusals.
+        // Only a member that requests its own replacement gets these errors.
         ChangeRefusal::Elsewhere => return Status::unavailable(refusal.to_string()),
         ChangeRefusal::Running => return Status::already_exists("the member is running"),
         ChangeRefusal::CommittedMissing { .. } => return Status::data_loss(refusal.to_string()),
@@ -203,7 +203,7 @@ pub fn not_for_learner() -> Status {
     Status::new(Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
 }
 
-/// Replaces the code of a status with `Unknown` and keeps the text. etcd's Lock and Election services do this with the errors
+/// Replaces the code of a status with `Unknown` and keeps the message. etcd's Lock and Election services do this with the errors
 /// of the services that they call.
 pub fn of_inner_call(status: Status) -> Status {
     Status::new(Code::Unknown, status.message())
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_find_etcds_texts() {
+    fn status_codes_and_messages_match_etcd() {
         for (status, code, text) in [
             (refusal(Refusal::Compacted), Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
             (refusal(Refusal::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found"),

@@ -28,9 +28,9 @@ pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
 pub const RESET: u8 = 3;
 
-/// URI of a call that returns its own request body, piece by piece.
+/// URI that echoes the request body, frame by frame.
 pub const WATCH: &str = "http://member/watch";
-/// URI of a call that is never answered. [`QUICK`] is answered at once.
+/// URI that never responds. [`QUICK`] responds immediately.
 pub const SLOW: &str = "http://member/slow";
 pub const QUICK: &str = "http://member/quick";
 

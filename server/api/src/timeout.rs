@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_has_digits_and_a_unit() {
+    fn grpc_timeout_requires_up_to_eight_digits_and_unit() {
         let parsed = |text: &str| parse(&text.parse().unwrap());
         for (text, expected) in
             [("2S", Duration::from_secs(2)), ("15m", Duration::from_millis(15)), ("1H", Duration::from_secs(3600))]

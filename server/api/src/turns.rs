@@ -1,4 +1,4 @@
-//! Pauses between the parts of a large response, in which other connections are served.
+//! Cooperative yielding between the chunks of a large response, so that other connections are served.
 //!
 //! A client that reads as fast as the server writes would otherwise occupy a thread until the response is complete. A task that
 //! only wakes itself doesn't help: the runtime may poll it dozens of times before it checks the sockets for new requests. A
@@ -13,7 +13,8 @@ use tokio::task::yield_now;
 /// Bytes that a thread writes in about 0.1 ms.
 const TURN_BYTES: usize = 256 << 10;
 
-/// Returns the same items, with a pause after every `TURN_BYTES`. `piece_bytes` is the approximate size of an item.
+/// Wraps a stream so that it yields to the runtime every `TURN_BYTES`. `piece_bytes` is the approximate size of an
+/// item.
 pub fn between<T>(pieces: impl Stream<Item = T>, piece_bytes: usize) -> impl Stream<Item = T> {
     let in_a_row = (TURN_BYTES / piece_bytes).max(1);
     pieces.enumerate().then(move |(at, piece)| async move {
@@ -24,7 +25,7 @@ pub fn between<T>(pieces: impl Stream<Item = T>, piece_bytes: usize) -> impl Str
     })
 }
 
-/// Returns `Poll::Pending` for a body or stream that has more data. It is polled again after other tasks have run.
+/// Yields from a `poll` function: returns `Poll::Pending`, and wakes the task after others have run.
 pub fn give<T>(cx: &mut Context<'_>) -> Poll<T> {
     let _ = pin!(yield_now()).poll(cx);
     Poll::Pending
@@ -40,7 +41,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn other_tasks_run_between_the_pieces_and_no_piece_is_missing() {
+    async fn stream_yields_to_other_tasks_without_losing_items() {
         let turns = Arc::new(AtomicUsize::new(0));
         let counted = turns.clone();
         tokio::spawn(async move {

@@ -1,4 +1,5 @@
-//! Answers clients, probes and other members while a member can't start yet: it has lost data, or it has the data directory of etcd.
+//! Serves clients, probes and peers while the member can't start yet, because it has lost data or still has to import
+//! an etcd data directory.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,24 +21,24 @@ use super::kind::is_grpc;
 use super::listener::{Listener, unread};
 use super::peer;
 
-/// Most connections at a time. Each request is answered at once.
+/// Maximum number of concurrent connections. Every request gets an immediate response.
 const CONNECTIONS: usize = 1000;
 
 type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-/// What a member waits for. `/livez` succeeds, because a restart wouldn't help. `/readyz` names the reason.
+/// Why the member can't start yet. `/livez` succeeds, because a restart wouldn't help. `/readyz` reports the reason.
 pub enum Waiting {
-    /// The others replace this member. `reason` says what it has lost.
+    /// The member is waiting for the cluster to replace it. `reason` describes the data loss.
     Replacement { reason: String },
-    /// This member applies its whole log to an empty store.
+    /// The member is replaying its whole Raft log into an empty store.
     Rebuild,
-    /// This member imports the data directory of etcd when a quorum of the members runs Quorate.
+    /// The member will import its etcd data directory once a quorum runs Quorate.
     Import,
 }
 
 impl Waiting {
-    /// Returns the response to clients. They don't get the reason, because it contains names of files. `etcdctl` recognises "this member", and
-    /// then tries only others.
+    /// Returns the error message for clients. It omits the detailed reason, which contains file names. `etcdctl`
+    /// matches on "this member" and fails over to other endpoints.
     fn refusal(&self) -> &'static str {
         match self {
             Self::Replacement { .. } => {
@@ -89,7 +90,8 @@ impl admin::Probe for Waiting {
     }
 }
 
-/// Answers on the listeners until `work` is done, and returns its output. Afterwards, the member can use the listeners.
+/// Serves probes and rejects client requests until `work` completes, then returns its output. The listeners stay
+/// usable.
 pub async fn answer_during<'a, T>(
     work: impl Future<Output = T>,
     listeners: impl Iterator<Item = &'a Listener>,
@@ -98,13 +100,13 @@ pub async fn answer_during<'a, T>(
 ) -> T {
     let access = axum::middleware::from_fn_with_state(access, admin::check_access);
     let refusal = admin.probe.refusal();
-    // For calls in JSON, and other paths.
+    // Fallback for the JSON gateway and unknown paths.
     let refuse = move || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, refusal));
     let router = admin.metrics_router().merge(admin.version_router()).fallback(refuse).layer(access);
     serve_during(work, listeners, move |request, _: &Totals| answer(request, &router, refusal)).await
 }
 
-/// Returns the handler for the peer port. It responds with `process_id`, and refuses all else.
+/// Returns a peer port handler that serves `process_id` and rejects everything else.
 pub fn answer_peers(process_id: ProcessId) -> impl Fn(Request<Incoming>, &Totals) -> Answer + Clone + Send + Sync {
     const REFUSAL: &str = "this member takes no part in its cluster yet";
     let refuse = || std::future::ready(admin::plain_error(StatusCode::SERVICE_UNAVAILABLE, REFUSAL));
@@ -133,7 +135,7 @@ pub async fn serve_during<'a, T>(
 
 fn answer(request: Request<Incoming>, router: &Router, refusal: &str) -> Answer {
     if is_grpc(&request) {
-        // Reads the rest of the request. Otherwise, HTTP/2 could reset the stream before the client has the response.
+        // Drain the request body. Otherwise, HTTP/2 could reset the stream before the client has the response.
         drop(unread::Read::new(request.into_body()));
         return Box::pin(std::future::ready(Ok(Status::unavailable(refusal).into_http())));
     }
@@ -150,7 +152,7 @@ mod tests {
     use crate::testing::{ask, listen_in};
 
     #[tokio::test]
-    async fn probes_and_clients_are_answered_and_the_listener_stays_usable() {
+    async fn waiting_member_serves_probes_and_rejects_clients() {
         let folder = tempfile::tempdir().unwrap();
         let (socket, listeners) = listen_in(folder.path()).await;
         let admin = Admin {

@@ -16,13 +16,13 @@ pub struct Access {
     pub hosts: Vec<String>,
 }
 
-/// Returns whether a list allows a host or an origin, which are the same in upper and lower case.
+/// Returns whether `list` allows a host or origin. The comparison is case-insensitive.
 fn allows(list: &[String], item: &str) -> bool {
     list.is_empty() || list.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(item))
 }
 
-/// Refuses requests for hosts that aren't allowed, and adds CORS headers to the responses. Used as middleware. Over TLS, all hosts are
-/// allowed: the certificate already prevents DNS rebinding.
+/// Middleware that rejects requests for hosts that aren't allowed, and adds CORS headers to responses. Over TLS, all
+/// hosts are allowed: the certificate already prevents DNS rebinding.
 pub async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
     let host = host(&request);
     if request.extensions().get::<OverTls>().is_none() && !allows(&access.hosts, &host) {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_that_is_not_listed_is_refused() {
+    async fn unlisted_host_is_rejected() {
         for (host, status) in [
             ("localhost:2379", StatusCode::OK),
             ("LocalHost", StatusCode::OK),

@@ -7,7 +7,7 @@ use axum::{Extension, Router};
 
 use super::{Admin, Alarm, Probe, plain_error, query, refuse_method};
 
-/// One of the checks that `/livez` and `/readyz` consist of.
+/// Individual check of `/livez` or `/readyz`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Check {
     DataCorruption,
@@ -123,7 +123,7 @@ async fn health<P: Probe>(method: Method, uri: Uri, Extension(admin): Extension<
     plain_error(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
-/// Returns the first problem, in etcd's order: alarms, missing leader, failed read. Known damage counts as a failed read.
+/// Returns the first problem, in etcd's order: alarms, missing leader, failed read. Known corruption counts as a failed read.
 async fn unhealthy<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable: bool) -> Option<String> {
     let raised = admin.probe.alarms().into_iter().find(|alarm| !excluded.iter().any(|name| name == alarm.name()));
     if let Some(alarm) = raised {
@@ -134,7 +134,7 @@ async fn unhealthy<P: Probe>(admin: &Admin<P>, excluded: &[String], serializable
         tracing::warn!("serving /health false; no leader");
         return Some("RAFT NO LEADER".to_owned());
     }
-    // Probes for liveness ask for a serializable read, and a restart repairs nothing.
+    // Liveness probes use serializable reads. Don't fail them, because a restart doesn't repair corruption.
     if let Some(damage) = admin.probe.damage().filter(|_| !serializable) {
         return Some(damage);
     }

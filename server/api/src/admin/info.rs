@@ -15,7 +15,7 @@ pub(super) async fn version<P: Probe>(method: Method, Extension(admin): Extensio
         return refusal;
     }
     let versions = admin.probe.versions();
-    // Keep etcd's order of the keys: scripts extract values from this text without a JSON parser.
+    // Keep etcd's key order: scripts extract values from this body without a JSON parser.
     let body = format!(
         r#"{{"etcdserver":"{API_VERSION}","etcdcluster":"{}","storage":"{}"}}"#,
         versions.cluster.as_deref().unwrap_or("not_decided"),
@@ -26,7 +26,7 @@ pub(super) async fn version<P: Probe>(method: Method, Extension(admin): Extensio
 
 /// Returns the metrics. Like Prometheus' own handler, it accepts any method.
 pub(super) async fn metrics<P: Probe>(Extension(admin): Extension<Admin<P>>, headers: HeaderMap) -> Response {
-    // Some values need the store's lock, which a large write holds for long.
+    // Some metrics need the store's lock, which a large write can hold for a long time.
     let Ok(text) = tokio::task::spawn_blocking(move || admin.metrics.render()).await else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::plain_error;
 
-/// Largest request body in bytes.
 const LIMIT: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
@@ -30,7 +29,7 @@ async fn answer(method: Method, Extension(log): Extension<Handle>, body: Body) -
         Method::PUT => match wanted(body).await {
             Ok(level) => {
                 // Log this before the change, because the new level may suppress it.
-                tracing::warn!(from = log.level().as_str(), to = level.as_str(), "the level of the log changes");
+                tracing::warn!(from = log.level().as_str(), to = level.as_str(), "changing log level");
                 log.set_level(level);
                 StatusCode::NO_CONTENT.into_response()
             }
@@ -68,7 +67,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_level_that_was_set_is_returned() {
+    async fn get_returns_log_level_set_by_put() {
         let log = Handle::default();
         for (put, got) in [("WARN", "WARN"), ("debug", "DEBUG"), ("Error", "ERROR"), ("INFO", "INFO")] {
             let body = format!("{{\"Level\":\"{put}\"}}");
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_without_a_valid_level_is_refused_and_changes_nothing() {
+    async fn invalid_request_is_rejected_and_keeps_log_level() {
         let log = Handle::default();
         log.set_level(LogLevel::Error);
         let long = format!("{{\"Level\":\"{}\"}}", "x".repeat(2000));

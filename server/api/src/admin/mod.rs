@@ -33,7 +33,7 @@ pub trait Probe: Send + Sync + 'static {
     /// Returns the alarms of all members.
     fn alarms(&self) -> Vec<Alarm>;
 
-    /// Returns a description of the damage that this member has found in its own data.
+    /// Returns a description of any corruption that this member has found in its own data.
     fn damage(&self) -> Option<String> {
         None
     }
@@ -48,7 +48,7 @@ pub trait Probe: Send + Sync + 'static {
     /// Returns the variables of `/debug/vars` except the command line, for example `raft.status`.
     fn vars(&self) -> Vec<(&'static str, serde_json::Value)>;
 
-    /// Reads one key from the local store. The client receives the text of an error.
+    /// Reads one key from the local store. The error message is sent to the client.
     fn serializable_read(&self) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Reads one key after a quorum has confirmed that the local store has every acknowledged write.
@@ -70,7 +70,7 @@ impl Alarm {
     }
 }
 
-/// Versions that the cluster has agreed on; `None` before it has.
+/// Cluster and storage versions. Each is `None` until the cluster has decided it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Versions {
     /// For example `3.7.0`.
@@ -82,9 +82,9 @@ pub struct Versions {
 pub struct Admin<P> {
     pub probe: Arc<P>,
     pub metrics: Arc<Metrics>,
-    /// Time limit for the read of a health check.
+    /// Timeout for a health check's read.
     pub request_timeout: Duration,
-    /// Log whose level clients may change. `None` disables this, and the profiles below `/debug/pprof/`.
+    /// Handle for changing the log level at run time. `None` disables both `/config/local/log` and `/debug/pprof/`.
     pub debugged: Option<Handle>,
 }
 
@@ -143,7 +143,7 @@ pub async fn not_found() -> Response {
     plain_error(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-/// Returns an error in the form of Go's HTTP server: text with a newline, and a header that disables content sniffing.
+/// Builds an error response like Go's `http.Error`: the message, a newline and a header that disables content sniffing.
 pub(crate) fn plain_error(status: StatusCode, text: &str) -> Response {
     let mut response = (status, format!("{text}\n")).into_response();
     let headers = response.headers_mut();
@@ -262,7 +262,7 @@ mod tests {
     const OK: &str = r#"{"health":"true","reason":""}"#;
 
     #[test]
-    fn health_answers_as_etcd_does() {
+    fn health_responses_match_etcd() {
         let no_space = || Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() };
         let both = || Member { alarms: vec![Alarm::NoSpace, Alarm::Corrupt], ..Member::healthy() };
         let alone = || Member { leader: None, agreed: Err("etcdserver: no leader".to_owned()), ..Member::healthy() };
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_member_is_alive_but_neither_ready_nor_healthy() {
+    fn corrupt_member_is_live_but_not_ready_or_healthy() {
         for (path, status) in [("/livez", 200), ("/health?serializable=true", 200), ("/readyz", 503), ("/health", 503)]
         {
             let damaged = Member { damage: Some("a flipped bit".to_owned()), ..Member::healthy() };
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_says_why_health_is_false() {
+    fn failed_health_check_logs_reason() {
         let lines = capture::lines(|| {
             check(Member { alarms: vec![Alarm::NoSpace], ..Member::healthy() }, "GET", "/health");
             check(Member { leader: None, ..Member::healthy() }, "GET", "/health");
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn only_get_is_allowed() {
+    fn health_and_info_endpoints_only_allow_get() {
         for path in ["/health", "/livez", "/readyz/non_learner", "/version", "/debug/vars"] {
             for method in ["POST", "PUT", "DELETE", "HEAD"] {
                 let (status, _, body) = check(Member::healthy(), method, path);
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn version_and_vars_have_etcds_shape() {
+    fn version_and_debug_vars_match_etcd_format() {
         assert_eq!(
             check(Member::healthy(), "GET", "/version"),
             (
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_served_to_any_method() {
+    fn metrics_endpoint_accepts_any_http_method() {
         for method in ["GET", "POST"] {
             let (status, kind, body) = check(Member::healthy(), method, "/metrics");
             assert_eq!(
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metrics_listener_has_no_version() {
+    fn metrics_listener_serves_only_metrics_and_health() {
         let admin = Admin {
             probe: Arc::new(Member::healthy()),
             metrics: Arc::new(Metrics::new(false)),

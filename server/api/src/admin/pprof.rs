@@ -1,7 +1,7 @@
-//! Profiles below `/debug/pprof/`. The paths are those of Go's `net/http/pprof`, for `go tool pprof` and for continuous
+//! Profiling endpoints under `/debug/pprof/`. The paths are those of Go's `net/http/pprof`, for `go tool pprof` and for continuous
 //! profilers.
 //!
-//! Profiles that only a Go runtime can provide are not implemented. Their error texts name an alternative where there is one.
+//! Profiles that only a Go runtime can provide are not implemented. Their error messages name an alternative where there is one.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use super::{plain_error, query};
 const CPU_SECONDS: u64 = 30;
 /// Default duration of a heap profile. It is short because profilers don't wait long for one: Go returns it immediately.
 const HEAP_SECONDS: u64 = 5;
-/// Longest duration of a profile. It limits the size of the file for samples that don't fit into memory.
+/// Maximum duration of a profile. Bounds the size of the file that samples spill to.
 const SECONDS_MAX: u64 = 300;
-/// Header that marks an error whose text `go tool pprof` may show.
+/// Header that tells `go tool pprof` to display the body as an error message.
 const FAILED: HeaderName = HeaderName::from_static("x-go-pprof");
 
-/// Paths below `/debug/pprof/` that return a result, with descriptions for the index page.
+/// Supported paths under `/debug/pprof/`, with descriptions for the index page.
 const SERVED: &[(&str, &str)] = &[
     ("cmdline", "The command line, its arguments separated by NUL."),
     (
@@ -37,11 +37,11 @@ const SERVED: &[(&str, &str)] = &[
 /// Paths of Go's profiles that are not implemented, with the reasons.
 const MISSING: &[(&str, &str)] = &[
     ("allocs", "past allocations are not sampled; /debug/pprof/heap shows memory that is still in use"),
-    ("block", "waiting for locks is not sampled; /debug/pprof/profile shows the time that is spent spinning"),
+    ("block", "lock contention is not sampled; /debug/pprof/profile shows the time that is spent spinning"),
     ("goroutine", "there are no goroutines, and the runtime keeps no list of its tasks"),
-    ("mutex", "waiting for locks is not sampled; /debug/pprof/profile shows the time that is spent spinning"),
+    ("mutex", "lock contention is not sampled; /debug/pprof/profile shows the time that is spent spinning"),
     ("threadcreate", "the stacks that start threads are not kept; threads have names, which `ps -L` shows"),
-    ("trace", "there is no Go scheduler to trace; see --enable-distributed-tracing for traces of calls"),
+    ("trace", "there is no Go scheduler to trace; see --enable-distributed-tracing for RPC traces"),
 ];
 
 pub(super) fn router() -> Router {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn seconds_that_are_no_number_or_out_of_range_are_refused_by_name() {
+    async fn invalid_seconds_parameter_is_rejected() {
         for given in ["0", "-1", "301", "1.5", "x", "99999999999999999999"] {
             let (status, text) = ask(&format!("/debug/pprof/profile?seconds={given}")).await;
             assert_eq!(status, 400, "{given}");
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_index_names_every_path_that_answers_and_no_other_answers() {
+    async fn pprof_index_links_only_supported_profiles() {
         let (status, page) = ask("/debug/pprof/").await;
         assert_eq!(status, 200);
         for (name, _) in SERVED {

@@ -1,4 +1,4 @@
-//! Metrics and trace span of a call.
+//! Per-RPC metrics, trace span and slow request logging.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use quorate_telemetry::traces::Call;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// Call in progress. Unknown methods have no metrics.
+/// Tracks an in-flight RPC. Unknown methods have no metrics.
 pub struct Counted {
     rpc: Option<Arc<Rpc>>,
     started: Instant,
@@ -49,7 +49,7 @@ impl Counted {
         }
     }
 
-    /// Records the start of the response. A unary call counts as ended, and a stream counts when its body ends.
+    /// Handles the response headers. A unary RPC is recorded as finished now, a streaming RPC when its body ends.
     pub fn answered(self, response: Response<Body>) -> Response<Body> {
         // A failed call has its status in the headers. A stream that has started has its status in the trailers.
         let failed = status(response.headers());
@@ -77,7 +77,8 @@ fn status(headers: &HeaderMap) -> Option<Code> {
     Status::from_header_map(headers).map(|status| status.code())
 }
 
-/// Body of a stream. The call ends with the status in its trailers, or as cancelled if the client disconnects before.
+/// Response body of a streaming RPC. Records the status in the trailers, or `Cancelled` if the client disconnects
+/// first.
 struct Streamed {
     body: Body,
     call: Option<Counted>,
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_the_client_leaves_counts_as_cancelled_and_only_then() {
+    fn stream_counts_as_cancelled_when_client_disconnects() {
         let metrics = Metrics::new(false);
         let open = http_body_util::StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Status>>());
         let counted = Counted::start(metrics.rpcs.get(WATCH), Duration::MAX, None);
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_counts_by_its_trailers() {
+    async fn stream_metrics_use_status_from_trailers() {
         let metrics = Metrics::new(false);
         let mut trailers = HeaderMap::new();
         Status::unavailable("gone").add_header(&mut trailers).unwrap();

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 #[derive(Clone)]
 pub struct Serving(Arc<watch::Sender<usize>>);
 
-/// While this exists, the server is reported as not serving, so that clients with load balancing use other members.
+/// Guard that reports the server as `NOT_SERVING` until dropped, so that load-balancing clients use other members.
 pub struct Rest(Serving);
 
 impl Default for Serving {
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_watch_of_the_health_reports_each_change_once() {
+    async fn health_watch_reports_each_change_once() {
         let serving = Serving::default();
         let service = Service::new(serving.clone());
         let ask = || Request::new(HealthCheckRequest::default());

@@ -1,4 +1,4 @@
-//! The Lease service. Only the leader measures the time of leases, so it is asked for renewals and remaining times.
+//! The Lease service. Only the leader tracks lease expiry, so keepalive and TTL requests are forwarded to it.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use super::member::Member;
 use super::unreadable;
 use crate::status;
 
-/// Pauses before the next attempt, if the leader is unknown or doesn't respond.
+/// Backoff between attempts while the leader is unknown or unreachable.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 pub struct Service {
@@ -41,17 +41,17 @@ fn keys_of(store: &Store, lease: i64) -> Vec<Bytes> {
     store.lease(lease).map(|lease| lease.keys).unwrap_or_default()
 }
 
-/// Question about a lease that only the leader can respond.
+/// Lease request that only the leader can serve.
 #[derive(Clone, Copy)]
 enum Question {
-    /// Renews the lease. The response is its full time in seconds, or 0 if the lease doesn't exist.
+    /// Renews the lease. Returns the granted TTL in seconds, or 0 if the lease doesn't exist.
     Renew(i64),
-    /// Asks for the remaining time. The response is in whole seconds, or -1 if the lease doesn't exist.
+    /// Returns the remaining TTL in whole seconds, or -1 if the lease doesn't exist.
     Remaining(i64),
 }
 
 impl Question {
-    /// Answers the question on the leader.
+    /// Serves the request locally. This member must be the leader.
     async fn answer(self, lessor: &Lessor) -> Result<i64, consensus::Error> {
         match self {
             Self::Renew(id) => Ok(lessor.renew(id).await?.unwrap_or(0)),
@@ -60,14 +60,15 @@ impl Question {
     }
 }
 
-/// Asks the current leader until one has answered, or until the request times out. A repeated question does no harm.
+/// Runs the request on the current leader, retrying until the request timeout. Both kinds of request are safe to
+/// repeat.
 async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64, Status> {
     let asked = async {
         let mut backoff = RETRY;
         loop {
             if lessor.leads() {
                 match question.answer(lessor).await {
-                    // This member has lost leadership. Ask the next leader.
+                    // This member has lost leadership. Retry with the next leader.
                     Err(consensus::Error::NotLeader) => {}
                     answer => return answer.map_err(status::raft),
                 }
@@ -77,9 +78,9 @@ async fn ask(member: &Member, lessor: &Lessor, question: Question) -> Result<i64
                 tokio::select! {
                     answer = ask_leader(member, leader, client, question) => match answer {
                         Ok(answer) => return Ok(answer),
-                        Err(error) => tracing::debug!(%error, "the leader did not answer about a lease"),
+                        Err(error) => tracing::debug!(%error, "failed to forward lease request to the leader"),
                     },
-                    // If the leader hangs, its successor must be asked as soon as there is one.
+                    // Don't keep waiting for a hung leader once a new one is elected.
                     Ok(_) = changes.wait_for(|status| status.leader != leader) => continue,
                 }
             }
@@ -106,7 +107,7 @@ async fn ask_leader(
             client.lease_time_to_live(request).await?.into_inner().remaining_ttls
         }
     };
-    answers.first().copied().ok_or_else(|| Status::internal("the leader's answer contains no time for the lease"))
+    answers.first().copied().ok_or_else(|| Status::internal("the leader's response contains no TTL for the lease"))
 }
 
 #[tonic::async_trait]
@@ -130,7 +131,7 @@ impl Lease for Service {
         let request = pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::LeaseGrant(mut response) = response else {
-            return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+            return Err(Status::internal("etcdserver: unexpected response type for the request"));
         };
         self.member.complete(&mut response.header);
         Ok(Response::new(response))
@@ -144,7 +145,7 @@ impl Lease for Service {
         let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
         let response = self.member.propose(&credentials, request).await?;
         let apply::Response::LeaseRevoke(mut response) = response else {
-            return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+            return Err(Status::internal("etcdserver: unexpected response type for the request"));
         };
         self.member.complete(&mut response.header);
         Ok(Response::new(response))
@@ -181,7 +182,7 @@ impl Lease for Service {
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let (credentials, request) = Credentials::split(request);
         let id = request.id;
-        // This member may lag. Without the barrier, it could deny a lease that was granted before the call.
+        // Wait for the read index. A lagging member could otherwise report an already granted lease as missing.
         self.member.raft().read_barrier().await.map_err(status::raft)?;
         // Create the header before the lease is read, so that its revision isn't newer than the lease.
         let header = Some(self.member.header(self.member.store().revision()));

@@ -1,4 +1,4 @@
-//! State and functions of the member that all client services need.
+//! Member state and helpers shared by all client services.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,9 +38,9 @@ pub struct Limits {
     pub max_request_bytes: usize,
     /// Size of the database in bytes at which the NOSPACE alarm is raised; `None` for no limit.
     pub quota_bytes: Option<u64>,
-    /// Shortest lease in seconds. Leases that a client requests with less time get this one.
+    /// Minimum lease TTL in seconds. Shorter TTLs are raised to it.
     pub min_lease_ttl_s: i64,
-    /// Reads are logged if they take longer from arrival to respond.
+    /// Reads with a higher end-to-end latency are logged.
     pub slow_read: Duration,
     /// Unary calls are logged if they take longer.
     pub slow_call: Duration,
@@ -48,7 +48,7 @@ pub struct Limits {
 
 impl Limits {
     pub fn of(config: &Config) -> Self {
-        // A lease of less than one and a half election timeouts could end before a new leader has taken it over.
+        // A TTL below 1.5 election timeouts could expire before a new leader takes over.
         let min_lease_ttl_s = (config.election_timeout.as_secs_f64() * 1.5).ceil() as i64;
         Self {
             max_txn_ops: config.max_txn_ops,
@@ -82,7 +82,8 @@ impl Member {
         &self.0.store
     }
 
-    /// Reads the store. If a large write keeps it locked, `read` runs on another thread, so that other clients and members needn't wait.
+    /// Reads the store. If a large write holds its lock, `read` runs on a blocking thread, so that it doesn't stall
+    /// client and peer traffic.
     pub async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> T + Send + 'static,
@@ -126,7 +127,7 @@ impl Member {
         self.0.store.cluster_version()
     }
 
-    /// Completes the header of a reply from the store, which contains only the revision.
+    /// Adds the cluster ID, member ID and term to a header from the store, which only has the revision.
     pub fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
         let revision = header.as_ref().map(|header| header.revision).unwrap_or_default();
         *header = Some(self.header(revision));
@@ -137,7 +138,7 @@ impl Member {
         self.0.authority.identify(credentials, &self.0.raft, &self.0.store).await
     }
 
-    /// Checks whether the caller may make a request that needs no log entry. Call [`Permit::confirm`] after reading the data.
+    /// Authorizes a request that doesn't go through the Raft log. Call [`Permit::confirm`] after reading the data.
     pub async fn permit(
         &self,
         credentials: &Credentials,
@@ -148,7 +149,7 @@ impl Member {
         Ok(Permit { revision: caller.revision })
     }
 
-    /// Proposes a client's request, and waits until it is applied. The caller's permission is checked at that time.
+    /// Proposes a client's request, and waits until it is applied. The caller's permission is checked at apply time.
     pub async fn propose(
         &self,
         credentials: &Credentials,
@@ -175,8 +176,8 @@ impl Member {
         }
     }
 
-    /// Refuses a request that adds `cost_bytes` if most disks are full, or if the database would reach the quota. In the second case,
-    /// it also raises the NOSPACE alarm.
+    /// Rejects a request that adds `cost_bytes` if a majority of members have a full disk, or if the database would
+    /// reach its quota. The latter also raises the NOSPACE alarm.
     pub async fn check_quota(&self, cost_bytes: usize) -> Result<(), Status> {
         let size = self.0.store.size().total.max(0) as u64;
         let quota_bytes = match quota::lack(cost_bytes, self.0.raft.refuses_growth(), size, self.0.limits.quota_bytes) {

@@ -1,5 +1,5 @@
 //! The client port. Each service decodes a request, checks limits and permissions, calls the store or raft, and encodes the
-//! reply.
+//! response.
 
 pub mod auth;
 pub mod cluster;

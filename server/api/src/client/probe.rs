@@ -1,4 +1,4 @@
-//! The member's data for health checks, `/version` and `/debug/vars`.
+//! Implements the member state behind health checks, `/version` and `/debug/vars`.
 
 use quorate_proto::served::etcdserverpb as pb;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::admin;
 
 impl admin::Probe for Member {
     fn damage(&self) -> Option<String> {
-        self.store().damage().found().map(|damage| format!("the store is damaged: {damage}"))
+        self.store().damage().found().map(|damage| format!("the store is corrupt: {damage}"))
     }
 
     fn alarms(&self) -> Vec<admin::Alarm> {

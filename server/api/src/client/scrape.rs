@@ -1,4 +1,4 @@
-//! Metrics whose values other modules keep. They are copied when the metrics are requested.
+//! Metrics that are sampled from Raft and the store at scrape time.
 
 use std::sync::Arc;
 

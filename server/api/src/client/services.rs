@@ -34,7 +34,7 @@ use super::{auth, cluster, concurrency, health, lease, maintenance, unreadable, 
 use crate::kind::is_grpc;
 use crate::{admin, status, timeout};
 
-/// Allowance on top of `--max-request-bytes`; etcd's value. Larger messages are refused before they are decoded.
+/// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd. Larger messages are rejected before decoding.
 const OVERHEAD_BYTES: usize = 512 << 10;
 
 pub struct Parts {
@@ -139,7 +139,7 @@ impl Services {
         let is_inside = request.extensions().get::<large::Inside>().is_some();
         let path = request.uri().path();
         let rpc = self.metrics.rpcs.get(path);
-        // Create no span for an unknown method, because clients could invent any number of names.
+        // Don't trace unknown methods: clients could create an unbounded number of span names.
         let span = self.traces.as_ref().filter(|_| rpc.is_some()).map(|traces| traces.call(path, request.headers()));
         let context = span.as_ref().map(Call::context);
         let counted = Counted::start(rpc, self.member.limits().slow_call, span);
@@ -185,7 +185,7 @@ impl Services {
         Ok(())
     }
 
-    /// Checks the conditions that apply to all methods.
+    /// Enforces the require-leader header and the restrictions on learners.
     fn admit(&self, path: &str, headers: &HeaderMap) -> Result<(), Status> {
         let raft = self.member.raft();
         if headers.get("hasleader").is_some_and(|value| value == "true") && raft.leader() == 0 {
@@ -207,8 +207,8 @@ impl Services {
     }
 }
 
-/// Fails if the client's timeout is zero or malformed. Other timeouts need no attention: the client ends the stream when it
-/// stops waiting.
+/// Fails if `grpc-timeout` is zero or malformed. Other values needn't be enforced, because the client resets the stream
+/// at its deadline.
 fn in_time(headers: &HeaderMap) -> Result<(), Status> {
     let Some(given) = headers.get(timeout::HEADER) else { return Ok(()) };
     match timeout::parse(given) {

@@ -1,4 +1,4 @@
-//! Errors for requests that can't be decoded. They are converted from tonic's codes and texts to etcd's, which clients expect.
+//! Maps tonic's request decoding errors to the codes and messages that etcd clients expect.
 
 use http::Response;
 use quorate_proto::go_status::too_large;
@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use crate::status::{Invalid, invalid};
 
-/// Converts the response to a call that was refused immediately. Its status is in the headers.
+/// Maps the status of a trailers-only response, which is how tonic rejects an undecodable unary request.
 pub fn response(response: Response<Body>) -> Response<Body> {
     let refused = Status::from_header_map(response.headers());
     // For a truncated message, etcd's gRPC library returns the decoder's error with the code `Unknown`.

@@ -12,7 +12,7 @@ use super::auth::Credentials;
 use super::member::Member;
 use super::watch::{Access, Caller, Options, Service};
 
-/// Permission check for watchers. It happens when a watcher is created.
+/// Checks read permission on the key range when a watcher is created.
 struct Readers(Member);
 
 #[tonic::async_trait]

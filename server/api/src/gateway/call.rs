@@ -1,4 +1,4 @@
-//! Calls of the JSON gateway. Each is passed to the gRPC services in this process.
+//! Forwards JSON gateway calls to the in-process gRPC services.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ use crate::status;
 
 pub type Lines = Pin<Box<dyn Stream<Item = Line> + Send>>;
 
-/// Reply to a call.
 pub struct Answer {
     pub metadata: MetadataMap,
     pub body: AnswerBody,
@@ -33,11 +32,11 @@ pub struct Answer {
 
 pub enum AnswerBody {
     Message(Text),
-    /// Lines of a stream. Each is created only when the connection requests it.
+    /// Newline-delimited JSON stream, produced lazily as the connection polls it.
     Lines(Lines),
 }
 
-/// Time at which the client stops waiting; `None` if it has set no timeout.
+/// Deadline from the client's `grpc-timeout`, if it set one.
 #[derive(Clone, Copy)]
 pub struct Deadline(pub Option<Instant>);
 
@@ -49,7 +48,7 @@ impl Deadline {
     }
 }
 
-/// Call of a method. It arrives as an HTTP request or over a WebSocket.
+/// RPC that arrived as an HTTP request or over a WebSocket.
 pub struct Call {
     pub route: Arc<Route>,
     pub metadata: MetadataMap,
@@ -74,16 +73,16 @@ impl Call {
             return Ok(lines(replies, deadline));
         }
         let (metadata, mut replies, mut beside) = replies?.into_parts();
-        let missing = || Status::internal("the method has no reply");
+        let missing = || Status::internal("the RPC returned no response");
         let message = deadline.bound(replies.message()).await?.ok_or_else(missing)?;
-        // An error after the reply makes the call fail.
+        // An error in the trailers fails the call, even after a response message.
         deadline.bound(replies.trailers()).await?;
         let message = message.or(beside.remove());
         Ok(Answer { metadata, body: AnswerBody::Message(Text::of(message).await?) })
     }
 
-    /// Reads the request of a call that takes only one. An empty body stands for a message without fields. Everything after the first
-    /// object is ignored.
+    /// Reads the single request of a unary or server-streaming RPC. An empty body is an empty message. Anything after
+    /// the first object is ignored.
     async fn request(&mut self) -> Result<DynamicMessage, Status> {
         match self.objects.next().await {
             Ok(Some(object)) => read(self.route.input(), object).await.map_err(status::json),
@@ -92,8 +91,8 @@ impl Call {
         }
     }
 
-    /// Starts a call whose requests are a stream. They are read from the body as the service requests them. The stream ends at
-    /// the first object that can't be decoded.
+    /// Starts a client-streaming RPC. Requests are read from the body on demand, until the first object that can't be
+    /// decoded.
     async fn open(self, services: Services) -> Result<Response<Streaming<Encoded>>, Status> {
         let Self { route, metadata, objects, .. } = self;
         let input = route.input();
@@ -139,7 +138,7 @@ async fn send(
     grpc.streaming(request, route.grpc_path.clone(), Codec(route.output())).await
 }
 
-/// Returns the replies as a stream of lines. An error becomes the last line, even if the call fails immediately.
+/// Returns the responses as a stream of lines. An error becomes the last line, even if the call fails immediately.
 fn lines(replies: Result<Response<Streaming<Encoded>>, Status>, deadline: Deadline) -> Answer {
     let (metadata, replies) = match replies {
         Ok(replies) => {

@@ -8,7 +8,7 @@ use tonic::codec::{DecodeBuf, EncodeBuf};
 
 use crate::client::Large;
 
-/// Reply that is still encoded.
+/// Response message that hasn't been decoded yet.
 #[derive(Clone)]
 pub struct Encoded {
     kind: MessageDescriptor,
@@ -27,8 +27,8 @@ impl Encoded {
         Self { kind, message: Message::Whole(message) }
     }
 
-    /// Replaces the message with `large`, if present. The services in this process return a large reply beside an empty
-    /// message.
+    /// Replaces the message with `large`, if present. In-process services return a large message in the response
+    /// extensions, with an empty placeholder as the body.
     pub fn or(self, large: Option<Large>) -> Self {
         Self { message: large.map_or(self.message, Message::Large), ..self }
     }

@@ -1,4 +1,4 @@
-//! Checks for errors in a JSON request that the deserializer accepts but etcd refuses. The most dangerous is a duplicate field:
+//! Strict JSON validation: rejects input that the deserializer accepts but etcd doesn't. The most dangerous is a duplicate field:
 //! a proxy that has checked the request may have read the other value.
 
 use std::borrow::Cow;
@@ -46,7 +46,7 @@ impl<'de> Visitor<'de> for Form {
                 }
                 _ => None,
             };
-            // A field may be given by its JSON name or by its name in the definition, but not by both.
+            // A field may be given by its JSON name or by its proto name, but not by both.
             if field.as_ref().is_some_and(|field| !seen.insert(field.number())) {
                 return Err(A::Error::custom(format_args!("duplicate field {name:?}")));
             }
@@ -106,7 +106,7 @@ fn is_integer(kind: &Kind) -> bool {
     }
 }
 
-/// Returns true if the text is an integer as JSON writes it: `7`, but not `+7` or `007`.
+/// Returns false for integer spellings that JSON forbids, such as `+7` and `007`.
 fn is_plain(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     !digits.starts_with('+') && (digits == "0" || !digits.starts_with('0'))
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_is_there_once_by_either_name_and_at_any_depth() {
+    fn duplicate_field_is_rejected_by_either_name_at_any_depth() {
         for (object, refused_name) in [
             (r#"{"key":"YQ==","key":"Yg=="}"#, "key"),
             (r#"{"rangeEnd":"YQ==","range_end":"Yg=="}"#, "range_end"),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_in_text_are_as_in_json() {
+    fn quoted_integers_must_follow_json_syntax() {
         for text in ["007", "+7", "00", "-01", "-+1"] {
             let object = format!(r#"{{"limit":"{text}"}}"#);
             assert!(refused("etcdserverpb.RangeRequest", object.as_bytes()).is_some(), "{text}");
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_beyond_64_bits_are_not_rounded_to_some_within() {
+    fn integers_beyond_64_bits_are_rejected_not_rounded() {
         // 9223372036854775808 arrives as an unsigned integer, which the deserializer refuses.
         for number in ["-9223372036854775809", "18446744073709551616", "1e19"] {
             let object = format!(r#"{{"limit":{number}}}"#);

@@ -30,7 +30,7 @@ pub fn metadata(headers: &HeaderMap) -> MetadataMap {
     MetadataMap::from_headers(metadata)
 }
 
-/// Returns the metadata of a reply as headers with the prefix.
+/// Converts response metadata to `Grpc-Metadata-*` headers.
 pub fn marked(metadata: &MetadataMap) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in metadata.as_ref() {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_token_and_marked_headers_are_forwarded() {
+    fn only_authorization_and_grpc_metadata_headers_are_forwarded() {
         let given = headers(&[
             ("authorization", "token"),
             ("grpc-metadata-hasleader", "true"),
@@ -73,13 +73,13 @@ mod tests {
     }
 
     #[test]
-    fn metadata_of_a_reply_is_marked() {
+    fn response_metadata_gets_grpc_metadata_prefix() {
         let metadata = MetadataMap::from_headers(headers(&[("content-type", "application/grpc")]));
         assert_eq!(marked(&metadata)["grpc-metadata-content-type"], HeaderValue::from_static("application/grpc"));
     }
 
     #[test]
-    fn an_invalid_timeout_is_reported() {
+    fn invalid_grpc_timeout_is_rejected() {
         assert_eq!(timeout(&headers(&[("grpc-timeout", "2S")])).unwrap(), Some(Duration::from_secs(2)));
         assert_eq!(timeout(&HeaderMap::new()).unwrap(), None);
         let refused = timeout(&headers(&[("grpc-timeout", "1x")])).unwrap_err();

@@ -1,5 +1,5 @@
-//! Messages as JSON, by protobuf's JSON mapping with etcd's options: fields have the names in the definitions, fields that are
-//! zero are omitted, and unknown fields are ignored.
+//! Protobuf JSON mapping with etcd's options: proto field names are used, default values are omitted, and unknown
+//! fields are ignored.
 
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde::Serialize;
@@ -64,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn a_field_has_either_of_its_names() {
+    fn field_accepts_proto_and_json_names() {
         for text in [r#"{"range_end":"AA=="}"#, r#"{"rangeEnd":"AA=="}"#] {
             assert_eq!(range(text).unwrap().range_end, Bytes::from_static(&[0]), "{text}");
         }
     }
 
     #[test]
-    fn a_number_may_be_text_and_an_enum_a_number() {
+    fn quoted_integers_and_numeric_enums_are_accepted() {
         for text in [
             r#"{"limit":"7","sort_order":"DESCEND","sort_target":"MOD"}"#,
             r#"{"limit":7,"sort_order":2,"sort_target":3}"#,
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_may_be_of_either_alphabet_and_without_padding() {
+    fn base64_accepts_url_safe_alphabet_and_missing_padding() {
         for text in [r#"{"key":"-_8="}"#, r#"{"key":"+/8="}"#, r#"{"key":"-_8"}"#] {
             assert_eq!(range(text).unwrap().key, Bytes::from_static(&[0xfb, 0xff]), "{text}");
         }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_another_type_are_refused() {
+    fn wrongly_typed_values_are_rejected() {
         for text in [
             r#"{"key":1}"#,
             r#"{"key":"%"}"#,
@@ -112,13 +112,13 @@ mod tests {
     }
 
     #[test]
-    fn only_one_field_of_a_oneof_is_allowed() {
+    fn multiple_oneof_fields_are_rejected() {
         let watch = kind("etcdserverpb.WatchRequest");
         assert!(read(watch, br#"{"cancel_request":{},"progress_request":{}}"#).is_err());
     }
 
     #[test]
-    fn large_numbers_are_text_and_zeros_are_left_out() {
+    fn int64_is_serialized_as_string_and_defaults_are_omitted() {
         let pair = KeyValue { key: Bytes::from_static(b"k"), mod_revision: 1 << 60, ..KeyValue::default() };
         let header = Some(pb::ResponseHeader { cluster_id: u64::MAX, ..Default::default() });
         let reply = pb::RangeResponse { header, kvs: vec![pair], ..Default::default() };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_enum_is_written_by_name_and_a_small_number_as_one() {
+    fn enum_is_serialized_by_name_and_uint32_as_number() {
         let alarm = pb::AlarmMember { member_id: 1, alarm: pb::AlarmType::Nospace as i32 };
         assert_eq!(written("etcdserverpb.AlarmMember", &alarm), r#"{"memberID":"1","alarm":"NOSPACE"}"#);
         let hash = pb::HashResponse { hash: 7, ..Default::default() };
@@ -138,7 +138,7 @@ mod tests {
 
     /// Without the field, a client couldn't see which field of the `oneof` is set.
     #[test]
-    fn a_oneof_is_written_though_it_is_zero() {
+    fn oneof_field_is_serialized_even_when_zero() {
         let compare = pb::Compare { target_union: Some(pb::compare::TargetUnion::Version(0)), ..Default::default() };
         assert_eq!(written("etcdserverpb.Compare", &compare), r#"{"version":"0"}"#);
     }

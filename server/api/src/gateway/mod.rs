@@ -1,6 +1,6 @@
-//! The JSON gateway: calls of the client port as `POST /v3/…`, for clients that support only HTTP and JSON.
+//! The JSON gateway: serves the client API as `POST /v3/…`, for clients that support only HTTP and JSON.
 //!
-//! - [`service`] receives a request, and finds its method in [`route`], a table built from the protocol's descriptors.
+//! - [`service`] receives a request, and finds its method in [`route`], a table built from the protobuf descriptors.
 //! - [`objects`] splits the body into JSON objects. [`form`] checks them, and [`json`] converts them to messages.
 //! - [`call`] passes the messages to the gRPC services in this process, so that limits, checks and metrics are the same. [`codec`]
 //!   encodes them.

@@ -1,4 +1,4 @@
-//! Splits a body into the JSON objects that it contains, while the body is being received.
+//! Incrementally splits a request body into its top-level JSON objects.
 
 use std::pin::Pin;
 
@@ -49,7 +49,7 @@ impl Objects {
     }
 }
 
-/// Search for the end of an object. It considers only brackets and strings; the deserializer checks the syntax.
+/// Finds the end of a JSON object. It only tracks brackets and strings; the deserializer checks the syntax.
 #[derive(Default)]
 struct Scan {
     /// Number of bytes that have already been searched.
@@ -125,30 +125,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn objects_may_follow_each_other_with_or_without_lines() {
+    async fn objects_are_split_with_or_without_whitespace() {
         check(r#"{"a":1}{"b":{}}"#, &[r#"{"a":1}"#, r#"{"b":{}}"#], Ok(())).await;
         check("\n {\"a\":[{},{}]}\r\n\t{}\n", &[r#"{"a":[{},{}]}"#, "{}"], Ok(())).await;
         check(" \n", &[], Ok(())).await;
     }
 
     #[tokio::test]
-    async fn brackets_within_texts_are_text() {
+    async fn brackets_inside_strings_are_ignored() {
         check(r#"{"a":"}{\"}\\"}{}"#, &[r#"{"a":"}{\"}\\"}"#, "{}"], Ok(())).await;
     }
 
     #[tokio::test]
-    async fn a_body_that_ends_within_an_object_is_incomplete() {
+    async fn truncated_object_is_unexpected_eof() {
         check(r#"{}{"a":"}"#, &["{}"], Err("unexpected EOF")).await;
     }
 
     #[tokio::test]
-    async fn text_that_is_not_an_object_ends_the_body() {
+    async fn non_object_input_is_rejected() {
         check("{} x", &["{}"], Err("invalid character 'x' looking for beginning of value")).await;
         check("}", &[], Err("invalid character '}' looking for beginning of value")).await;
     }
 
     #[tokio::test]
-    async fn an_object_beyond_the_limit_is_refused_and_blanks_count_for_nothing() {
+    async fn object_size_limit_excludes_leading_whitespace() {
         let long = format!("{{\"a\":\"{}\"}}", "x".repeat(LIMIT_BYTES));
         check(&format!("{{}}{long}"), &["{}"], Err("request body with a JSON object larger than max (40 bytes)")).await;
         check(&format!("{}{{}}", " ".repeat(10 * LIMIT_BYTES)), &["{}"], Ok(())).await;

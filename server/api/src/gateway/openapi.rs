@@ -1,4 +1,4 @@
-//! OpenAPI 3.1 description of the gateway, generated from the protocol's descriptors: paths, messages, and their comments.
+//! OpenAPI 3.1 description of the gateway, generated from the protobuf descriptors: paths, messages, and their comments.
 
 use serde_json::{Map, Value, json};
 
@@ -7,7 +7,7 @@ use super::schema::{FAILURE, Schemas, comment, describe, reference};
 
 const JSON: &str = "application/json";
 /// Methods that refuse a call with HTTP status 500, because their errors have no specific gRPC code. As in etcd, Lock and
-/// Election return the texts of the services that they call, without the codes. etcd also has no code for an unknown action in
+/// Election return the error messages of the services that they call, without the codes. etcd also has no code for an unknown action in
 /// `Downgrade`, and for a password hash that isn't base64.
 const WITHOUT_CODES: [&str; 4] = [
     "v3lockpb.Lock.",
@@ -26,7 +26,7 @@ pub fn document(routes: &Routes) -> Value {
         "openapi": "3.1.0",
         "info": {
             "title": "Quorate",
-            "description": "etcd's API with requests and replies in JSON. Every call is a POST; other methods return status 501.",
+            "description": "etcd's API with requests and responses in JSON. Every call is a POST; other methods return status 501.",
             "version": env!("CARGO_PKG_VERSION"),
         },
         "paths": paths,
@@ -76,7 +76,7 @@ fn responses(method: &str, reply: Value) -> Map<String, Value> {
         ("404", "The object of the request, such as a lease or a member, doesn't exist."),
         ("429", "The request is too large, there are too many requests, or the database is full."),
         ("503", "The cluster has no leader or no quorum, or the member is stopping."),
-        ("504", "The time limit that the client set for the call has passed."),
+        ("504", "The client's deadline was exceeded."),
         ("default", "Internal error of the server."),
     ];
     let refused = WITHOUT_CODES.iter().any(|prefix| method.starts_with(prefix));
@@ -85,7 +85,7 @@ fn responses(method: &str, reply: Value) -> Map<String, Value> {
     let mut responses: Map<String, Value> = failures
         .map(|(code, why)| (code.to_owned(), json!({ "description": why, "content": content(reference(FAILURE)) })))
         .collect();
-    responses.insert("200".to_owned(), json!({ "description": "The reply.", "content": content(reply) }));
+    responses.insert("200".to_owned(), json!({ "description": "Success.", "content": content(reply) }));
     responses
 }
 
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn every_path_is_described_and_every_reference_leads_somewhere() {
+    fn openapi_covers_all_routes_and_all_refs_resolve() {
         let routes = Routes::load().unwrap();
         let document = document(&routes);
         for (path, _) in routes.iter() {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_have_the_types_they_have_in_json() {
+    fn request_schema_follows_protobuf_json_mapping() {
         let document = document(&Routes::load().unwrap());
         let range = &document["components"]["schemas"]["etcdserverpb.RangeRequest"]["properties"];
         assert_eq!(range["key"]["type"], json!(["string", "null"]));
@@ -141,9 +141,9 @@ mod tests {
         assert_eq!(order["enum"], json!(["NONE", "ASCEND", "DESCEND"]));
     }
 
-    /// `null`, and numbers in other forms, are allowed only in requests.
+    /// Only requests may contain `null` or unquoted 64-bit integers.
     #[test]
-    fn a_reply_has_numbers_as_text_and_no_nulls() {
+    fn response_schema_has_string_int64_and_no_nulls() {
         let document = document(&Routes::load().unwrap());
         let header = &document["components"]["schemas"]["etcdserverpb.ResponseHeader"]["properties"];
         assert_eq!(header["cluster_id"]["type"], "string");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_field_of_a_oneof_is_allowed() {
+    fn schema_forbids_multiple_oneof_fields() {
         let document = document(&Routes::load().unwrap());
         let operation = &document["components"]["schemas"]["etcdserverpb.RequestOp"];
         let pairs = operation["not"]["anyOf"].as_array().unwrap();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_whose_refusals_have_no_code_are_refused_with_500_and_no_others() {
+    fn http_500_is_documented_only_for_grpc_unknown_errors() {
         let document = document(&Routes::load().unwrap());
         for (path, item) in document["paths"].as_object().unwrap() {
             let without_code = ["/v3/lock/", "/v3/election/", "/v3/maintenance/downgrade", "/v3/auth/user/changepw"];
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_of_operations_are_unique() {
+    fn operation_ids_are_unique() {
         let document = document(&Routes::load().unwrap());
         let paths = document["paths"].as_object().unwrap();
         let ids: BTreeSet<&str> = paths.values().map(|path| path["post"]["operationId"].as_str().unwrap()).collect();

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use super::json::Written;
 
-/// Line of a streaming response: a reply, or the error that ends the stream.
+/// Line of a streaming response: a message, or the error that ends the stream.
 pub struct Line {
     pub text: Bytes,
     pub code: Code,
@@ -56,7 +56,7 @@ pub fn message(message: &DynamicMessage) -> Result<Bytes, Status> {
 }
 
 pub fn not_written(error: &dyn std::error::Error) -> Status {
-    Status::internal(format!("the reply can't be written as JSON: {error}"))
+    Status::internal(format!("failed to serialize the response as JSON: {error}"))
 }
 
 pub fn failure(status: &Status) -> Bytes {
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_has_its_code_and_text() {
+    fn error_body_has_grpc_code_and_message() {
         let status = Status::not_found("etcdserver: requested lease not found");
         let text = r#"{"code":5,"message":"etcdserver: requested lease not found"}"#;
         assert_eq!(failure(&status), text);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_login_has_its_reason_in_a_header() {
+    fn unauthenticated_error_sets_www_authenticate() {
         let refused = refused(&Status::unauthenticated("etcdserver: invalid auth token"));
         assert_eq!(refused.headers()[header::WWW_AUTHENTICATE], "etcdserver: invalid auth token");
     }

@@ -1,4 +1,4 @@
-//! Table of the gRPC methods by their HTTP paths, built from the `google.api.http` options in the protocol's definitions.
+//! Routing table from HTTP paths to gRPC methods, built from the `google.api.http` options in the proto files.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,9 +14,9 @@ const OTHER_PATHS: &str = "additional_bindings";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the protocol's descriptors can't be read")]
+    #[error("the protobuf descriptors can't be read")]
     Descriptors(#[from] prost_reflect::DescriptorError),
-    #[error("the protocol's descriptors lack the option {RULE}")]
+    #[error("the protobuf descriptors lack the option {RULE}")]
     NoRules,
     #[error("{0} is not the path of a gRPC method")]
     Path(String),
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_leads_to_its_method_and_an_alias_to_the_same() {
+    fn paths_and_aliases_resolve_to_grpc_methods() {
         let routes = Routes::load().unwrap();
         for (path, method) in [
             ("/v3/kv/range", "/etcdserverpb.KV/Range"),
@@ -116,7 +116,7 @@ mod tests {
 
     /// `RangeStream` was added in etcd 3.7, whose gateway doesn't serve it either.
     #[test]
-    fn every_method_has_a_path_but_range_stream() {
+    fn every_method_except_range_stream_has_route() {
         let routes = Routes::load().unwrap();
         let pool = DescriptorPool::decode(quorate_proto::DESCRIPTORS).unwrap();
         let has_path =
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_has_counters() {
+    fn every_route_has_rpc_metrics() {
         let metrics = Metrics::new(false);
         for (path, route) in Routes::load().unwrap().iter() {
             assert!(metrics.rpcs.get(route.grpc_path.as_str()).is_some(), "{path}");

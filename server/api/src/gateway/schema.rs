@@ -21,7 +21,7 @@ pub fn describe(schema: &mut Map<String, Value>, comment: Option<String>) {
     }
 }
 
-/// Returns the comment before a definition as a single line.
+/// Returns the leading comment of a proto element as a single line.
 pub fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
     let source = file.file_descriptor_proto().source_code_info.as_ref()?;
     let location = source.location.iter().find(|location| location.path == path)?;
@@ -29,8 +29,8 @@ pub fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
     Some(words.join(" "))
 }
 
-/// Direction of a message. Requests may contain more than replies: integers in two forms, `null` for omitted fields, and
-/// unknown names.
+/// Direction of a message. Request schemas are more lenient: they allow quoted or unquoted integers, `null` for omitted
+/// fields, and unknown enum names.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     Read,
@@ -45,7 +45,7 @@ pub struct Schemas {
 }
 
 impl Schemas {
-    /// Adds the schema of a request. Add all requests before the first reply: a type that is used in both keeps the schema for
+    /// Adds the schema of a request. Add all requests before the first response: a type that is used in both keeps the schema for
     /// requests.
     pub fn add_input(&mut self, message: &MessageDescriptor) {
         self.add(message, Side::Read);
@@ -164,7 +164,7 @@ fn value(kind: &Kind, side: Side) -> Value {
     }
 }
 
-/// Returns the schema of a 64-bit integer. Replies contain it as a string, because numbers in JavaScript have a precision of 53
+/// Returns the schema of a 64-bit integer. Responses contain it as a string, because numbers in JavaScript have a precision of 53
 /// bits.
 fn large(format: &str, pattern: &str, minimum: Value, maximum: Value, side: Side) -> Value {
     match side {

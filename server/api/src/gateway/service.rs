@@ -28,10 +28,10 @@ use crate::listener::secured::CommonName;
 /// Root of the paths in etcd 3.3 and earlier.
 const OLD_ROOT: &str = "/v3beta/";
 const ROOT: &str = "/v3/";
-/// etcd's error text for a client whose certificate has a common name.
+/// etcd's error message for a client whose certificate has a common name.
 const NAMED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
-/// Size limit of a JSON object: this factor times the limit of its protobuf message, and a constant. Base64 adds a third, and
-/// field names and numbers add more.
+/// A JSON object may be this many times the protobuf size limit, plus a fixed overhead. Base64 adds a third, and field
+/// names and numbers add more.
 const JSON_GROWTH: usize = 2;
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
@@ -43,7 +43,7 @@ struct Parts {
     routes: Routes,
     services: Services,
     description: OnceLock<Bytes>,
-    /// Tasks that serve WebSockets. The listeners don't wait for them, because these connections have left HTTP.
+    /// Tasks that serve WebSockets. The listeners no longer track a connection after its upgrade.
     upgraded: TaskTracker,
     stop: CancellationToken,
 }

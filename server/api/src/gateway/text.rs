@@ -1,5 +1,5 @@
-//! Conversion of replies to JSON. Small replies are converted on the thread that serves the connection. Each large reply gets a
-//! thread of its own, and the client reads the text while the rest is being written.
+//! Serializes responses to JSON. Small ones are serialized inline. A large one gets its own thread, and is streamed to
+//! the client as it is produced.
 
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -17,16 +17,16 @@ use super::json;
 use super::reply::{self, Line};
 use crate::turns;
 
-/// Size up to which a message is read or written on the serving thread. This takes about a millisecond.
+/// Largest message that is converted inline on the async runtime. This takes about a millisecond.
 pub const SMALL_BYTES: usize = 128 << 10;
 const PIECE_BYTES: usize = 64 << 10;
-/// Estimated upper limit for the growth of a message in JSON. Small pairs grow most, because field names and numbers need
-/// several times as much space.
+/// Estimated upper bound on the ratio of JSON size to protobuf size. Small key-value pairs expand most, because of
+/// field names and decimal numbers.
 const GROWTH: usize = 16;
 
 pub type Pieces = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
-/// JSON text of a message.
+/// A message serialized as JSON.
 pub enum Text {
     Whole(Bytes),
     Pieces(Pieces),
@@ -37,7 +37,7 @@ impl Text {
         if message.bytes() <= SMALL_BYTES {
             return reply::message(&message.decode()?).map(Self::Whole);
         }
-        // The channel has space for the whole text, so that the thread doesn't wait for the client.
+        // Size the channel for the whole output, so that a slow client never blocks the thread.
         let bytes = message.bytes();
         let (to, mut pieces) = mpsc::channel(1 + bytes * GROWTH / PIECE_BYTES);
         let write = move || {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_message_comes_in_pieces_and_is_the_same_text() {
+    async fn large_message_is_chunked_without_changing_json() {
         for (pairs, value_bytes) in [(10_000, 10), (1, 1 << 20), (1, 10)] {
             let pair = KeyValue { key: "key".into(), value: vec![b'v'; value_bytes].into(), ..Default::default() };
             let reply = RangeResponse { kvs: vec![pair; pairs], count: pairs as i64, ..Default::default() };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_are_not_a_message_are_an_error_whatever_their_size() {
+    async fn invalid_protobuf_fails_at_any_size() {
         for bytes in [10, 1 << 20] {
             assert!(Text::of(range(vec![0xff; bytes])).await.is_err());
         }

@@ -1,7 +1,7 @@
 //! Calls over a WebSocket. The client's messages are the JSON body of the call, and each line of the response is one message.
 //! In a browser, this is the only way to stream requests.
 //!
-//! etcd serves WebSockets with grpc-websocket-proxy. A token can be passed in the same ways as there, because browsers can't
+//! etcd serves WebSockets with grpc-websocket-proxy. As there, the token goes in a cookie or the subprotocol, because browsers can't
 //! set headers for a WebSocket.
 
 use std::time::Duration;
@@ -34,12 +34,11 @@ use crate::admin;
 const TOKEN_COOKIE: &str = "token";
 /// Word before the token in `Sec-WebSocket-Protocol`.
 const BEARER: &str = "Bearer";
-/// Version of the WebSocket protocol. There is no other.
+/// The only WebSocket protocol version (RFC 6455).
 const VERSION: &str = "13";
-/// Number of received messages that can wait for the call to read them. The server reads no further messages until there is
-/// space.
+/// Capacity of the inbound message queue. When it is full, the server stops reading (backpressure).
 const WAITING_MESSAGES: usize = 1;
-/// Time that a client gets to read the last message when the server stops.
+/// Timeout for sending the close frame during shutdown.
 const CLOSING: Duration = Duration::from_secs(1);
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
@@ -48,7 +47,7 @@ pub fn is_asked_for(headers: &HeaderMap) -> bool {
     names(headers, header::CONNECTION, "upgrade") && names(headers, header::UPGRADE, "websocket")
 }
 
-/// Returns true if a header with a list of words contains `word`.
+/// Returns true if a comma-separated header contains `word`, ignoring case.
 fn names(headers: &HeaderMap, name: header::HeaderName, word: &str) -> bool {
     let lists = headers.get_all(name);
     lists
@@ -152,7 +151,7 @@ async fn serve(gateway: Gateway, upgrade: OnUpgrade, request: &Parts) -> Result<
     close(&mut outgoing, why, gateway.stop()).await
 }
 
-/// Sends the last message. A client that doesn't read it can't keep the server from stopping.
+/// Sends the close frame. A client that doesn't read it can't block shutdown.
 async fn close(
     outgoing: &mut (impl Sink<Message, Error = tungstenite::Error> + Unpin),
     why: CloseCode,
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_reads_nothing_does_not_keep_the_server_from_stopping() {
+    async fn stalled_websocket_client_does_not_block_shutdown() {
         let (server, _client) = tokio::io::duplex(1);
         let mut socket = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
         let stop = CancellationToken::new();
@@ -234,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_is_asked_for_by_two_headers() {
+    fn websocket_upgrade_needs_connection_and_upgrade_headers() {
         let asked = headers(&[(header::CONNECTION, "keep-alive, Upgrade"), (header::UPGRADE, "WebSocket")]);
         assert!(is_asked_for(&asked));
         assert!(!is_asked_for(&headers(&[(header::UPGRADE, "websocket")])));
@@ -242,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_as_a_protocol_or_as_a_cookie() {
+    fn token_is_read_from_cookie_or_subprotocol() {
         for (given, expected) in [
             (vec![(header::SEC_WEBSOCKET_PROTOCOL, "Bearer, t.1")], Some("t.1")),
             (vec![(header::SEC_WEBSOCKET_PROTOCOL, "Bearer,t.1")], Some("t.1")),

@@ -1,8 +1,8 @@
-//! Delayed close of connections whose clients are still sending.
+//! Lingering close of connections whose clients are still sending.
 //!
 //! If a socket is closed while it has unread bytes, the kernel resets the connection, and the client may lose a response that it
 //! hasn't read yet. The server therefore first closes only its sending direction. It then reads and discards input until the
-//! client closes the connection, too, or a time limit has passed.
+//! client closes the connection, too, or a timeout expires.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -21,7 +21,7 @@ const PIECE_BYTES: usize = 8 << 10;
 /// Connection whose shutdown waits until the client has closed its side.
 pub(crate) struct Lingering<S> {
     stream: S,
-    /// Time limit for the client, set when the sending direction is closed.
+    /// Linger timer, started when the write half is shut down.
     time_left: Option<Pin<Box<Sleep>>>,
 }
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_still_sends_gets_the_answer() {
+    async fn client_receives_response_while_still_sending() {
         let (client, server) = tokio::io::duplex(1 << 10);
         let (mut reader, mut writer) = tokio::io::split(client);
         let answered = async move {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn shutdown_waits_for_a_silent_client_until_the_time_limit() {
+    async fn lingering_close_times_out_on_unresponsive_client() {
         let (_client, server) = tokio::io::duplex(1 << 10);
         let begun = tokio::time::Instant::now();
         tokio::time::timeout(2 * MOST_TIME, Lingering::new(server).shutdown()).await.unwrap().unwrap();

@@ -1,7 +1,7 @@
 //! Listeners and their connections. HTTP/1.1 and HTTP/2 share a port and are distinguished by the first bytes.
 //!
-//! [`secured`] performs the TLS handshake, and [`names`] compares a member's certificate with its address. [`opening`] closes connections
-//! without a request. [`unread`] (HTTP/2) and [`linger`] (HTTP/1.1) read the rest of a request that was answered early.
+//! [`secured`] performs the TLS handshake, and [`names`] checks a peer certificate's SANs. [`opening`] closes connections
+//! without a request. [`unread`] (HTTP/2) and [`linger`] (HTTP/1.1) drain the request after an early response.
 
 pub(crate) mod linger;
 pub(crate) mod names;
@@ -41,7 +41,7 @@ pub struct Options {
     /// Time to wait for the response to a ping before the connection is closed.
     pub keepalive_timeout: Duration,
     pub reuse_port: bool,
-    /// Time that running calls get to finish when the server stops.
+    /// Grace period for in-flight requests during graceful shutdown.
     pub drain: Duration,
 }
 
@@ -50,17 +50,17 @@ pub struct Options {
 const HEADER_LIST_BYTES: u32 = 16 << 20;
 /// Size limit of the HTTP/1.1 buffers. They must hold a request's headers: 1 MiB as in etcd, and a margin.
 const HTTP1_BUFFER_BYTES: usize = 5 << 18;
-/// Time limit for the headers of a connection's first request, or for the start of HTTP/2. It is the limit of gRPC in Go.
+/// Timeout for a new connection's first request headers or HTTP/2 preface. Same as grpc-go's connection timeout.
 const OPENING_TIME: Duration = Duration::from_secs(120);
 /// HTTP/2 flow-control windows. With small windows, a client would have to pause while it sends a large value.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// Largest number of calls on a connection that were cancelled before the server accepted them. It is larger than the number of
-/// calls that the server reads at once, so only a flood exceeds it. The server then closes the connection, which ends every
-/// watch on it.
+/// Limit on streams per connection that the client resets before the server accepts them (rapid reset protection).
+/// Exceeding it closes the connection and all its watches, so it is higher than the number of streams that the server
+/// reads at once.
 const CANCELLED_UNSEEN: usize = 50_000;
-/// Largest number of stream resets that a client may cause during a connection's life by sending frames for finished calls. The
-/// resets stay in memory until the client reads them.
+/// Lifetime limit on the stream resets that a client may provoke on one connection by sending frames on closed streams.
+/// Each reset stays in memory until the client reads it.
 const ANSWERED_BY_RESET: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +75,7 @@ pub enum Error {
     NoCertificate(String),
 }
 
-/// Answers requests. Gets the meter of their connection too.
+/// Request handler. It also receives the connection's traffic meter.
 pub trait Service<M>:
     Fn(Request<hyper::body::Incoming>, &M) -> BoxFuture<'static, Result<Response<Body>, Infallible>>
     + Clone
@@ -108,7 +108,7 @@ impl Listener {
     /// Binds every address once. An address that is configured with and without TLS serves both on one socket.
     pub async fn bind_all(urls: &[Url], secured: Option<&Secured>, options: &Options) -> Result<Vec<Self>, Error> {
         let mut listeners = Vec::with_capacity(urls.len());
-        // Wildcards come last, so that the others get their addresses.
+        // Bind wildcard addresses last, so that they don't take the port from a specific address.
         let mut urls: Vec<&Url> = urls.iter().collect();
         urls.sort_by_key(|url| url.is_wildcard());
         for (place, url) in urls.iter().enumerate() {
@@ -161,7 +161,7 @@ impl Listener {
         self.accept(service, connections, meter, stop).await.end(self.options.drain).await;
     }
 
-    /// Accepts connections until `stop` is cancelled. Returns those that are still open.
+    /// Accepts connections until `stop` is cancelled. Returns the open connections.
     async fn accept<S, M>(
         &self,
         service: S,
@@ -228,10 +228,10 @@ pub(crate) fn share_socket(one: &Url, other: &Url) -> bool {
     !one.is_socket() && !other.is_socket() && (one.address() == other.address() || are_same_wildcard)
 }
 
-/// The open connections of a listener that accepts no more.
+/// Connections that are still open after a listener has stopped accepting.
 struct Open {
     tasks: TaskTracker,
-    /// Closes the connections.
+    /// Cancel this to force the connections closed.
     cut: CancellationToken,
 }
 
@@ -247,7 +247,7 @@ impl Open {
     }
 }
 
-/// Serves a connection in plain text until it ends. For simulations, whose connections come from no [`Listener`].
+/// Serves one plaintext connection. Used by the simulator, which has no [`Listener`].
 pub async fn serve_connection<S, M>(stream: impl Io, options: Options, service: S, meter: Arc<M>)
 where
     M: Meter + 'static,
@@ -276,7 +276,7 @@ where
         // Write header names in Go's title case, because scripts match on them.
         builder
             .http1()
-            // This limit would also end idle connections. `Opening` has one for the first request.
+            // hyper's timeout would also close idle keep-alive connections. `Opening` covers the first request.
             .header_read_timeout(None)
             .max_buf_size(HTTP1_BUFFER_BYTES)
             .title_case_headers(true);
@@ -324,10 +324,10 @@ mod tests {
     use super::{Listener, share_socket};
     use crate::testing::{DATA, HEADERS, PREFACE, RESET, SLOW, WATCH, connect, frames, options, release, request};
 
-    /// Without the right order, the first address would take the port of the second one.
+    /// If the dual-stack wildcard were bound first, it would take the IPv6 address's port.
     #[tokio::test]
     #[ignore = "needs ipv6"]
-    async fn all_addresses_of_ipv4_can_be_listed_beside_one_of_ipv6() {
+    async fn ipv4_wildcard_and_ipv6_address_can_share_port() {
         let free = TcpListener::bind("[::1]:0").await.unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_continues_when_a_thousand_calls_on_its_connection_are_cancelled() {
+    async fn watch_survives_mass_cancellation_on_same_connection() {
         const CALLS: usize = 1000;
         let folder = tempfile::tempdir().unwrap();
         let (from_server, mut to_server) = connect(folder.path()).await.into_split();
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_addresses_of_ipv4_and_all_of_ipv6_are_served_by_one_socket() {
+    async fn ipv4_and_ipv6_wildcards_share_one_socket() {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_share_a_socket_if_only_their_schemes_differ() {
+    fn urls_share_socket_when_only_scheme_differs() {
         for (one, other, expected) in [
             ("http://localhost:1", "https://localhost:1", true),
             ("http://localhost:1", "http://localhost:2", false),

@@ -1,7 +1,7 @@
-//! Comparison of a member's certificate with the address that it connects from, by etcd's rules.
+//! Verifies a peer certificate's SANs against the peer's IP address, by etcd's rules.
 //!
-//! A certificate without names matches every address. Otherwise, one of its IP addresses must be the member's address, or one
-//! of its host names must resolve to it, or must be one of the names that reverse DNS returns for the address.
+//! A certificate without SANs matches any address. Otherwise an IP SAN must equal the address, or a DNS SAN must
+//! resolve to it or match its reverse DNS name.
 
 use std::net::IpAddr;
 
@@ -39,7 +39,7 @@ pub async fn check(names: &Names, remote: IpAddr) -> Result<(), String> {
     ))
 }
 
-/// Returns true if reverse DNS has found a name that is in the certificate. As in etcd, a wildcard stands for any number of labels here.
+/// Returns true if a reverse DNS name matches a DNS SAN. As in etcd, a wildcard matches any number of labels here.
 fn is_covered(found: &str, name: &str) -> bool {
     let (found, name) = (found.trim_end_matches('.').to_ascii_lowercase(), name.to_ascii_lowercase());
     match name.strip_prefix('*') {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_fits_its_own_addresses() {
+    async fn peer_address_must_match_ip_or_dns_san() {
         let local: IpAddr = "127.0.0.1".parse().unwrap();
         assert!(check(&names(&[], &[]), local).await.is_ok());
         assert!(check(&names(&[], &["10.0.0.1", "127.0.0.1"]), local).await.is_ok());
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn names_from_reverse_dns_are_compared_with_all_names() {
+    fn reverse_dns_name_matches_exact_and_wildcard_sans() {
         for (found, name) in [
             ("m1.example.com.", "M1.example.com"),
             ("a.example.com.", "*.example.com"),

@@ -1,7 +1,7 @@
-//! Time limit for the first request of a connection. A client that connects and sends nothing would otherwise take a place from
-//! other clients for ever.
+//! Timeout for a connection's first request. Without it, a client that connects and sends nothing would hold a
+//! connection slot forever.
 //!
-//! A client that has begun may be idle for as long as it likes, as with etcd.
+//! After the first request, a connection may stay idle indefinitely, as with etcd.
 
 use std::io;
 use std::pin::Pin;
@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// Connection whose reads fail if the client hasn't begun in time. It has begun when it has sent an empty line: the headers of an
-/// HTTP/1.1 request end with one, and so does the preface of HTTP/2.
+/// Stream whose reads time out unless the client sends an empty line in time. Both HTTP/1.1 request headers and the
+/// HTTP/2 preface end with one.
 pub(crate) struct Opening<S> {
     stream: S,
-    /// `None` after the client has begun.
+    /// `None` once the empty line has arrived.
     time_left: Option<Pin<Box<Sleep>>>,
     /// Whether the client has sent nothing since the last end of a line.
     is_at_line_start: bool,
@@ -70,7 +70,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_millis(50);
 
-    /// Returns true if a connection ends within three times the limit when the client has sent this and waits.
+    /// Returns true if the connection times out after the client sends `sent` and goes idle.
     async fn ends(sent: &str) -> bool {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let mut server = Opening::new(server, LIMIT);
@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_without_a_complete_request_ends() {
+    async fn connection_times_out_without_complete_request() {
         for sent in ["", "GET", "GET / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: a\r\n"] {
             assert!(ends(sent).await, "{sent:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_connection_that_had_a_request_may_be_idle() {
+    async fn connection_may_idle_after_first_request() {
         for sent in ["GET / HTTP/1.1\r\nHost: a\r\n\r\n", "GET / HTTP/1.1\n\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
             assert!(!ends(sent).await, "{sent:?}");
         }

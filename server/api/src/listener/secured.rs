@@ -1,4 +1,4 @@
-//! TLS for a listener: the handshake, the checks after it, and the log line for a refused connection.
+//! Server-side TLS: the handshake, SAN verification and logging of rejected connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub enum Endpoint {
 pub struct Secured {
     pub acceptor: Arc<Acceptor>,
     pub endpoint: Endpoint,
-    /// Whether the names in a client's certificate must match the address that it connects from.
+    /// Whether the client certificate's SANs must match the remote address.
     pub check_names: bool,
 }
 
@@ -74,16 +74,15 @@ impl Secured {
     }
 }
 
-/// Marks the requests of connections over TLS.
+/// Request extension that marks a TLS connection.
 #[derive(Debug, Clone, Copy)]
 pub struct OverTls;
 
-/// Common name in the client's certificate, empty if the certificate lacks it. Each request of the connection has it in its
-/// extensions.
+/// Request extension with the client certificate's CN, which is empty if the certificate has none.
 #[derive(Debug, Clone)]
 pub struct CommonName(pub Arc<str>);
 
-/// Names from the handshake: the server name that the client has requested, and the names in its certificate.
+/// SNI server name and client certificate SANs from a handshake.
 struct Shown {
     server_name: String,
     names: Names,

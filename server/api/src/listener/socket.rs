@@ -23,7 +23,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Io for T {}
 
 pub enum Socket {
     Tcp(TcpListener),
-    /// The file goes first. After the socket, it could be that of a process that has taken the path over.
+    /// Field order matters: unlink the file before closing the socket. Afterwards, the path could belong to another
+    /// process.
     Unix {
         _file: SocketFile,
         socket: UnixListener,
@@ -65,7 +66,7 @@ impl Socket {
             if is_answered(&path).await {
                 return Err(failed(rustix::io::Errno::ADDRINUSE.into()));
             }
-            // As in etcd, a socket file that an earlier process has left is deleted.
+            // Remove a stale socket file, as etcd does.
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
                 _ => {}
@@ -81,7 +82,7 @@ impl Socket {
         match self {
             Self::Tcp(socket) => {
                 let (stream, remote) = listen::accept(socket).await?;
-                // Disable Nagle's algorithm: a small answer must not wait until the client has acknowledged the previous one.
+                // Disable Nagle's algorithm: a small response must not wait until the client has acknowledged the previous one.
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, "failed to set TCP_NODELAY");
                 }
@@ -93,11 +94,12 @@ impl Socket {
     }
 }
 
-/// Returns whether a process listens at the path of a Unix domain socket. The file alone stays when a process is killed.
+/// Returns whether a process is listening on a Unix socket. The file's existence doesn't prove this, because a killed
+/// process leaves it behind.
 async fn is_answered(path: &Path) -> bool {
     match UnixStream::connect(path).await {
         Ok(_) => true,
-        // The process has accepted no connection for a while, and its queue is full.
+        // `WouldBlock` means that there is a listener whose backlog is full.
         Err(error) => error.kind() == io::ErrorKind::WouldBlock,
     }
 }
@@ -125,9 +127,9 @@ mod tests {
 
     use super::*;
 
-    /// Otherwise, its place among the connections and its watches would remain until the server stops.
+    /// Without keepalive, a vanished client would hold its connection slot and watches until the server stops.
     #[tokio::test]
-    async fn a_connection_ends_when_the_client_has_vanished() {
+    async fn accepted_connection_has_tcp_keepalive() {
         let socket = Socket::bind(&Url::parse("http://127.0.0.1:0").unwrap(), false).await.unwrap();
         let Socket::Tcp(listener) = &socket else { panic!() };
         let address = listener.local_addr().unwrap();
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_has_its_own_address_whatever_the_socket_accepts() {
+    async fn wildcard_socket_reports_ipv4_client_address_unmapped() {
         for host in ["0.0.0.0", ""] {
             let socket = Socket::bind(&Url::parse(&format!("http://{host}:0")).unwrap(), false).await.unwrap();
             let Socket::Tcp(listener) = &socket else { panic!() };
@@ -149,11 +151,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_of_the_file_system_is_taken_over_only_from_a_process_that_has_ended() {
+    async fn unix_socket_file_is_replaced_only_when_stale() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("member.sock");
         let url = Url::parse(&format!("unix://{}", path.display())).unwrap();
-        // A killed process leaves its file.
+        // Simulate the stale socket file of a killed process.
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         assert!(path.exists());
         let running = Socket::bind(&url, false).await.unwrap();

@@ -1,4 +1,4 @@
-//! Request bodies that are answered before they are completely read.
+//! Drains request bodies that the handler didn't read to the end.
 //!
 //! If such a body is dropped, HTTP/2 resets the stream, and clients such as curl then lose the response that was already sent.
 //! The rest of the body is therefore read and discarded, within limits.
@@ -11,9 +11,7 @@ use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 
-/// Largest number of bytes that are read and discarded.
 const MOST_BYTES: usize = 256 << 10;
-/// Time limit for reading the rest of a body.
 const MOST_TIME: Duration = Duration::from_secs(5);
 
 /// Body of a request. If it is dropped before its end, the rest is read in the background.
@@ -50,7 +48,7 @@ impl<B: Body<Data = Bytes> + Send + Unpin> Body for Read<B> {
 impl<B: Body<Data = Bytes> + Send + Unpin> Drop for Read<B> {
     fn drop(&mut self) {
         let Some(mut body) = self.0.take().filter(|body| !body.is_end_stream()) else { return };
-        // Without a runtime, the connection is closed as well.
+        // Without a runtime, the connection is gone too, so there is nothing to drain.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         runtime.spawn(tokio::time::timeout(MOST_TIME, async move {
             let mut left = MOST_BYTES;
@@ -72,7 +70,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns how many pieces of 64 KiB are read from a body whose reader drops it after `first` pieces.
+    /// Returns how many chunks of 64 KiB are read from a body whose reader drops it after `first` chunks.
     async fn taken(first: usize, pieces: usize) -> usize {
         let (sender, receiver) = mpsc::channel(1);
         let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
@@ -85,7 +83,7 @@ mod tests {
         };
         let writer = async move {
             let mut taken = 0;
-            // The count includes one piece that the channel buffers, even if it is never read.
+            // The count includes one chunk that the channel buffers, even if it is never read.
             while taken < pieces && sender.send(Bytes::from(vec![0; 64 << 10])).await.is_ok() {
                 taken += 1;
             }
@@ -95,13 +93,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unread_body_is_read_to_its_end() {
+    async fn dropped_request_body_is_drained() {
         assert_eq!(taken(0, 4).await, 4);
         assert_eq!(taken(2, 4).await, 4);
     }
 
     #[tokio::test]
-    async fn a_body_without_end_is_left_at_the_bound() {
+    async fn draining_stops_at_byte_limit() {
         assert!(taken(0, 1000).await < 10);
     }
 }

@@ -1,4 +1,4 @@
-//! Log entries and heartbeats from the leader.
+//! AppendEntries: Raft log entries and heartbeats from the leader.
 
 use std::pin::Pin;
 
@@ -19,8 +19,8 @@ pub fn stream(raft: &Handle, requests: Streaming<peer::AppendRequest>) -> Respon
     Box::pin(raft.append_stream(Box::pin(requests)).map(|response| response.map_err(status)))
 }
 
-/// Checks this member's log against what the caller remembers: the last entry that this member has acknowledged, or a term that
-/// it has led. If the log contains less, this member has lost data that counted for a quorum, and the call is refused.
+/// Detects local data loss. The caller reports the last entry that this member acknowledged, or a term that it led. If
+/// the local Raft log is behind that, this member has lost data that counted towards a quorum, and the RPC is rejected.
 pub fn check_acknowledged(raft: &Handle, metadata: &MetadataMap) -> Result<(), Status> {
     let said = metadata.get(ACKNOWLEDGED_HEADER).and_then(|value| Acknowledged::from_header(value.to_str().ok()?));
     said.map_or(Ok(()), |said| raft.check_acknowledged(said).map_err(status))

@@ -1,4 +1,4 @@
-//! Connection that another member has opened. Its first call identifies the member.
+//! Traffic metering for inbound peer connections. The first RPC identifies the peer.
 
 use std::sync::{Arc, OnceLock};
 

@@ -33,7 +33,7 @@ pub async fn change_member(raft: &Handle, request: Request<peer::MemberChange>) 
     }
 }
 
-/// Returns the status that tells a peer why its call was refused.
+/// Converts the rejection of a peer RPC to a gRPC status.
 pub fn status(refusal: Refusal) -> Status {
     let code = match &refusal {
         Refusal::Invalid(_) => Code::InvalidArgument,

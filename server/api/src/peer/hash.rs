@@ -1,4 +1,4 @@
-//! Hashes of the key history: for members that compare their data, and at `/members/hashkv` for tools.
+//! HashKV on the peer port: the RPC for corruption checks, and `/members/hashkv` for tools.
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -19,7 +19,7 @@ use crate::{admin, status};
 
 const REQUEST_BYTES: usize = 4 << 10;
 
-/// Computes a hash on a background thread, because this takes long.
+/// Computes the hash on a background thread, because it is slow.
 async fn hashed(store: &Store, revision: i64) -> Result<Result<HashKv, store::Error>, Status> {
     let store = store.clone();
     let hashed = background::run("hash", move || store.hash_kv(revision)).await;
@@ -45,7 +45,7 @@ pub async fn hash_kv(
         }
     };
     Ok(match found {
-        // A hash that was stored at a compaction is old, but `revision` is always the current revision.
+        // Report the current revision, even for a hash that was recorded at an earlier compaction.
         Some(HashKv { hash, compact_revision, .. }) => {
             peer::HashKvResponse { hash: Some(hash), compact_revision, revision: store.revision() }
         }
@@ -105,7 +105,7 @@ async fn answer(method: Method, State(member): State<Member>, headers: HeaderMap
     with_cluster_id(response, &member)
 }
 
-/// Returns the error text without etcd's prefix, which is missing on this port in etcd as well.
+/// Returns the error message without the `etcdserver: ` prefix, which etcd also omits on this port.
 fn text(status: &Status) -> &str {
     status.message().strip_prefix("etcdserver: ").unwrap_or(status.message())
 }

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 static STRANGERS: Mutex<Option<Instant>> = Mutex::new(None);
 static OTHER_CLUSTERS: Mutex<Option<Instant>> = Mutex::new(None);
-/// Minimum time between two log lines about the same mistake.
+/// Rate limit for each kind of mismatch warning.
 const LOG_AGAIN: Duration = Duration::from_secs(10);
 
 fn log_now(last: &Mutex<Option<Instant>>) -> bool {
@@ -43,12 +43,12 @@ pub fn check(metadata: &MetadataMap, own: Identity) -> Result<u64, Status> {
     }
     let member_id = id(metadata, TO_HEADER)?;
     if member_id != own.member_id {
-        // A peer that looks for another member repeats its call about ten times per second.
+        // Rate-limit the warning: the peer retries about ten times per second.
         if member_id != NO_MEMBER && log_now(&STRANGERS) {
             tracing::warn!(
                 local_member_id = format!("{:x}", own.member_id),
                 wanted_member_id = format!("{member_id:x}"),
-                "a peer looks for another member at this address"
+                "rejected peer request addressed to a different member ID"
             );
         }
         return Err(Status::new(Code::FailedPrecondition, format!("this is member {:x}", own.member_id)));
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_our_cluster_and_our_member_are_accepted() {
+    fn peer_rpc_requires_matching_cluster_and_member_id() {
         let own = Identity { cluster_id: 0xcafe, member_id: 7 };
         let headers = |cluster: &str, to: &str| {
             let mut metadata = MetadataMap::new();

@@ -1,4 +1,4 @@
-//! Renewals and remaining times of leases, which only the leader knows.
+//! Lease keepalive and TTL requests that followers forward to the leader.
 
 use futures::future::try_join_all;
 use quorate_jobs::Lessor;

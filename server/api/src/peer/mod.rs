@@ -1,4 +1,4 @@
-//! The peer port: calls of other members over gRPC, and the HTTP endpoints that etcd has on this port.
+//! The peer port: gRPC between members, and the HTTP endpoints that etcd has on this port.
 
 mod append;
 mod connection;

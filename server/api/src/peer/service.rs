@@ -1,4 +1,4 @@
-//! The gRPC service of the peer port. It checks the caller's identity, and passes the call to the module for its topic.
+//! The peer gRPC service. Checks the caller's identity, then delegates each RPC to its module.
 
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -25,9 +25,9 @@ pub struct Service {
 }
 
 impl Service {
-    /// Checks that a call comes from a present member of this cluster and is meant for this member. Returns the caller's id.
+    /// Checks that a call comes from a current member of this cluster and is meant for this member. Returns the caller's id.
     fn admit(&self, headers: &MetadataMap) -> Result<u64, Status> {
-        // Comes first, as in etcd: a removed member may not know which member listens here now.
+        // Check for removal first, as etcd does: a removed member may not know which member listens here now.
         if let Some(from) = identity::caller(headers.as_ref(), self.raft.identity()) {
             self.raft.check_member(from).map_err(forward::status)?;
         }
@@ -113,7 +113,8 @@ impl Peer for Service {
         request: Request<peer::MemberChange>,
     ) -> Result<Response<peer::MemberChanged>, Status> {
         let from = identity::check(request.metadata(), self.raft.identity())?;
-        // A member repeats the request for its own replacement if the response was lost. By then, it may be removed.
+        // A member retries its own replacement request if the response was lost. By then its old ID may have been
+        // removed, so skip the membership check.
         if !matches!(&request.get_ref().change, Some(Change::Replace(replacement)) if replacement.former_id == from) {
             self.admit(request.metadata())?;
         }

@@ -29,7 +29,7 @@ pub struct Services {
     http: Router,
 }
 
-/// Creates the services. `version` contains the routes that the client port has, too.
+/// Creates the peer services. `version` is the router for `/version`.
 pub fn services(service: Service, member: Member, version: Router) -> Services {
     let raft = service.raft.clone();
     let service = Arc::new(service);
@@ -42,7 +42,7 @@ pub fn services(service: Service, member: Member, version: Router) -> Services {
     Services { raft, peer, presence, http: http.fallback(admin::not_found) }
 }
 
-/// Returns the route by which the other members recognise this process.
+/// Returns the route that reports this process's ID, which lets other members tell processes apart.
 pub fn process_route(process_id: ProcessId) -> Router {
     Router::new().route(process_id::PATH, get(move || std::future::ready(Json(process_id))))
 }
@@ -75,9 +75,9 @@ mod tests {
 
     use super::*;
 
-    /// 90d04af5 has no `Probe`, and answers it with the page for unknown paths.
+    /// Release 90d04af5 has no `Probe` RPC, and responds to it with HTTP 404.
     #[tokio::test]
-    async fn a_probe_falls_back_to_an_empty_pre_vote_only_if_the_member_lacks_the_call() {
+    async fn probe_falls_back_to_pre_vote_only_when_unimplemented() {
         let refuse = |code| post(move || async move { Status::new(code, "").into_http::<Body>() });
         for (probe, pre_vote, runs) in [
             (None, Code::InvalidArgument, true),

@@ -1,4 +1,5 @@
-//! Snapshots from the leader. A member receives one if it lags so far that the leader's log lacks the entries it needs.
+//! InstallSnapshot: receives a snapshot when this member needs entries that the leader has already purged from its Raft
+//! log.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -14,11 +15,11 @@ use super::forward::status;
 
 pub type Answers = Pin<Box<dyn Stream<Item = Result<peer::SnapshotAnswer, Status>> + Send>>;
 
-/// Interval between the messages that the receiver sends while it receives and installs a snapshot.
+/// Interval of keepalive messages to the sender while a snapshot is received and installed.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(5);
 
-/// Receives and installs a snapshot. The first answer lists the files that this member already has, and the last one follows
-/// the installation. In between, the member reports regularly that it is still working.
+/// Receives and installs a snapshot. The first response lists the files that this member already has, and the last
+/// confirms the installation. Keepalives are sent in between.
 pub async fn install(
     raft: Handle,
     from: u64,

@@ -1,4 +1,4 @@
-//! Calls for elections and for leadership transfers.
+//! Vote, pre-vote and leadership transfer RPCs.
 
 use quorate_consensus::Handle;
 use quorate_proto::peer;
@@ -21,7 +21,7 @@ pub async fn pre_vote(
     raft.pre_vote(request.into_inner()).await.map_err(status)
 }
 
-/// Checks that neither the candidate nor this member has lost a part of its state.
+/// Checks that neither the candidate nor this member has lost persistent Raft state.
 fn check_candidate(raft: &Handle, from: u64, request: &Request<peer::VoteRequest>) -> Result<(), Status> {
     append::check_acknowledged(raft, request.metadata())?;
     raft.check_term(from, request.get_ref().vote.map_or(u64::MAX, |vote| vote.term)).map_err(status)

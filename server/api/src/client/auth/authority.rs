@@ -1,4 +1,4 @@
-//! Identifies the callers of requests, and issues tokens for passwords.
+//! Authentication: identifies the caller of a request, and issues tokens at login.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,9 @@ use crate::status;
 
 /// Number of letters before the dot in a simple token; etcd's value.
 const TOKEN_LETTERS: usize = 16;
-/// Largest number of password checks for one login. The check is repeated if users or roles have changed in the meantime.
+/// Maximum number of password checks per login. The check is retried if the auth revision changed while it ran.
 const ATTEMPTS: usize = 8;
-/// Interval between searches for idle tokens; etcd's value.
+/// Interval between scans for expired simple tokens, as in etcd.
 const SWEEP: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
@@ -43,14 +43,14 @@ impl Settings {
     }
 }
 
-/// Authentication of callers by token, password or client certificate.
+/// Authenticates callers by token, password or client certificate.
 pub struct Authority {
     passwords: Passwords,
     /// Keys for JSON Web Tokens. `None` if simple tokens are used, which the store keeps.
     jwt: Option<Jwt>,
     by_certificate: bool,
     token_ttl: Duration,
-    /// Start of the clock for simple tokens.
+    /// Origin of the monotonic clock that expires simple tokens.
     started: Instant,
 }
 
@@ -68,7 +68,7 @@ impl Authority {
         })
     }
 
-    /// Returns true if a client certificate identifies the user that it names.
+    /// Returns true if callers are authenticated by the CN of their client certificate.
     pub fn takes_certificates(&self, store: &Store) -> bool {
         self.by_certificate && store.auth().enabled()
     }
@@ -137,7 +137,7 @@ impl Authority {
             };
             let request = pb::InternalRaftRequest { authenticate: Some(request), ..Default::default() };
             let apply::Response::Authenticate(token) = raft.propose(request).await.map_err(status::raft)? else {
-                return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+                return Err(Status::internal("etcdserver: unexpected response type for the request"));
             };
             if store.auth().revision() == registry.revision() {
                 return Ok(token);

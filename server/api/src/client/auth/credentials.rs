@@ -1,4 +1,4 @@
-//! Credentials of a call.
+//! Credentials sent with a request.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tonic::{Extensions, Request};
 
 use crate::listener::secured::CommonName;
 
-/// Token and client certificate's common name, neither of them verified. Both may be missing.
+/// Auth token and client certificate CN, not yet checked against the auth store. Either may be missing.
 #[derive(Debug, Clone, Default)]
 pub struct Credentials {
     pub(super) token: Option<String>,
@@ -18,7 +18,7 @@ impl Credentials {
     pub fn of(metadata: &MetadataMap, extensions: &Extensions) -> Self {
         // HTTP clients send `authorization`. Some of them write `Bearer` before the token.
         let token = metadata.get("token").or_else(|| metadata.get("authorization"));
-        // A token that isn't valid text must be refused, not treated as missing.
+        // A token that isn't valid UTF-8 must be rejected, not treated as missing.
         let token = token.map(|value| String::from_utf8_lossy(value.as_encoded_bytes()));
         Self {
             token: token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).to_owned()),

@@ -1,5 +1,4 @@
-//! JSON Web Tokens. They contain the name of their user, and are signed. Every member with the key accepts them, even after a
-//! restart.
+//! JWT auth tokens. They are signed and stateless, so any member with the key accepts them, even after a restart.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -19,7 +18,7 @@ const TTL: Duration = Duration::from_secs(300);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("--auth-token=jwt: there is no option {0:?}; use sign-method, pub-key, priv-key and ttl")]
+    #[error("--auth-token=jwt: unknown option {0:?}; use sign-method, pub-key, priv-key and ttl")]
     Option(String),
     #[error(
         "--auth-token=jwt: sign-method is missing: use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384 or HS512"
@@ -31,13 +30,13 @@ pub enum Error {
     Method(String),
     #[error("--auth-token=jwt: invalid ttl {0:?}: use a duration such as 5m")]
     Ttl(String),
-    #[error("--auth-token=jwt: a key is missing: give priv-key, or pub-key for a member that only checks tokens")]
+    #[error("--auth-token=jwt: a key is missing: set priv-key, or pub-key for a member that only verifies tokens")]
     NoKey,
     #[error("--auth-token=jwt: {} cannot be read", path.display())]
     File { path: PathBuf, source: std::io::Error },
     #[error("--auth-token=jwt: {} holds no key for {method}", path.display())]
     Key { path: PathBuf, method: String, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("--auth-token=jwt: pub-key and priv-key do not belong together")]
+    #[error("--auth-token=jwt: pub-key and priv-key do not match")]
     Mismatch,
 }
 
@@ -47,7 +46,7 @@ struct Signed<'a> {
     username: &'a str,
     /// Auth revision at which the token was signed.
     revision: u64,
-    /// Expiry time in seconds since 1970.
+    /// Expiry time in seconds since the Unix epoch.
     exp: u64,
 }
 
@@ -56,7 +55,7 @@ struct Signed<'a> {
 struct Claims {
     username: String,
     revision: f64,
-    /// Expiry time in seconds since 1970; `None` if the token never expires.
+    /// Expiry time in seconds since the Unix epoch; `None` if the token never expires.
     exp: Option<f64>,
     nbf: Option<f64>,
 }
@@ -148,8 +147,8 @@ impl Jwt {
         if !claims.is_in_force(now()) {
             return None;
         }
-        // Revision 0 would stand for an unauthenticated caller. Authentication can't be enabled at revision 1, so a token with
-        // that revision is refused as outdated.
+        // Revision 0 means an unauthenticated caller, so clamp to 1. Auth can't be enabled at revision 1, so such a
+        // token is rejected as stale.
         Some(Caller { name: claims.username, revision: (claims.revision as u64).max(1) })
     }
 
@@ -161,7 +160,7 @@ impl Jwt {
     }
 }
 
-/// Returns the time since 1970.
+/// Returns the time since the Unix epoch.
 fn now() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
@@ -241,8 +240,8 @@ impl Keys<'_> {
     }
 }
 
-/// Returns the text if it contains a private key that can be read. The errors of `jsonwebtoken` don't say what is wrong, for example
-/// that a key is encrypted.
+/// Returns `pem` if it contains a valid private key. This gives better errors than `jsonwebtoken`, for example for an
+/// encrypted key.
 fn readable(pem: &[u8]) -> Result<&[u8], quorate_tls::Problem> {
     quorate_tls::private_key(pem).map(|_| pem)
 }
@@ -271,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_names_its_user_whatever_the_method() {
+    fn token_round_trips_with_rsa_ecdsa_and_eddsa() {
         let folder = tempfile::tempdir().unwrap();
         let methods: [(&str, &'static rcgen::SignatureAlgorithm); 5] = [
             ("RS256", &rcgen::PKCS_RSA_SHA256),
@@ -292,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_read_as_openssl_writes_it() {
+    fn ec_key_in_openssl_format_is_accepted() {
         let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
         let der: EcPrivateKeyRfc5915Der<'_> = pair.private_key().as_der().unwrap();
         let text = base64::prelude::BASE64_STANDARD.encode(der.as_ref());
@@ -306,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_key_is_called_encrypted() {
+    fn encrypted_key_error_mentions_passphrase() {
         let folder = tempfile::tempdir().unwrap();
         let pem = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
         let path = file(folder.path(), "key", pem);
@@ -318,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_and_expired_tokens_name_no_user() {
+    fn wrongly_signed_and_malformed_tokens_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let secret = |name: &str, content: &str, ttl: &str| {
             let path = file(folder.path(), name, content);
@@ -340,7 +339,7 @@ mod tests {
         }
     }
 
-    /// Checks at which revision a token with these claims is accepted. `None` means that it is refused.
+    /// Asserts the auth revision that a token with these claims resolves to. `None` means that the token is rejected.
     #[track_caller]
     fn check_foreign(claims: &str, expected: Option<u64>) {
         let folder = tempfile::tempdir().unwrap();
@@ -355,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_another_issuer_are_judged_as_by_etcd() {
+    fn third_party_tokens_are_validated_like_etcd() {
         check_foreign(r#"{"username":"a","revision":3,"exp":FUTURE}"#, Some(3));
         check_foreign(r#"{"username":"a","revision":3}"#, Some(3));
         check_foreign(r#"{"username":"a","revision":3.5,"exp":FUTURE.5,"aud":"x","iss":"y"}"#, Some(3));
@@ -367,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_ends_with_the_second_that_it_names() {
+    fn exp_and_nbf_are_enforced_without_leeway() {
         let at = |now, exp, nbf| {
             let claims = Claims { username: "a".to_owned(), revision: 3.0, exp, nbf };
             claims.is_in_force(Duration::from_secs_f64(now))
@@ -378,13 +377,13 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_cannot_be_is_an_old_one() {
+    fn non_positive_auth_revision_is_clamped_to_one() {
         check_foreign(r#"{"username":"a","revision":0}"#, Some(1));
         check_foreign(r#"{"username":"a","revision":-1}"#, Some(1));
     }
 
     #[test]
-    fn options_that_cannot_be_used_are_named() {
+    fn invalid_jwt_options_give_specific_errors() {
         let folder = tempfile::tempdir().unwrap();
         let (private, _) = pair(folder.path(), "one", &rcgen::PKCS_ECDSA_P256_SHA256);
         let (_, public) = pair(folder.path(), "other", &rcgen::PKCS_ECDSA_P256_SHA256);
@@ -397,7 +396,7 @@ mod tests {
             (vec![es.clone(), option("priv-key", "/nowhere")], "/nowhere cannot be read"),
             (vec![option("sign-method", "RS256"), option("priv-key", &private)], "holds no key for RS256"),
             (vec![es.clone(), option("ttl", "soon")], "invalid ttl \"soon\""),
-            (vec![es, option("priv-key", &private), option("pub-key", &public)], "do not belong together"),
+            (vec![es, option("priv-key", &private), option("pub-key", &public)], "do not match"),
         ] {
             let error = Jwt::new(&options).err().map(|error| error.to_string()).unwrap_or_default();
             assert!(error.contains(part), "{error}");

@@ -1,5 +1,7 @@
-//! Hashing and comparison of passwords. Both are slow by design, so they run one at a time. During a flood of wrong passwords, comparisons
-//! have low priority. At other times they don't: on a busy machine, logins would miss their time limit.
+//! bcrypt password hashing and verification. Both are slow by design, so they run one at a time.
+//!
+//! During a flood of failed logins, verification runs at low CPU priority. Otherwise it runs at normal priority, so
+//! that logins don't time out on a busy machine.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -17,11 +19,10 @@ use crate::status;
 /// bcrypt ignores all bytes after this length.
 const MAX_PASSWORD_BYTES: usize = 72;
 
-/// Largest number of passwords that may wait to be compared for one user. At etcd's default cost of 10, the last one waits for
-/// about a second.
+/// Maximum number of queued password checks per user. At etcd's default cost of 10, the last waits for about a second.
 const WAITING_OF_A_USER: usize = 16;
 
-/// This many wrong passwords within [`FLOOD_TIME`] are a flood.
+/// Number of failed logins within [`FLOOD_TIME`] that counts as a flood.
 const FLOOD: usize = 10;
 const FLOOD_TIME: Duration = Duration::from_secs(10);
 
@@ -29,15 +30,15 @@ const FLOOD_TIME: Duration = Duration::from_secs(10);
 pub struct Passwords {
     /// bcrypt cost, from 4 to 31. Each step doubles the time.
     cost: u32,
-    /// Permit for hashing, granted in order of arrival. For each user, only one comparison at a time waits for it. Many guesses
-    /// for one user therefore delay the login of another user by at most one comparison.
+    /// FIFO semaphore that serializes bcrypt runs. At most one check per user waits on it, so a brute-force attack on
+    /// one user delays another user's login by at most one check.
     turn: Arc<Semaphore>,
-    /// Comparisons in progress, by the stored hash. `None` is the key for all unknown users.
+    /// Pending checks, keyed by the user's stored hash. All unknown users share the key `None`.
     lines: Arc<Mutex<HashMap<Option<String>, Line>>>,
     failures: Arc<Mutex<Failures>>,
 }
 
-/// Times of the last wrong passwords, the oldest first.
+/// Times of the most recent failed logins, oldest first.
 #[derive(Default)]
 struct Failures(VecDeque<Instant>);
 
@@ -54,7 +55,7 @@ impl Failures {
     }
 }
 
-/// Comparisons in progress for one user.
+/// Pending password checks for one user.
 struct Line {
     turn: Arc<Semaphore>,
     /// Results by password. If a thousand clients reconnect at once with the same password, it is compared only once.
@@ -68,7 +69,7 @@ impl Line {
         Self { turn: Arc::new(Semaphore::new(1)), asked: HashMap::new() }
     }
 
-    /// Removes comparisons that are complete or have no waiting caller. Returns true if others remain.
+    /// Removes finished and abandoned checks. Returns true if any remain.
     fn is_waiting(&mut self) -> bool {
         self.asked.retain(|_, answer| answer.upgrade().is_some_and(|answer| answer.peek().is_none()));
         !self.asked.is_empty()
@@ -80,7 +81,7 @@ impl Passwords {
         Self { cost, turn: Arc::new(Semaphore::new(1)), lines: Arc::default(), failures: Arc::default() }
     }
 
-    /// Returns the bcrypt hash of a password, in the version that etcd writes. Errors have the text of Go's bcrypt, which etcd
+    /// Returns the bcrypt hash of a password, in the version that etcd writes. Errors have the messages of Go's bcrypt, which etcd
     /// returns as well.
     pub async fn hash(&self, password: String) -> Result<String, Status> {
         if password.len() > MAX_PASSWORD_BYTES {
@@ -93,8 +94,8 @@ impl Passwords {
         Ok(hashed.format_for_version(bcrypt::Version::TwoA))
     }
 
-    /// Returns true if the password matches the hash. `None` stands for an unknown user. The caller must not notice the
-    /// difference.
+    /// Returns true if the password matches the hash. `hash` is `None` for an unknown user, which must be
+    /// indistinguishable from a wrong password.
     pub async fn check(&self, password: String, hash: Option<String>) -> Result<bool, Status> {
         self.answer(password, hash)?.await
     }
@@ -107,7 +108,8 @@ impl Passwords {
             return Ok(answer);
         }
         if line.asked.len() >= WAITING_OF_A_USER {
-            // A refusal would reveal that the user is unknown. All of these comparisons fail, so any of them serves.
+            // An overload error would reveal that the user is unknown. All checks for unknown users fail, so share any
+            // pending one.
             if hash.is_none()
                 && let Some(answer) = line.asked.values().find_map(WeakShared::upgrade)
             {
@@ -123,7 +125,7 @@ impl Passwords {
             let gives_way = failures.lock().is_flood(Instant::now());
             let compare = move || {
                 let is_right = is_right(&asked, hash.as_deref(), cost);
-                // Counted on the thread, because the caller may have disconnected.
+                // Record the failure on the worker thread, because the caller may have disconnected.
                 if !is_right {
                     failures.lock().add(Instant::now());
                 }
@@ -137,8 +139,8 @@ impl Passwords {
     }
 }
 
-/// Runs `work` on another thread, with low priority if it `gives_way`. Holds the turn until the work is complete, even if the caller has
-/// disconnected.
+/// Runs `work` on another thread, optionally at low CPU priority. Holds the permit until the work finishes, even if the
+/// caller disconnects.
 async fn run<T: Send + 'static>(
     turn: OwnedSemaphorePermit,
     gives_way: bool,
@@ -159,7 +161,7 @@ async fn run<T: Send + 'static>(
 }
 
 fn is_right(password: &str, hash: Option<&str>, cost: u32) -> bool {
-    /// Hash that is compared for unknown users, so that the comparison takes the same time.
+    /// Dummy hash for unknown users, so that timing doesn't reveal whether a user exists.
     static DECOY: OnceLock<Option<String>> = OnceLock::new();
     let compared = hash.or_else(|| DECOY.get_or_init(|| bcrypt::hash("", cost).ok()).as_deref());
     let is_same = compared.is_some_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
@@ -176,7 +178,7 @@ mod tests {
     const COST: u32 = 4;
 
     #[tokio::test]
-    async fn only_many_wrong_passwords_are_a_flood_and_it_ends_by_itself() {
+    async fn login_flood_is_detected_at_threshold_and_expires() {
         let passwords = Passwords::new(COST);
         let hash = Some(passwords.hash("right".to_owned()).await.unwrap());
         let begun = Instant::now();
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_has_low_priority_only_if_it_gives_way() {
+    async fn bcrypt_runs_at_low_priority_only_when_requested() {
         let niceness = || rustix::process::getpriority_process(Some(rustix::thread::gettid())).unwrap();
         for (gives_way, expected) in [(false, niceness()), (true, niceness().max(10))] {
             let turn = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_wrong_passwords_of_one_user_wait_for_each_other_and_let_others_in() {
+    async fn login_flood_on_one_user_does_not_starve_others() {
         let passwords = Passwords::new(COST);
         let hash = async |password: &str| Some(passwords.hash(password.to_owned()).await.unwrap());
         let (flooded, other) = (hash("right").await, hash("another").await);
@@ -214,18 +216,19 @@ mod tests {
         let mut others = ask(&other, "another").unwrap();
         assert!(futures::poll!(&mut others).is_pending());
         drop(running);
-        // The comparison for the other user was requested last, but only one runs before it. The rest isn't polled yet, so it can't end.
+        // The other user's check was queued last, but only one check runs before it. The rest aren't polled yet, so
+        // they can't finish first.
         assert!(!wrong.remove(0).await.unwrap());
         let others = tokio::time::timeout(Duration::from_secs(30), others).await;
-        assert!(others.expect("all that was tried on the one user came first").unwrap());
+        assert!(others.expect("the flooded user's checks starved the other user").unwrap());
         assert!(join_all(wrong).await.into_iter().all(|is_right| !is_right.unwrap()));
         assert!(join_all(right).await.into_iter().all(|is_right| is_right.unwrap()));
-        // Completed comparisons make room for new ones.
+        // Finished checks free their queue slots.
         assert!(!ask(&flooded, "the next").unwrap().await.unwrap());
     }
 
     #[tokio::test]
-    async fn an_unknown_user_is_refused() {
+    async fn unknown_user_is_rejected() {
         let passwords = Passwords::new(COST);
         assert!(!passwords.check(String::new(), None).await.unwrap());
     }

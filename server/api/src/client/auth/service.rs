@@ -29,8 +29,7 @@ impl Service {
         Ok(self.header())
     }
 
-    /// Reads users and roles if the caller is permitted to. The result includes every change that was acknowledged before the
-    /// call.
+    /// Performs a linearizable read of the auth store. `read` must check the caller's permissions.
     async fn read<T>(
         &self,
         credentials: &Credentials,
@@ -42,8 +41,8 @@ impl Service {
         Ok((self.header(), read))
     }
 
-    /// Refuses names that are too long for a key in a snapshot. Names that exceed the limit for requests are refused later,
-    /// with the request.
+    /// Rejects names that are too long for a key in a snapshot. Names above `--max-request-bytes` pass here, because
+    /// the whole request is rejected later.
     fn check_name(&self, name: &str) -> Result<(), Status> {
         let is_too_long = (KEY_BYTES_MAX + 1..self.member.limits().max_request_bytes).contains(&name.len());
         if is_too_long { Err(status::auth(Refusal::NameTooLong)) } else { Ok(()) }
@@ -53,7 +52,7 @@ impl Service {
         Some(self.member.header(self.member.store().revision()))
     }
 
-    /// Returns the hash of a password for the log, which never contains the password itself. Hashing is expensive and delays
+    /// Hashes a password, so that the Raft log never contains plaintext. Hashing is expensive and delays
     /// logins, so the caller's permission is checked first.
     async fn hashed(&self, credentials: &Credentials, password: String) -> Result<String, Status> {
         self.read(credentials, |caller, registry| caller.may_administer(registry)).await?;
@@ -85,7 +84,7 @@ impl Auth for Service {
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
-    /// Requires no permission.
+    /// Any caller may read the auth status.
     async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,

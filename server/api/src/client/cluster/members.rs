@@ -1,4 +1,4 @@
-//! Functions to list and change the members, for all APIs that offer this.
+//! Membership operations shared by the gRPC Cluster service and `/v2/members`.
 
 use std::time::SystemTime;
 
@@ -29,7 +29,7 @@ impl From<Error> for Status {
     }
 }
 
-/// Returns all members, sorted by id. Their names and client URLs are those that they have published after their start.
+/// Returns all members sorted by ID, with the names and client URLs that they published at startup.
 pub fn list(member: &Member) -> Vec<pb::Member> {
     let attributes = member.store().member_attributes();
     let mut members: Vec<pb::Member> = member

@@ -1,4 +1,4 @@
-//! `/v2/members`: the HTTP API for members from before etcd 3, for scripts that still use it.
+//! `/v2/members`: etcd v2's HTTP membership API, for scripts that still use it.
 //!
 //! Paths, bodies and status codes are those of etcd 3.4.
 
@@ -23,7 +23,7 @@ use crate::client::member::Member;
 
 #[derive(Serialize)]
 struct Shown {
-    /// Hexadecimal number.
+    /// Member ID in hex.
     id: String,
     name: String,
     #[serde(rename = "peerURLs")]
@@ -153,7 +153,7 @@ fn failed(member: &Member, id: &str, error: members::Error) -> Response {
         (_, Code::InvalidArgument) => (StatusCode::BAD_REQUEST, status.message()),
         (_, Code::NotFound) => return no_such(member, id),
         _ => {
-            tracing::warn!(%status, "a change of the members over /v2 failed");
+            tracing::warn!(%status, "membership change through /v2/members failed");
             (StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
         }
     };

@@ -1,5 +1,5 @@
-//! Calls of the Lock and Election services to other services. They carry the credentials of the original caller, so they have
-//! the caller's permissions.
+//! In-process client that the Lock and Election services use to call KV, Lease and Watch. It forwards the original
+//! caller's credentials, so the caller's permissions apply.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub struct Inner {
     pub watch: watch::Service,
 }
 
-/// Credentials of the original caller, and the services that are called with them.
+/// In-process client that acts with the original caller's credentials.
 #[derive(Clone)]
 pub(super) struct Caller {
     inner: Arc<Inner>,
@@ -43,13 +43,12 @@ impl Caller {
         Request::from_parts(self.metadata.clone(), self.extensions.clone(), message)
     }
 
-    /// Executes a transaction. Use this for single reads, too: the KV service's `range` may return a large reply outside its
-    /// message.
+    /// Executes a transaction. Use this for single reads, too: the KV service's `range` may return a large response in the extensions instead of the message.
     pub(super) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         self.inner.kv.execute(self.request(request)).await
     }
 
-    /// Executes a transaction that takes back what a call has written, whether or not the caller still has the permission.
+    /// Executes a cleanup transaction as `root`, because the caller may have lost its permissions.
     pub(super) async fn txn_as_root(&self, request: pb::TxnRequest) -> Result<(), Status> {
         self.inner.kv.execute_as_root(request).await
     }
@@ -92,7 +91,7 @@ pub(super) fn changes(key: Bytes, start_revision: i64) -> plain::WatchCreateRequ
     plain::WatchCreateRequest { key, start_revision, ..Default::default() }
 }
 
-/// Open watch. Dropping it ends the watch.
+/// Open watch stream. Dropping it cancels the watch.
 pub(super) struct Watching {
     responses: Streaming<plain::WatchResponse>,
 }

@@ -13,11 +13,12 @@ use tonic::Status;
 use super::caller::{Caller, deletion};
 use super::request;
 
-/// Time to live in seconds of a lease that is created for a caller without one. It is not renewed. etcd's default for sessions.
+/// TTL in seconds of the lease granted to a caller that supplies none. It is never renewed. Same as etcd's default
+/// session TTL.
 const LEASE_TTL_S: i64 = 60;
 /// Largest number of attempts to put the key, in case other calls with the same lease put and delete it at the same time.
 const ATTEMPTS: usize = 3;
-/// Pauses before a failed deletion of the key is tried again.
+/// Backoff between attempts to delete the contender's key.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 /// Largest number of attempts to delete the key. Without a leader, each lasts until the request times out, so this is enough for two
 /// hours.
@@ -27,8 +28,7 @@ const DELETIONS: usize = 1000;
 #[derive(Clone, Copy)]
 pub(super) struct Lease {
     pub id: i64,
-    /// Whether this call has created the lease, because the caller has given no lease. The caller learns its id only if the call
-    /// succeeds.
+    /// Whether this RPC granted the lease because the caller supplied none. The caller only learns its ID on success.
     is_made: bool,
 }
 
@@ -45,12 +45,12 @@ impl Lease {
         if self.is_made
             && let Err(error) = caller.revoke(self.id).await
         {
-            tracing::warn!(lease = format!("{:016x}", self.id), %error, "failed to revoke the lease of a call that failed");
+            tracing::warn!(lease = format!("{:016x}", self.id), %error, "failed to revoke the lease of a failed lock or election request");
         }
     }
 }
 
-/// Result for a contender that has won.
+/// An acquired lock or a won election.
 pub(super) struct Won {
     pub key: Bytes,
     /// The key's create revision.
@@ -67,13 +67,13 @@ struct Contender {
     prefix: Bytes,
     key: Bytes,
     lease: Lease,
-    /// Create revision of the key. It determines the place in the queue.
+    /// Create revision of the key. It determines the position in the queue.
     revision: i64,
     /// Revision at which this call put the key.
     put_at: i64,
 }
 
-/// Result of a search for an older key.
+/// Result of looking up the key directly ahead in the queue.
 struct Look {
     header: Option<pb::ResponseHeader>,
     older: Option<Bytes>,
@@ -85,7 +85,7 @@ pub(super) struct Entry {
     /// Lease of the caller; 0 if one must be created.
     pub lease: i64,
     pub value: Bytes,
-    /// Error to return if the key is deleted while the caller waits, usually because the lease has ended.
+    /// Error to return if the key is deleted while the caller waits, usually because the lease has expired.
     pub lost: fn() -> Status,
 }
 
@@ -147,7 +147,8 @@ struct Entered {
     is_first: bool,
 }
 
-/// Puts the key. An existing key is put again. An earlier call with the same key then doesn't delete it when it fails.
+/// Puts the contender's key. An existing key is rewritten to bump its mod revision, which stops an earlier RPC with the
+/// same key from deleting it on failure.
 async fn enter(caller: &Caller, prefix: &Bytes, key: &Bytes, lease: i64, entry: &Entry) -> Result<Entered, Status> {
     // The key may be deleted before the second transaction, and be put again before the next attempt.
     for _ in 0..ATTEMPTS {
@@ -177,7 +178,7 @@ impl Contender {
             let Some(older) = older else { return Ok(header) };
             let next = header.map(|header| header.revision).unwrap_or_default() + 1;
             let watched = [older, self.key.clone()].map(|key| deletion(key, next)).into();
-            // Ignore the event, because the next search finds out what has changed.
+            // The event is only a wakeup: the next lookup reads the current state.
             self.caller.watch(watched).await?.next().await?;
         }
     }
@@ -190,8 +191,8 @@ impl Contender {
         Ok(Look { header: look.header, older: first_pair(&look, 0)?.map(|pair| pair.key) })
     }
 
-    /// Deletes the key, unless a later call with the same lease has put it again and relies on it. If that fails, this continues in
-    /// the background. Otherwise, the key would get the lock when its turn comes, and keep it for as long as its lease is renewed.
+    /// Deletes the key, unless a later RPC with the same lease has rewritten it. A failed delete is retried in the
+    /// background: an orphaned key would eventually acquire the lock and hold it for as long as its lease is renewed.
     async fn withdraw(self) {
         if self.lease.is_made {
             return self.lease.give_back(&self.caller).await;
@@ -200,7 +201,7 @@ impl Contender {
         tracing::warn!(
             lease = format!("{:016x}", self.lease.id),
             %error,
-            "failed to delete the key of a lock or election call that has ended"
+            "failed to delete the key of an aborted lock or election request"
         );
         tokio::spawn(async move {
             let mut backoff = RETRY;
@@ -213,16 +214,16 @@ impl Contender {
         });
     }
 
-    /// Deletes the key with the permissions of `root`, because the caller's token may have ended while the caller waited.
+    /// Deletes the key with the permissions of `root`, because the caller's token may have expired while the caller waited.
     async fn delete_key(&self) -> Result<(), Status> {
         self.caller.txn_as_root(request::withdraw(&self.key, self.put_at)).await
     }
 }
 
-/// Returns the first pair of the range at position `at` in the responses of a transaction.
+/// Returns the first key-value pair of the range response at index `at` in a transaction response.
 pub(super) fn first_pair(txn: &pb::TxnResponse, at: usize) -> Result<Option<KeyValue>, Status> {
     let Some(Response::ResponseRange(range)) = txn.responses.get(at).and_then(|answer| answer.response.as_ref()) else {
-        return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+        return Err(Status::internal("etcdserver: unexpected response type for the request"));
     };
     let pair = range.kvs.first().map(|pair| pair.decode()).transpose();
     pair.map_err(|error| Status::internal(format!("etcdserver: a pair can't be read: {error}")))

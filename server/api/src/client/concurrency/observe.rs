@@ -27,7 +27,7 @@ pub(super) fn start(caller: Caller, name: &[u8]) -> Leaders {
         last: (Bytes::new(), 0),
         pending: VecDeque::new(),
     };
-    // The connection polls the stream, so a client that doesn't read stops it.
+    // The connection drives this stream, so a slow client exerts backpressure.
     Box::pin(stream::unfold(Some(observer), |observer| async move {
         let mut observer = observer?;
         match observer.next().await {
@@ -43,7 +43,7 @@ struct Observer {
     stage: Stage,
     /// Key and mod revision of the last leader that was sent. After a compaction, the search may find the same one again.
     last: (Bytes, i64),
-    /// Replies from a single watch response that have not been sent.
+    /// Unsent leader updates from the last watch response.
     pending: VecDeque<LeaderResponse>,
 }
 
@@ -97,7 +97,7 @@ impl Observer {
         self.follow(header.map(|header| served(header, revision)), leader, revision + 1).await
     }
 
-    /// Adds a reply for the leader, and watches its key from revision `next`.
+    /// Queues a response for `leader`, and watches its key from revision `next`.
     async fn follow(&mut self, header: Option<pb::ResponseHeader>, leader: KeyValue, next: i64) -> Result<(), Status> {
         self.stage = Stage::Led(self.caller.watch(vec![changes(leader.key.clone(), next)]).await?);
         self.add(header, &leader);

@@ -7,7 +7,7 @@ use quorate_proto::served::etcdserverpb::compare::{CompareResult, CompareTarget,
 use quorate_proto::served::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::served::etcdserverpb::request_op::Request;
 
-/// Returns the prefix that the keys of all contenders for `name` have.
+/// Returns the key prefix shared by all contenders for `name`.
 pub(super) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
@@ -25,7 +25,7 @@ pub(super) fn enter(prefix: &Bytes, key: &Bytes, value: Bytes, lease: i64) -> pb
     pb::TxnRequest { failure: ops([Request::RequestRange(own)]), ..enter_again(prefix, key, 0, value, lease) }
 }
 
-/// Returns the transaction of [`enter`] for an existing key with this create revision. The key keeps its place in the queue.
+/// Returns the transaction of [`enter`] for an existing key with this create revision. The key keeps its position in the queue.
 pub(super) fn enter_again(
     prefix: &Bytes,
     key: &Bytes,
@@ -126,14 +126,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_the_name_and_the_lease_in_hexadecimal_digits_without_zeros_in_front() {
+    fn lock_key_is_name_and_unpadded_hex_lease_id() {
         assert_eq!(key(&prefix(b"jobs"), 0x0c5f), "jobs/c5f");
         assert_eq!(key(&prefix(b""), 1), "/1");
         assert_eq!(key(&prefix(b"jobs"), -0x1f), "jobs/-1f");
     }
 
     #[test]
-    fn the_range_of_a_name_contains_exactly_its_contenders() {
+    fn lock_prefix_covers_only_its_own_keys() {
         let prefix = prefix(b"jobs");
         let range = prefix.clone()..prefix_end(&prefix);
         assert!(range.contains(&key(&prefix, 1)) && range.contains(&key(&prefix, i64::MAX)));

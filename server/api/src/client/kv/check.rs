@@ -1,7 +1,7 @@
-//! Checks of KV requests that need no data except the request itself.
+//! Stateless validation of KV requests.
 //!
-//! The rules come from etcd's `v3rpc/key.go`. They concern empty keys, contradicting options, the number of operations in a
-//! transaction, and the key ranges that one path through a transaction may write.
+//! The rules come from etcd's `v3rpc/key.go`. They cover empty keys, conflicting options, the number of operations in a
+//! transaction, and overlapping writes on one execution path of a transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub fn range(request: &pb::RangeRequest) -> Result<(), Status> {
 
 pub fn range_stream(request: &pb::RangeRequest) -> Result<(), Status> {
     range(request)?;
-    // A stream always has ascending order of keys, so a request may also ask for it.
+    // Streams are always in ascending key order, so a request may specify that order explicitly.
     let natural = request.sort_order == SortOrder::None as i32
         || (request.sort_order == SortOrder::Ascend as i32 && request.sort_target == SortTarget::Key as i32);
     if !natural {
@@ -56,7 +56,7 @@ pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Status> {
 
 pub fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Status> {
     content(request, max_ops, 1)?;
-    // Deletions may overlap. On one path, a key must not be put twice, and usually not be both put and deleted. `written` shows
+    // Deletes may overlap. One execution path must not put a key twice, or both put and delete it. See `written` for
     // the exceptions.
     written(&request.success)?;
     written(&request.failure)?;
@@ -66,8 +66,8 @@ pub fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Status> {
 /// Number of operations that are checked in about a millisecond.
 const SHORT_TXN_OPS: usize = 4096;
 
-/// Returns true if [`txn`] takes longer than other calls on the same thread should wait. Nested transactions can have hundreds of
-/// thousands of operations.
+/// Returns true if validating with [`txn`] would block the async runtime for too long. Nested transactions can have
+/// hundreds of thousands of operations.
 pub fn is_long(request: &pb::TxnRequest) -> bool {
     left_after(request, SHORT_TXN_OPS).is_none()
 }
@@ -83,7 +83,7 @@ fn left_after(request: &pb::TxnRequest, left: usize) -> Option<usize> {
 }
 
 /// Largest depth of nested transactions. The protobuf decoder accepts at most 100 nested messages, and each transaction
-/// consists of two. The transaction must also be readable in the log, where it is nested more deeply than in the request.
+/// consists of two. The transaction must also be decodable from the Raft log, where it is nested more deeply than in the request.
 const MAX_TXN_DEPTH: usize = 40;
 
 fn content(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Status> {
@@ -109,7 +109,7 @@ fn content(request: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(),
     Ok(())
 }
 
-/// Keys that one path may put, and key ranges that it may delete. Nested transactions can contain very many of both, so
+/// Keys that one execution path may put, and key ranges that it may delete. Nested transactions can contain very many of both, so
 /// comparing every key with every range would take too long.
 #[derive(Default)]
 struct Written {
@@ -117,7 +117,7 @@ struct Written {
     deletes: Spans,
 }
 
-/// Key ranges, as a map from start to end. They neither overlap nor touch.
+/// Set of disjoint, non-adjacent key ranges, as a map from start to end.
 #[derive(Default)]
 struct Spans(BTreeMap<Bytes, Bytes>);
 
@@ -212,7 +212,7 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written, Status> {
     Ok(all)
 }
 
-/// Returns true if the transaction contains only ranges, and therefore needs no log entry. As in etcd, a nested transaction
+/// Returns true if the transaction contains only ranges, and therefore needs no Raft log entry. As in etcd, a nested transaction
 /// counts as a write.
 pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| matches!(op.request, Some(Op::RequestRange(_))))
@@ -227,11 +227,11 @@ pub fn is_serializable(request: &pb::TxnRequest) -> bool {
         .all(|op| matches!(&op.request, Some(Op::RequestRange(range)) if range.serializable))
 }
 
-/// Largest number of pairs in a short range.
+/// Maximum number of keys that a range may scan and still count as cheap.
 pub const SHORT_RANGE_KEYS: i64 = 1000;
 
-/// Returns true if the store has to look at few pairs to answer the range. A limit ensures this only if the reply is in the order
-/// of the keys and has no filters. Otherwise, the store looks at the whole range before it applies the limit.
+/// Returns true if the range scans only a few keys. A limit guarantees this only with key order and no revision
+/// filters; otherwise the store scans the whole range before applying it.
 pub fn is_short(request: &pb::RangeRequest) -> bool {
     let ends_at_limit = request.sort_target == SortTarget::Key as i32 && !is_filtered(request);
     request.range_end.is_empty()
@@ -239,7 +239,7 @@ pub fn is_short(request: &pb::RangeRequest) -> bool {
         || (ends_at_limit && (1..=SHORT_RANGE_KEYS).contains(&request.limit))
 }
 
-/// Returns true if the reply leaves out pairs because of their revisions.
+/// Returns true if the request filters by create or mod revision.
 fn is_filtered(request: &pb::RangeRequest) -> bool {
     let bounds =
         [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision];
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_makes_a_range_short_only_in_the_order_of_keys() {
+    fn limit_makes_range_cheap_only_in_unfiltered_key_order() {
         let limited = |limit| pb::RangeRequest { range_end: Bytes::from_static(b"\0"), limit, ..Default::default() };
         assert!(is_short(&limited(1)) && is_short(&limited(SHORT_RANGE_KEYS)));
         assert!(!is_short(&limited(0)) && !is_short(&limited(SHORT_RANGE_KEYS + 1)));
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_may_nest_as_deep_as_the_log_can_be_read() {
+    fn txn_at_max_depth_is_decodable_from_raft_log() {
         let nested = |depth: usize| {
             let innermost = pb::TxnRequest { success: vec![put_op("k")], ..Default::default() };
             (1..depth).fold(innermost, |inner, _| pb::TxnRequest {
@@ -305,7 +305,7 @@ mod tests {
     const DUPLICATE: Option<&str> = Some("etcdserver: duplicate key given in txn request");
 
     #[test]
-    fn one_path_may_put_a_key_once_and_not_put_keys_that_it_deletes() {
+    fn txn_rejects_duplicate_puts_and_puts_in_deleted_range() {
         check(vec![put_op("a"), put_op("b")], None);
         check(vec![put_op("a"), put_op("a")], DUPLICATE);
         check(vec![delete_op("a", "c"), put_op("b")], DUPLICATE);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn branches_exclude_each_other_and_nesting_adds_up() {
+    fn duplicate_key_check_covers_nested_txns_per_branch() {
         check(vec![txn_op(vec![put_op("a")], vec![put_op("a")])], None);
         check(vec![put_op("a"), txn_op(vec![], vec![put_op("a")])], DUPLICATE);
         check(vec![txn_op(vec![delete_op("a", "")], vec![]), put_op("a")], DUPLICATE);
@@ -325,9 +325,9 @@ mod tests {
         check(vec![txn_op(vec![delete_op("a", "")], vec![]), txn_op(vec![put_op("a")], vec![])], DUPLICATE);
     }
 
-    /// Comparing these keys with each other would take minutes.
+    /// A quadratic overlap check would take minutes on this input.
     #[test]
-    fn hundreds_of_thousands_of_keys_in_nested_transactions_are_checked_at_once() {
+    fn huge_nested_txn_is_validated_quickly() {
         let key = |kind: &str, number: usize| Bytes::from(format!("{kind}{number}"));
         let put = |number| Op::RequestPut(pb::PutRequest { key: key("put", number), ..Default::default() });
         let delete = |number| {
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_contain_exactly_the_deleted_keys() {
+    fn range_set_contains_exactly_the_added_ranges() {
         const KEYS: u8 = 6;
         let key = |number: u8| Bytes::from(vec![number]);
         // Test every combination of three ranges between a few keys.
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_long_by_the_operations_of_all_its_levels() {
+    fn txn_size_counts_nested_operations() {
         let half = || vec![delete_op("a", ""); SHORT_TXN_OPS / 2];
         let nested = |success| pb::TxnRequest { success, failure: vec![txn_op(half(), vec![])], ..Default::default() };
         assert!(!is_long(&nested(half()[2..].to_vec())));
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_operations_share_the_budget() {
+    fn nested_operations_count_towards_max_txn_ops() {
         let wide = |n: usize| (0..n).map(|_| delete_op("a", "")).collect::<Vec<_>>();
         check(wide(4), None);
         check(wide(5), Some("etcdserver: too many operations in txn request"));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_without_content_is_refused() {
+    fn empty_operation_and_empty_key_are_rejected() {
         check(vec![pb::RequestOp { request: None }], Some("etcdserver: key not found"));
         check(vec![put_op("")], Some("etcdserver: key is not provided"));
     }

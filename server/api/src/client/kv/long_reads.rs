@@ -1,4 +1,4 @@
-//! Limit for reads that keep a CPU busy for long.
+//! Concurrency limit for CPU-heavy reads.
 
 use std::sync::Arc;
 use std::thread;
@@ -7,8 +7,8 @@ use quorate_machine::threads;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-/// Number of long reads at a time for each CPU. With hundreds, the threads that answer heartbeats would wait so long for a
-/// CPU that the others elect another leader.
+/// Concurrent long reads per CPU. Hundreds of them would starve the threads that handle Raft heartbeats, and trigger an
+/// election.
 const PER_PROCESSOR: usize = 8;
 
 /// Permits for long reads, granted in order of arrival.
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_few_reads_run_at_a_time_even_if_clients_leave_and_ask_again() {
+    async fn read_concurrency_stays_limited_when_clients_cancel() {
         const PERMITS: usize = 3;
         let reads = LongReads(Arc::new(Semaphore::new(PERMITS)));
         let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));

@@ -52,7 +52,7 @@ impl Service {
         Ok(response)
     }
 
-    /// Executes a transaction that writes nothing, under the same conditions as a range.
+    /// Executes a read-only transaction, with the same permission and consistency checks as a range.
     async fn permitted_read_txn(
         &self,
         credentials: &Credentials,
@@ -70,7 +70,7 @@ impl Service {
         Ok(response)
     }
 
-    /// Executes a transaction for another service, and returns even a large reply as a complete message.
+    /// Executes a transaction for another service, and returns even a large response as a complete message.
     pub async fn execute(&self, request: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
         let (credentials, request) = Credentials::split(request);
         let request = checked_txn(request, self.member.limits().max_txn_ops).await?;
@@ -90,7 +90,7 @@ impl Service {
         Ok(response)
     }
 
-    /// Executes a transaction of the member itself, with the permissions of `root`.
+    /// Executes an internal transaction as `root`.
     pub async fn execute_as_root(&self, request: pb::TxnRequest) -> Result<(), Status> {
         let request = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
         self.member.raft().propose_as_root(request).await.map(drop).map_err(status::raft)
@@ -106,7 +106,7 @@ impl Service {
         self.aside(is_long, move || store.range(&request)).await?.map_err(status::store)
     }
 
-    /// Reads on another thread, so that other clients and members needn't wait.
+    /// Runs a read on a blocking thread, so that it doesn't stall client and peer traffic.
     async fn aside<T: Send + 'static>(
         &self,
         is_long: bool,
@@ -118,7 +118,7 @@ impl Service {
         threads::spawn_blocking(read).await.map_err(|error| Status::internal(error.to_string()))
     }
 
-    /// Returns true if the store has to look at many pairs to answer the range.
+    /// Returns true if the range may scan many keys.
     fn is_long(&self, range: &pb::RangeRequest) -> bool {
         let keys = || self.member.store().count_soon(&range.key, &range.range_end);
         !check::is_short(range) && keys().is_none_or(|keys| keys as i64 > check::SHORT_RANGE_KEYS)
@@ -130,7 +130,8 @@ impl Service {
     }
 }
 
-/// Checks a transaction. A long transaction is checked on a thread of its own, so that other clients and members needn't wait.
+/// Validates a transaction. A large one is validated on its own thread, so that it doesn't stall client and peer
+/// traffic.
 async fn checked_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::TxnRequest, Status> {
     let is_long = check::is_long(&request);
     let check = move || check::txn(&request, max_ops).map(|()| request);
@@ -140,9 +141,9 @@ async fn checked_txn(request: pb::TxnRequest, max_ops: usize) -> Result<pb::TxnR
     background::run("txn", check).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// Returns the error for a reply of the wrong type from the store, which is always a bug.
+/// Returns the error for a response of the wrong type from the store, which is always a bug.
 fn mismatch() -> Status {
-    Status::internal("etcdserver: the reply does not belong to the request")
+    Status::internal("etcdserver: unexpected response type for the request")
 }
 
 /// Returns etcd's attributes for the trace span, except the keys.

@@ -1,4 +1,4 @@
-//! Estimate of the space that a request adds to the database, and whether the database may grow by it, by etcd's rules.
+//! Backend quota: estimates how much a request grows the database and checks that it fits, by etcd's rules.
 
 use quorate_format::go_size::format_size;
 use quorate_proto::served::etcdserverpb as pb;
@@ -11,14 +11,14 @@ pub const LEASE_BYTES: usize = 64;
 /// The reason why the database may not grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lack {
-    /// Most members' disks are full.
+    /// A majority of members have a full disk.
     Disks,
     /// The database would reach this quota in bytes.
     Quota(u64),
 }
 
-/// Returns the reason why there is no space for a request that adds `cost_bytes`, if there is one. A request that adds nothing is
-/// always accepted, because deletes make space.
+/// Returns why a request that adds `cost_bytes` doesn't fit, or `None` if it does. A zero-cost request always fits, so
+/// that deletes can free space.
 pub fn lack(cost_bytes: usize, disks_are_full: bool, size_bytes: u64, quota_bytes: Option<u64>) -> Option<Lack> {
     if cost_bytes == 0 {
         return None;
@@ -68,7 +68,7 @@ mod tests {
     use crate::status;
 
     #[test]
-    fn a_transaction_that_only_deletes_is_accepted_without_space() {
+    fn delete_only_txn_is_accepted_when_out_of_space() {
         let deletion = pb::request_op::Request::RequestDeleteRange(pb::DeleteRangeRequest::default());
         let deletes = pb::TxnRequest { success: vec![pb::RequestOp { request: Some(deletion) }], ..Default::default() };
         assert_eq!(lack(txn(&deletes), true, 100, Some(100)), None);
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_at_its_quota_is_logged_as_in_etcd() {
+    fn exceeded_quota_is_logged_like_etcd() {
         let lines = capture::lines(|| log_excess(2_000_000_000, 2_147_483_648, &status::no_space()));
         assert_eq!(
             lines,
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_database_stays_below_its_quota() {
+    fn write_is_rejected_at_quota_or_when_disks_are_full() {
         assert_eq!(lack(9, false, 90, Some(100)), None);
         assert_eq!(lack(10, false, 90, Some(100)), Some(Lack::Quota(100)));
         assert_eq!(lack(10, false, 90, None), None);

@@ -1,4 +1,4 @@
-//! `RangeStream`: returns a range in chunks that are all read at one revision. The whole reply is never in memory.
+//! `RangeStream`: returns a range in chunks that are all read at one revision. The whole response is never in memory.
 
 use std::pin::Pin;
 
@@ -12,14 +12,14 @@ use crate::status;
 
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
 
-/// Number of pairs in the first chunk. A small chunk can be sent soon, and is enough to estimate the size of a pair.
+/// Number of keys in the first chunk. A small chunk is sent quickly, and is enough to estimate the mean key-value size.
 const FIRST_CHUNK_KEYS: i64 = 10;
 const MAX_CHUNK_KEYS: i64 = 16 << 10;
 
 struct Cursor {
     member: Member,
     permit: Permit,
-    /// Part of the range that has not been read. The first chunk determines its revision.
+    /// Unread part of the range. The first chunk pins its revision.
     rest: pb::RangeRequest,
     /// Number of pairs that the caller's limit still allows; 0 without a limit.
     limit: i64,

@@ -1,4 +1,4 @@
-//! Durations of reads: metrics for all of them, and log lines for the slow ones.
+//! Read latency metrics and slow read logging.
 
 use std::fmt::Write as _;
 use std::pin::Pin;
@@ -12,10 +12,10 @@ use quorate_store::operation::Operation;
 use quorate_telemetry::metrics::Metrics;
 use tonic::Status;
 
-/// Largest number of bytes of a key in a log line.
+/// Keys are truncated to this length in log lines.
 const SHOWN_KEY_BYTES: usize = 256;
 
-/// Handle to the metrics for reads. Cheap to clone.
+/// Records read latency and logs slow reads. Cheap to clone.
 #[derive(Clone)]
 pub struct Reads {
     metrics: Arc<Metrics>,
@@ -28,9 +28,10 @@ impl Reads {
         Self { metrics, slow }
     }
 
-    /// Measures a read from its arrival to its response. The two functions describe the request and the response if the read was slow.
+    /// Times a read end to end. The two closures are only called if it is slow, to format the request and response for
+    /// the log.
     ///
-    /// Borrows the read, because an async function needs twice the space of a future that it owns.
+    /// Takes the future by reference, because an async fn stores an owned future argument twice.
     pub async fn timed<T>(
         &self,
         operation: Operation,
@@ -58,7 +59,7 @@ impl Reads {
         outcome
     }
 
-    /// Measures the part of a range that reads the store, after the caller's permission was checked.
+    /// Times only the store access of a range request.
     pub async fn in_store<T>(&self, read: Pin<&mut impl Future<Output = Result<T, Status>>>) -> Result<T, Status> {
         let begun = Instant::now();
         let outcome = read.await;
@@ -86,7 +87,7 @@ pub fn describe_range(request: &pb::RangeRequest) -> String {
     text
 }
 
-/// Returns a function that describes a transaction for a log line. The text contains the number of operations, but no values.
+/// Returns a function that describes a transaction for a log line. The description contains the number of operations, but no values.
 pub fn describe_txn(request: &pb::TxnRequest) -> impl FnOnce() -> String + use<> {
     let (compares, success, failure) = (request.compare.len(), request.success.len(), request.failure.len());
     move || format!("compare:{compares} success:{success} failure:{failure}")
@@ -97,7 +98,7 @@ pub fn describe_ranged(response: &pb::RangeResponse) -> String {
     format!("range_response_count:{} size:{}", response.kvs.len(), response.encoded_len())
 }
 
-/// Describes the response to a transaction that only reads.
+/// Describes the response to a read-only transaction for a log line.
 pub fn describe_read(response: &pb::TxnResponse) -> String {
     let counts = response.responses.iter().filter_map(|op| match &op.response {
         Some(Response::ResponseRange(range)) => Some(format!("range_response_count:{}", range.kvs.len())),
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_logged_with_its_options() {
+    fn range_log_line_includes_request_options() {
         let request = pb::RangeRequest {
             key: b"a\"\xff"[..].into(),
             range_end: b"b"[..].into(),
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_shown_by_their_sizes_as_in_etcd() {
+    fn responses_are_logged_by_count_and_size_like_etcd() {
         let range = pb::RangeResponse { kvs: vec![EncodedKeyValue::default(); 2], count: 2, ..Default::default() };
         assert_eq!(describe_ranged(&range), "range_response_count:2 size:6");
         let responses = vec![pb::ResponseOp { response: Some(Response::ResponseRange(range)) }; 2];
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_read_is_logged_as_in_etcd() {
+    async fn slow_read_is_logged_like_etcd() {
         let capture = Capture::begin();
         let reads = Reads::new(Arc::new(Metrics::new(false)), Duration::ZERO);
         let read = pin!(async { Ok(7) });
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_key_is_cut() {
+    fn long_key_is_truncated_in_log() {
         let request = pb::RangeRequest { key: vec![b'k'; 300].into(), ..Default::default() };
         assert_eq!(describe_range(&request), format!("key:\"{}...\"", "k".repeat(256)));
     }

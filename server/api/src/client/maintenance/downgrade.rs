@@ -1,6 +1,6 @@
 //! `Maintenance.Downgrade`: checks, enables or cancels the downgrade of the cluster by one minor version.
 //!
-//! This only writes the target version to the log. The module `jobs` then lowers the cluster's version.
+//! This only proposes the target version. A job in `quorate_jobs` then lowers the cluster's version.
 
 use quorate_member::version::Version;
 use quorate_proto::membershippb;

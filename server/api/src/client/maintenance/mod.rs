@@ -22,8 +22,7 @@ use crate::status;
 
 pub struct Service {
     member: Member,
-    /// Health service, which reports the server as not serving during a defragmentation. `None` if the feature gate for this is
-    /// off.
+    /// Health state to set to `NOT_SERVING` during defragmentation. `None` unless `StopGRPCServiceOnDefrag` is enabled.
     serving: Option<Serving>,
     metrics: Arc<Metrics>,
 }
@@ -47,7 +46,7 @@ impl Service {
         Ok(message)
     }
 
-    /// Executes long work on the store on a background thread.
+    /// Runs a slow store operation on a background thread.
     async fn on_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&quorate_store::Store) -> Result<T, quorate_store::Error> + Send + 'static,
@@ -60,7 +59,7 @@ impl Service {
     }
 }
 
-/// Returns the errors for `endpoint status`: a missing leader, a missing vote, a full disk, and alarms.
+/// Returns the errors for `endpoint status`: no leader, pending promotion to voter, a full disk, and alarms.
 fn troubles(member: &Member, leader: u64) -> Vec<String> {
     let mut troubles = Vec::new();
     if leader == 0 {
@@ -102,7 +101,7 @@ impl Maintenance for Service {
             let internal = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
             let response = self.member.raft().propose(internal).await.map_err(status::raft)?;
             let apply::Response::Alarm(response) = response else {
-                return Err(Status::internal("etcdserver: the reply does not belong to the request"));
+                return Err(Status::internal("etcdserver: unexpected response type for the request"));
             };
             response
         };

@@ -1,6 +1,6 @@
 //! `Maintenance.Snapshot`: sends the store as a bbolt file, which etcd's own tools can read, followed by its SHA-256 hash.
 //!
-//! The file is first written to disk from one consistent view of the store. Its size must be known before the first piece is
+//! The file is first written to disk from one consistent view of the store. Its size must be known before the first chunk is
 //! sent, and a slow client must not keep the view open.
 
 use std::fs::{File, OpenOptions};
@@ -31,11 +31,11 @@ use crate::turns;
 
 pub type Pieces = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
-/// Size of a piece; etcd's value.
+/// Size of a chunk; etcd's value.
 const PIECE_BYTES: usize = 32 << 10;
-/// Number of pieces that are read before the client needs them.
+/// Number of chunks to read ahead of the client.
 const PIECES_AHEAD: usize = 16;
-/// Number of bytes of the file after which the free space is checked again.
+/// Free space is rechecked each time this many bytes have been written.
 const CHECK_BYTES: usize = 16 << 20;
 
 pub async fn start(member: &Member, metrics: &Arc<Metrics>) -> Result<Pieces, Status> {
@@ -70,14 +70,14 @@ enum ExportError {
     File(#[from] io::Error),
     #[error("the database can't be written")]
     Database(#[from] bbolt::Error),
-    #[error("the member's disk has no room for it")]
+    #[error("not enough free disk space on the member")]
     NoRoom,
 }
 
-/// Checks the free space while the file is written. The file is as large as the database, and without the check, the member's log
-/// and store could run out of space.
+/// Monitors free space during an export. The file is as large as the database, and could otherwise leave no space for
+/// the WAL and the store.
 struct Room<F> {
-    /// Returns true if the disk has room for this number of bytes without being full.
+    /// Returns true if this many more bytes can be written before the disk counts as full.
     has_room: F,
     unchecked_bytes: usize,
 }
@@ -87,7 +87,7 @@ impl<F: Fn(u64) -> bool> Room<F> {
         Self { has_room, unchecked_bytes: 0 }
     }
 
-    /// Counts `bytes`. After at least [`CHECK_BYTES`], fails if there is no room for as many bytes again.
+    /// Accounts for `bytes`. Once [`CHECK_BYTES`] have accumulated, fails unless the same amount would fit again.
     fn take(&mut self, bytes: usize) -> Result<(), ExportError> {
         self.unchecked_bytes += bytes;
         if self.unchecked_bytes < CHECK_BYTES {
@@ -98,7 +98,7 @@ impl<F: Fn(u64) -> bool> Room<F> {
     }
 }
 
-/// Writes the store's buckets to a bbolt file. The file has no name, so it is deleted when the last reader closes it.
+/// Writes the store's buckets to a bbolt file. The file is unlinked at once, so its space is freed when it is closed.
 fn export(member: &Member) -> Result<File, ExportError> {
     let mut room = Room::new(|bytes: u64| full_disk::has_room(member.snapshot_dir(), bytes));
     // The file will have about this size.
@@ -127,12 +127,12 @@ fn export(member: &Member) -> Result<File, ExportError> {
     Ok(database.finish()?.0)
 }
 
-/// Returns the rows about members in etcd's format. They are created from the membership that the store keeps for raft.
+/// Converts the stored Raft membership to etcd's `members` bucket and `confState`.
 fn describe(exported: &Exported) -> MemberRows {
     let members = exported.membership.as_ref().map(|(_, data)| consensus::members_of(data));
     let members = match members {
         Some(Ok(members)) => members,
-        // Without a readable membership, there are no rows about members.
+        // Export no members if the membership is missing or can't be decoded.
         Some(Err(_)) | None => return MemberRows::default(),
     };
     let ids =
@@ -188,7 +188,7 @@ fn send(
             version: version.clone(),
         };
         if pieces.blocking_send(Ok(piece)).is_err() {
-            tracing::warn!(remaining, "a client left before it had the whole snapshot");
+            tracing::warn!(remaining, "client disconnected during snapshot transfer");
             return Ok(());
         }
     }
@@ -198,7 +198,7 @@ fn send(
         blob: Bytes::copy_from_slice(&hash.finalize()),
         version,
     };
-    // Ignore the error: a client that has disconnected has all data, but will report that the hash is missing.
+    // A send error only means that the client has disconnected. It will report the missing hash itself.
     let _ = pieces.blocking_send(Ok(digest));
     tracing::info!(
         total_bytes,
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sent_snapshot_is_logged_as_in_etcd() {
+    fn snapshot_transfer_is_logged_like_etcd() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"rows").unwrap();
         let (pieces, _stream) = tokio::sync::mpsc::channel(2);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_ends_before_it_fills_the_disk() {
+    fn snapshot_export_aborts_before_disk_is_full() {
         let with_free = |free_bytes: u64| Room::new(move |bytes: u64| bytes <= free_bytes);
         assert!(with_free(0).take(1000).is_ok(), "a small file needs no check");
         assert!(with_free(30 << 20).take(20 << 20).is_ok());

@@ -1,4 +1,4 @@
-//! Reasons for which the member ends a watch stream.
+//! Server-side termination of watch streams, on shutdown or leader loss.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ pub(super) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
 
-/// Returns when the stream must end. `has_leader` is present if the client requires a leader.
+/// Waits until the stream must close, and returns its final status. `has_leader` is `Some` if the client requires a
+/// leader.
 pub(super) async fn ending(
     shutdown: CancellationToken,
     has_leader: Option<watch::Receiver<bool>>,
@@ -33,7 +34,7 @@ pub(super) async fn ending(
     }
 }
 
-/// Returns when there has been no leader for the whole `timeout`.
+/// Waits until there has been no leader for `timeout` without interruption.
 async fn leader_lost(mut has_leader: watch::Receiver<bool>, timeout: Duration) {
     loop {
         if has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
@@ -59,7 +60,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(100);
 
     #[tokio::test]
-    async fn a_stream_without_a_leader_ends_after_the_timeout_only() {
+    async fn require_leader_stream_closes_after_no_leader_timeout() {
         let (leader, has_leader) = watch::channel(true);
         let mut end = Box::pin(ending(CancellationToken::new(), Some(has_leader), TIMEOUT));
         assert!(timeout(TIMEOUT * 2, &mut end).await.is_err());
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_requires_no_leader_ends_at_shutdown_only() {
+    async fn stream_without_require_leader_closes_only_on_shutdown() {
         let shutdown = CancellationToken::new();
         let mut end = Box::pin(ending(shutdown.clone(), None, TIMEOUT));
         assert!(timeout(TIMEOUT * 2, &mut end).await.is_err());

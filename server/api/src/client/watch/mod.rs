@@ -4,7 +4,7 @@
 //!   watchers.
 //! - [`reply`] creates the messages.
 //! - [`ending`] ends the stream when the member stops or has no leader.
-//! - [`pace`] measures how long the client needs to take the messages.
+//! - [`pace`] measures how long each message takes to send.
 //!
 //! [`quorate_store::watch`] decides which events a watcher receives.
 

@@ -1,4 +1,4 @@
-//! Measures how long the messages of a stream wait until the client takes them.
+//! Watch send latency metrics: how long each response waits for the connection to accept it.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,7 +28,7 @@ impl Pace {
         Self { metrics, sending: None }
     }
 
-    /// Starts the timer, because the message is passed to the connection.
+    /// Starts the timer when a response is handed to the connection.
     pub(super) fn begin(&mut self, reply: &pb::WatchResponse) {
         let Some(metrics) = &self.metrics else { return };
         metrics.mvcc.events.inc_by(reply.events.len() as u64);
@@ -40,7 +40,8 @@ impl Pace {
         self.sending = Some(Sending { begun: Instant::now(), kind });
     }
 
-    /// Stops the timer. The connection asks for the next message, so it has taken the last one.
+    /// Stops the timer. Called when the connection polls for the next response, which means that it has accepted the
+    /// previous one.
     pub(super) fn end(&mut self) {
         let (Some(metrics), Some(sending)) = (&self.metrics, self.sending.take()) else { return };
         let seconds = sending.begun.elapsed().as_secs_f64();

@@ -1,4 +1,4 @@
-//! Messages of a watch stream.
+//! Builds and fragments `WatchResponse` messages.
 
 use prost::Message;
 use quorate_proto::EncodedKeyValue;
@@ -12,7 +12,7 @@ use super::Header;
 /// Watcher id in messages that don't belong to an existing watcher.
 pub(super) const NO_WATCHER: i64 = -1;
 
-/// Returns a message without events. It reports the progress of one watcher, or of all watchers of the stream.
+/// Returns a progress notification for one watcher or for the whole stream.
 pub(super) fn progress(header: &Header, watch_id: i64, revision: i64) -> pb::WatchResponse {
     pb::WatchResponse { header: Some(header(revision)), watch_id, ..Default::default() }
 }
@@ -59,7 +59,7 @@ fn event(delivery: &Delivery) -> Event {
     }
 }
 
-/// Splits a message into pieces of less than `limit_bytes`. Each piece has at least one event, and all pieces except the last
+/// Splits a message into fragments of less than `limit_bytes`. Each fragment has at least one event, and all fragments except the last
 /// have `fragment` set.
 pub fn pieces(whole: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
     if whole.events.len() < 2 || whole.encoded_len() < limit_bytes {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_stay_under_the_limit_and_all_but_the_last_are_flagged() {
+    fn fragments_fit_limit_and_all_but_last_are_flagged() {
         let whole = message(&[100, 300, 300, 5, 5, 290, 300]);
         let pieces = pieces(whole.clone(), 650);
         assert!(pieces.len() > 1);
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn an_event_larger_than_the_limit_is_a_piece_of_its_own() {
+    fn oversized_event_gets_its_own_fragment() {
         let lengths: Vec<usize> =
             pieces(message(&[900, 10, 900]), 100).iter().map(|piece| piece.events.len()).collect();
         assert_eq!(lengths, [1, 1, 1]);
     }
 
     #[test]
-    fn a_small_message_or_a_single_event_stays_whole() {
+    fn small_or_single_event_response_is_not_fragmented() {
         assert_eq!(pieces(message(&[10, 10]), 650).len(), 1);
         assert_eq!(pieces(message(&[1000]), 650).len(), 1);
     }

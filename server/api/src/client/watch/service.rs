@@ -1,4 +1,4 @@
-//! The gRPC service, which opens the streams.
+//! The gRPC Watch service, which opens a session for each stream.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,13 +38,13 @@ pub trait Access: Send + Sync + 'static {
 
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Interval of progress messages for watchers without events that have requested them. Each stream adds up to 10 % at
-    /// random. Default 10 min, at least 100 ms.
+    /// Interval of progress notifications for idle watchers that set `progress_notify`. Each stream adds up to 10%
+    /// jitter. Default 10 min, minimum 100 ms.
     pub progress_interval: Duration,
-    /// Size limit for messages to watchers that accept fragments: messages with more than one event have less than this many
-    /// bytes plus 512 KiB. Default 1.5 MiB (`--max-request-bytes`).
+    /// `--max-request-bytes` (default 1.5 MiB). For watchers that set `fragment`, responses are split to stay below
+    /// this plus 512 KiB. A single event is never split.
     pub max_request_bytes: usize,
-    /// Time without a leader after which a stream ends that requires one: three election timeouts. Default 3 s.
+    /// How long a require-leader stream stays open without a leader: three election timeouts, by default 3 s.
     pub no_leader_timeout: Duration,
 }
 
@@ -91,7 +91,7 @@ impl Service {
         Self { shared: Arc::new(shared), metrics: None }
     }
 
-    /// Adds metrics for the time that messages wait for the client.
+    /// Enables the send latency metrics.
     pub fn timed(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics: Some(metrics), ..self }
     }
@@ -121,7 +121,7 @@ impl Watch for Service {
         let cursor = Cursor::new(&shared.hub, Arc::clone(&shared.history));
         let pace = Pace::new(self.metrics.clone());
         let session = Session::new(shared, Caller { metadata, extensions }, cursor, requests, Box::pin(end), pace);
-        // The connection polls the session without a queue in between. A client that doesn't read therefore stops the session.
+        // The connection polls the session directly, without a queue, so a slow client exerts backpressure.
         let replies = stream::unfold(Box::new(session), |mut session| async move {
             session.next().await.map(|reply| (reply, session))
         });
@@ -146,7 +146,7 @@ mod tests {
     use crate::client::watch::test_member::{Member, everything, mod_revisions, one, revision};
 
     #[tokio::test]
-    async fn a_watcher_from_now_on_gets_later_events_only_with_their_headers() {
+    async fn watch_without_start_revision_gets_only_new_events() {
         let member = Member::usual().await;
         member.put("a", "1");
         let mut watching = member.watch().await;
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deletion_carries_key_and_revision_and_the_previous_pair_if_asked() {
+    async fn delete_event_has_key_revision_and_requested_prev_kv() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(client::WatchCreateRequest { prev_kv: true, ..everything() }).await;
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_start_in_the_past_present_or_future_begins_exactly_there() {
+    async fn watch_starts_at_past_current_or_future_revision() {
         let member = Member::usual().await;
         for value in ["1", "2", "3"] {
             member.put("a", value);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ids_are_given_in_order_around_those_that_were_asked_for() {
+    async fn auto_assigned_watch_ids_skip_client_chosen_ids() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         assert_eq!(watching.create(client::WatchCreateRequest { watch_id: 1, ..one("a") }).await.watch_id, 1);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_cannot_be_served_is_created_and_canceled_and_the_stream_stays() {
+    async fn invalid_watch_is_canceled_without_closing_stream() {
         let member = Member::usual().await;
         member.put("a", "1");
         let mut watching = member.watch().await;
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn watchers_beyond_the_limit_are_refused_with_the_limit() {
+    async fn watcher_limits_apply_per_stream_and_per_member() {
         let options = store::Options { max_watchers_per_stream: 2, max_watchers: 3, ..Default::default() };
         let member = Member::start(options, Options::default()).await;
         let (mut one_stream, mut other) = (member.watch().await, member.watch().await);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_compacted_start_is_created_then_canceled_with_the_compact_revision() {
+    async fn watch_at_compacted_revision_is_created_then_canceled() {
         let member = Member::usual().await;
         for value in ["1", "2", "3", "4"] {
             member.put("a", value);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_canceled_watcher_is_confirmed_once_and_gets_no_events() {
+    async fn cancel_is_acknowledged_once_and_stops_events() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(one("a")).await;
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn filtered_events_are_left_out_and_send_nothing() {
+    async fn noput_and_nodelete_filters_drop_events() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(client::WatchCreateRequest { filters: vec![FilterType::Noput.into()], ..everything() }).await;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_revision_stays_in_one_message_unless_fragments_were_asked_for() {
+    async fn revision_is_split_only_when_fragment_is_set() {
         let options = Options { max_request_bytes: 0, ..Options::default() };
         let member = Member::start(store::Options::default(), options).await;
         let mut watching = member.watch().await;
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn progress_is_answered_once_for_the_stream_after_the_events_before_it() {
+    async fn progress_response_follows_all_earlier_events() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.ask_progress().await;
@@ -370,14 +370,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn progress_is_not_answered_while_a_watcher_starts_in_the_future() {
+    async fn progress_request_is_dropped_with_future_revision_watcher() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(one("a")).await;
         watching.create(client::WatchCreateRequest { start_revision: 3, ..one("b") }).await;
         watching.ask_progress().await;
         watching.cancel(0).await;
-        assert!(watching.next().await.canceled, "the request before was dropped");
+        assert!(watching.next().await.canceled, "the progress request must be dropped");
         member.put("x", "1");
         member.put("x", "2");
         watching.ask_progress().await;
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn quiet_watchers_that_asked_for_it_get_progress_at_every_interval() {
+    async fn idle_watcher_gets_periodic_progress_notifications() {
         let options = Options { progress_interval: Duration::from_millis(100), ..Options::default() };
         let member = Member::start(store::Options::default(), options).await;
         let mut watching = member.watch().await;
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_does_not_read_is_overtaken_by_the_ring_and_still_gets_everything() {
+    async fn slow_watcher_gets_all_events_after_ring_buffer_overflows() {
         let options = store::Options { ring_bytes: 100_000, ..Default::default() };
         let member = Member::start(options, Options::default()).await;
         let mut watching = member.watch().await;
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_sends_no_more_requests_keeps_its_watchers() {
+    async fn half_closed_stream_keeps_its_watchers() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(one("a")).await;
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_can_never_have_a_watcher_again_ends() {
+    async fn half_closed_stream_without_watchers_ends() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.requests = None;
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_disconnects_leaves_no_watchers() {
+    async fn client_disconnect_removes_its_watchers() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(one("a")).await;
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_end_when_the_member_stops() {
+    async fn watch_streams_close_on_shutdown() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching.create(one("a")).await;
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_requires_a_leader_needs_one_to_open_and_to_stay() {
+    async fn require_leader_stream_fails_without_leader() {
         let options = Options { no_leader_timeout: Duration::from_millis(50), ..Options::default() };
         let member = Member::start(store::Options::default(), options).await;
         let mut watching = member.open(true).await.unwrap();
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_empty_key_is_the_smallest_key() {
+    async fn watch_treats_empty_key_as_smallest_key() {
         let member = Member::usual().await;
         let mut watching = member.watch().await;
         watching

@@ -1,4 +1,4 @@
-//! One stream. A single task reads requests, advances the cursor through the events, and returns messages.
+//! State of one watch stream. A single task reads requests, advances the event cursor and produces responses.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use super::service::Shared;
 use super::{Caller, reply};
 use crate::client::unreadable;
 
-/// Allowance on top of `--max-request-bytes` for the other parts of a message; etcd's value.
+/// gRPC overhead allowed on top of `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -28,10 +28,9 @@ pub(super) struct Session {
     shared: Arc<Shared>,
     caller: Caller,
     cursor: Cursor,
-    /// `None` if the client has finished sending requests. Its watchers continue.
+    /// `None` once the client has half-closed the stream. Its watchers stay active.
     requests: Option<Streaming<pb::WatchRequest>>,
-    /// Messages that wait to be sent. More are added only when the queue is empty, so it holds the messages of one step at
-    /// most.
+    /// Responses waiting to be sent. Only refilled when empty, so it holds the output of at most one cursor step.
     replies: VecDeque<pb::WatchResponse>,
     /// Revision of a progress request. The response is sent after all events up to this revision.
     progress_target: Option<i64>,
@@ -118,7 +117,7 @@ impl Session {
         let batches = batches.map_err(|error| {
             tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "a watch stream ends: its history cannot be read"
+                "closing watch stream: failed to read event history"
             );
             Status::unavailable(format!("etcdserver: {error}"))
         })?;
@@ -229,7 +228,7 @@ impl Session {
         Ok((create.watch_id, interest))
     }
 
-    /// Answers a progress request after all events up to its revision were sent. The request is dropped without a response if the
+    /// Responds to a progress request after all events up to its revision were sent. The request is dropped without a response if the
     /// stream has no watchers, or if one of them lags or starts in the future.
     fn answer_progress(&mut self) -> bool {
         let Some(target) = self.progress_target else { return false };
@@ -260,7 +259,7 @@ impl Session {
 impl Tick {
     fn new(interval: Duration) -> Self {
         let interval = interval.max(MIN_PROGRESS_INTERVAL);
-        // Vary the interval, so that the streams of a restarted client don't all report at the same time.
+        // Add jitter, so that the streams of a restarted client aren't all notified at the same time.
         let interval = interval + interval.mul_f64(rand::random_range(0.0..0.1));
         Self { interval, sleep: Box::pin(tokio::time::sleep(interval)) }
     }

@@ -1,4 +1,4 @@
-//! Member for tests of the Watch service, with a real gRPC connection and a store in memory.
+//! Watch service test fixture with a real gRPC connection and an in-memory store.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Replies that are too large to be encoded into one buffer.
+//! Incremental encoding of responses that are too large to be encoded into one buffer.
 //!
-//! While such a buffer grows, it needs up to twice the size of the reply, in addition to the rows. Filling it would also block
-//! a thread that serves other clients. A large reply is therefore encoded one frame at a time as the client reads it, and the
+//! While such a buffer grows, it needs up to twice the size of the response, in addition to the rows. Filling it would also block
+//! a thread that serves other clients. A large response is therefore encoded one frame at a time as the client reads it, and the
 //! rows are freed after they have been sent.
 
 mod reader;
@@ -21,7 +21,7 @@ use tonic::{Response, Status};
 
 use crate::turns;
 
-/// Replies whose pairs have more bytes than this are encoded in frames.
+/// Responses with more key-value data than this are encoded frame by frame.
 const LARGE_BYTES: usize = 256 << 10;
 /// Size of a frame, unless a single pair is larger. Other tasks run between two frames.
 const FRAME_BYTES: usize = 64 << 10;
@@ -29,11 +29,11 @@ const FRAME_BYTES: usize = 64 << 10;
 const GRPC_HEADER_BYTES: usize = 5;
 /// Largest message that Go's clients accept by default. etcd's servers don't send larger ones, either.
 const MESSAGE_LIMIT_BYTES: usize = i32::MAX as usize;
-/// Replies with more pairs are measured and freed on a blocking thread, because this takes long.
+/// Responses with more key-value pairs than this are sized and dropped on a blocking thread, because both are slow.
 const MANY_PAIRS: usize = 10_000;
 
-/// Returns the response to a call. If the reply is large, the message is empty, and the reply is in the response's extensions
-/// for [`unfold`].
+/// Wraps a message in a tonic response. A large message is moved into the extensions for [`unfold`], leaving an empty
+/// placeholder.
 pub async fn answer<R: Reply>(reply: R) -> Result<Response<R>, Status> {
     if reply.pairs() <= MANY_PAIRS {
         return prepare(reply);
@@ -57,7 +57,7 @@ fn prepare<R: Reply>(reply: R) -> Result<Response<R>, Status> {
     Ok(answer)
 }
 
-/// Replaces the body of a response that has a large reply in its extensions. The new body encodes this reply.
+/// If the extensions hold a large message, replaces the body with one that encodes it incrementally.
 pub fn unfold(response: http::Response<tonic::body::Body>) -> http::Response<tonic::body::Body> {
     let (mut head, body) = response.into_parts();
     let body = match head.extensions.remove::<Large>() {
@@ -67,12 +67,13 @@ pub fn unfold(response: http::Response<tonic::body::Body>) -> http::Response<ton
     http::Response::from_parts(head, body)
 }
 
-/// Marker in the extensions of a request from within this process. The caller receives a large reply in the extensions of the
-/// response.
+/// Request extension that marks an in-process caller, which takes a large message directly from the response
+/// extensions.
 #[derive(Clone)]
 pub struct Inside;
 
-/// Large reply in the extensions of a response. tonic requires extensions to be `Clone`, but the server never clones it.
+/// Response extension that holds a large message. tonic requires extensions to be `Clone`, but the server never clones
+/// it.
 #[derive(Clone)]
 pub struct Large(Sections);
 
@@ -90,7 +91,7 @@ struct Frames {
     /// Bytes at the start of the next frame.
     next: BytesMut,
     sections: Sections,
-    /// Whether other tasks must run before the next frame.
+    /// Whether to yield to other tasks before the next frame.
     others_wait: bool,
     ended: bool,
 }
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_reply_reads_as_it_was_whatever_its_pairs_sizes() {
+    async fn large_response_round_trips_for_any_value_size() {
         for (count, value_bytes) in [(5_000, 100), (3, 200 << 10), (20_000, 8)] {
             check(range(pairs(count, value_bytes))).await;
             let prev_kvs = pairs(count, value_bytes);
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_transaction_reads_as_it_was_whatever_is_in_it() {
+    async fn large_nested_txn_response_round_trips() {
         let operation = |response| pb::ResponseOp { response: Some(response) };
         let put = |prev_kv| Op::ResponsePut(pb::PutResponse { header: header(), prev_kv });
         let inner = vec![
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_reply_stays_as_it_is() {
+    async fn small_response_is_passed_through() {
         let small = range(pairs(10, 100));
         assert_eq!(answer(small.clone()).await.unwrap().into_inner(), small);
     }

@@ -1,4 +1,4 @@
-//! Reads a large reply within this process. The reply is encoded as it is read, and the parts that were read are freed.
+//! Reads a large response within this process. The response is encoded as it is read, and the parts that were read are freed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_machine::background::Slices;
@@ -6,10 +6,10 @@ use quorate_machine::background::Slices;
 use super::FRAME_BYTES;
 use super::sections::Sections;
 
-/// Reader for use on a background thread, because encoding takes long.
+/// `Buf` over a large response. Use it on a background thread, because encoding is slow.
 pub struct Reader {
     frame: Bytes,
-    /// Part of the reply after `frame`.
+    /// Part of the response after `frame`.
     sections: Sections,
     unread: usize,
     slices: Slices,

@@ -1,5 +1,5 @@
-//! Reply as a list of sections that are encoded one after another. Until then, pairs stay in the form that the store has
-//! returned.
+//! Splits a response into sections that are encoded lazily, in order. Key-value pairs aren't copied until their section
+//! is encoded.
 
 use std::collections::VecDeque;
 use std::vec;
@@ -11,9 +11,9 @@ use quorate_proto::EncodedKeyValue;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::response_op::Response as Op;
 
-/// Reply that may contain many pairs, or large ones.
+/// Response message that may contain many or large key-value pairs.
 pub trait Reply: Message + Clone + Default + 'static {
-    /// Passes all pairs to `look`, one list at a time.
+    /// Calls `look` with each list of key-value pairs in the message.
     fn show(&self, look: &mut dyn FnMut(&[EncodedKeyValue]));
 
     fn into_sections(self) -> Sections;
@@ -41,7 +41,7 @@ pub struct Sections {
 #[derive(Clone)]
 enum Section {
     Encoded(Vec<u8>),
-    /// Pairs that are encoded as fields with this number.
+    /// Key-value pairs of the repeated protobuf field with this tag.
     Pairs(u32, vec::IntoIter<EncodedKeyValue>),
 }
 
