@@ -16,18 +16,18 @@ use super::{Error, Notice, resolve};
 /// Release of etcd whose API this server implements.
 pub const API_VERSION: &str = "3.7.3";
 
-/// Action that the process takes, as the configuration decides.
+/// What the process should do, given its configuration.
 #[derive(Debug)]
 pub enum Command {
-    /// Run the server. The caller opens the log as `config.log` says, then writes the notices to it.
+    /// Run the server. The caller initializes logging from `config.log`, then logs the notices.
     Serve { config: Box<Config>, notices: Vec<Notice> },
     /// Print the output and exit.
     Print(Output),
-    /// Write the notices and the error to a log with default settings, then exit with status 1.
+    /// Log the notices and the error with the default log settings, then exit with status 1.
     Refuse { notices: Vec<Notice>, error: Error },
 }
 
-/// Exact texts for the two standard streams, and the exit status.
+/// Exact output for stdout and stderr, and the exit status.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Output {
     pub stdout: String,
@@ -40,7 +40,7 @@ pub type ReadFile = dyn Fn(&str) -> std::io::Result<Vec<u8>>;
 
 /// Inputs of the configuration. [`Sources::of_process`] takes them from the running process; tests provide their own.
 pub struct Sources {
-    /// Command-line arguments without the program's name.
+    /// Command-line arguments, excluding `argv[0]`.
     pub args: Vec<String>,
     pub variables: Vec<(String, String)>,
     pub read_file: Box<ReadFile>,
@@ -171,7 +171,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn version_has_etcds_lines_and_ours() {
+    fn version_prints_etcd_lines_and_quorate_version() {
         let output = printed(read(&["--version"], &[], &[]));
         let keys: Vec<&str> = output.stdout.lines().map(|line| line.split_once(": ").unwrap().0).collect();
         assert_eq!(keys, ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch", "Quorate Version"]);
@@ -180,7 +180,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn help_goes_to_both_streams_and_names_every_flag() {
+    fn help_prints_usage_to_stderr_and_all_flags_to_stdout() {
         let output = printed(read(&["--help"], &[], &[]));
         assert_eq!(output.status, 0);
         assert!(output.stderr.starts_with("Usage:\n\n  etcd [flags]\n"));
@@ -199,19 +199,19 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_bad_command_line_ends_with_status_2_and_the_usage() {
+    fn unknown_flag_prints_usage_and_exits_with_status_2() {
         let output = printed(read(&["--foo"], &[], &[]));
         assert_eq!((output.status, output.stdout.as_str()), (2, ""));
         assert!(output.stderr.starts_with("flag provided but not defined: -foo\nUsage:\n"));
     }
 
     #[test]
-    fn leftovers_are_refused() {
+    fn positional_argument_is_rejected() {
         assert_eq!(refusal(read(&["--name", "a", "b"], &[], &[])), r#""b" is not a valid flag"#);
     }
 
     #[test]
-    fn the_environment_fills_in_what_the_command_line_left_out() {
+    fn env_vars_set_flags_missing_from_command_line() {
         let (config, notices) = serve(read(
             &["--name", "a"],
             &[
@@ -234,7 +234,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_flag_and_its_variable_conflict() {
+    fn setting_both_flag_and_env_var_is_rejected() {
         for value in ["b", ""] {
             let command = read(&["--name", "a"], &[("ETCD_NAME", value)], &[]);
             assert!(matches!(
@@ -245,7 +245,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_bad_variable_is_named() {
+    fn invalid_env_var_error_names_variable() {
         assert_eq!(
             refusal(read(&[], &[("ETCD_HEARTBEAT_INTERVAL", "x")], &[])),
             r#"invalid value "x" for ETCD_HEARTBEAT_INTERVAL: parse error"#
@@ -253,7 +253,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_file_replaces_flags_and_environment() {
+    fn config_file_overrides_all_flags_and_env_vars() {
         let file = "
 name: filed
 data-dir: /var/lib/etcd
@@ -291,7 +291,7 @@ client-transport-security: {cert-file: , client-cert-auth: false}
     }
 
     #[test]
-    fn a_file_may_be_json() {
+    fn config_file_may_be_json() {
         let file = r#"{"name": "j", "auto-compaction-retention": 1, "cors": "http://a:1,http://b:2"}"#;
         let (config, _) = serve(read(&["--config-file=f"], &[], &[("f", file)]));
         assert_eq!(config.auto_compaction, AutoCompaction::Periodic(std::time::Duration::from_secs(3600)));
@@ -299,7 +299,7 @@ client-transport-security: {cert-file: , client-cert-auth: false}
     }
 
     #[test]
-    fn bad_files_name_the_key() {
+    fn invalid_config_file_gives_specific_errors() {
         for (file, message) in [
             ("- a", "--config-file f must be a map of flag names to values"),
             ("name:m1", "--config-file f must be a map of flag names to values: line 1 needs a space after the colon"),
@@ -330,7 +330,7 @@ client-transport-security: {cert-file: , client-cert-auth: false}
     }
 
     #[test]
-    fn a_file_may_be_of_an_older_yaml() {
+    fn config_file_accepts_yaml_1_1_syntax() {
         let file = "\u{feff}strict-reconfig-check: no\nname: first\nname: last\nsnapshot-count: 10_000\nquota-backend-bytes: 8e9\n\
                 client-transport-security:\n  client-cert-auth: Off\n";
         let (config, _) = serve(read(&["--config-file=f"], &[], &[("f", file)]));
@@ -340,7 +340,7 @@ client-transport-security: {cert-file: , client-cert-auth: false}
     }
 
     #[test]
-    fn removed_flags_are_read_as_their_successors() {
+    fn removed_flags_map_to_their_successors() {
         let (config, notices) = serve(read(
             &[
                 "--experimental-initial-corrupt-check=true",
@@ -377,12 +377,12 @@ client-transport-security: {cert-file: , client-cert-auth: false}
     }
 
     #[test]
-    fn unsupported_settings_are_accepted_at_their_defaults() {
+    fn flags_explicitly_set_to_defaults_are_accepted() {
         serve(read(&["--peer-auto-tls=false", "--cert-file=", "--auth-token=simple", "--proxy=off"], &[], &[]));
     }
 
     #[test]
-    fn a_collector_is_named_by_host_and_port() {
+    fn tracing_address_must_be_host_and_port() {
         for wrong in ["localhost", "http://localhost:4317"] {
             let address = format!("--distributed-tracing-address={wrong}");
             assert_eq!(

@@ -1,4 +1,4 @@
-//! Errors for a refused configuration. Each message names the flag and the fix, on one line. If etcd has the same
+//! Configuration errors. Each message names the flag and the fix, on one line. If etcd has the same
 //! check, the message is etcd's.
 
 use quorate_format::text_file;
@@ -21,12 +21,12 @@ pub enum Error {
     FileRead { path: String, source: std::io::Error },
     #[error("cannot read --config-file {path}")]
     FileText { path: String, source: text_file::Error },
-    /// `hint` is empty, or has the likely mistake.
+    /// `hint` describes the likely mistake, or is empty.
     #[error("--config-file {path} is neither YAML nor JSON{hint}")]
     FileSyntax { path: String, hint: String, source: serde_norway::Error },
     #[error("--config-file {path} must be a map of flag names to values{hint}")]
     FileShape { path: String, hint: String },
-    /// Another error, and the place in the configuration file that causes it.
+    /// Wraps another error with its location in the configuration file.
     #[error("{error} (line {line} of {path})")]
     InFile { error: String, path: String, line: usize },
     #[error("invalid value for key {key:?} of the configuration file: {reason}")]
@@ -124,12 +124,12 @@ impl Error {
         quorate_format::error_chain(self).replace('\n', " ")
     }
 
-    /// Adds the place in the configuration file that causes the error.
+    /// Adds the error's location in the configuration file.
     pub fn in_file(self, path: &str, line: usize) -> Self {
         Self::InFile { error: self.line(), path: path.to_owned(), line }
     }
 
-    /// Returns the flag whose value causes the error, if it is a single one.
+    /// Returns the offending flag, if the error is due to a single flag.
     pub fn flag(&self) -> Option<&'static str> {
         Some(match self {
             Self::AdvertisePeer { .. } => "initial-advertise-peer-urls",

@@ -60,8 +60,8 @@ impl Gate {
             | Self::SetMemberLocalAddr
             | Self::StopGrpcServiceOnDefrag => None,
             Self::FastLeaseKeepAlive => Some("lease renewals never wait longer than reads"),
-            Self::LeaseCheckpoint => Some("the remaining times of long leases are always recorded"),
-            Self::LeaseCheckpointPersist => Some("the remaining times of long leases are always kept on disk"),
+            Self::LeaseCheckpoint => Some("long leases are always checkpointed"),
+            Self::LeaseCheckpointPersist => Some("lease checkpoints are always persisted"),
             Self::PriorityRequest => Some("all requests have the same priority"),
             Self::TxnModeWriteWithSharedBuffer => Some("it tunes bbolt's transactions, and the data is in RocksDB"),
         }
@@ -107,7 +107,7 @@ impl FeatureGates {
         self.on[gate as usize] = on;
     }
 
-    /// Parses `A=true,B=false`. `AllAlpha` and `AllBeta` set the gates of that stage that the text doesn't name.
+    /// Parses `A=true,B=false`. `AllAlpha` and `AllBeta` set the gates of that stage that aren't listed explicitly.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut gates = Self::default();
         let mut named = [false; Gate::ALL.len()];
@@ -159,12 +159,12 @@ mod tests {
     }
 
     #[test]
-    fn gates_start_at_etcds_defaults() {
+    fn feature_gate_defaults_match_etcd() {
         assert_eq!(on(""), ["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"]);
     }
 
     #[test]
-    fn gates_are_set_by_name() {
+    fn feature_gates_are_set_by_name() {
         assert_eq!(
             on("InitialCorruptCheck=true, FastLeaseKeepAlive = 0"),
             ["InitialCorruptCheck", "TxnModeWriteWithSharedBuffer"]
@@ -172,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stage_moves_only_gates_that_are_not_named() {
+    fn all_alpha_and_all_beta_do_not_override_explicit_gates() {
         assert_eq!(on("AllBeta=false"), Vec::<&str>::new());
         assert_eq!(on("AllAlpha=true,LeaseCheckpoint=false,AllBeta=false").len(), 6);
     }
 
     #[test]
-    fn unknown_gates_and_values_are_refused() {
+    fn unknown_gates_and_invalid_values_are_rejected() {
         for (text, message) in [
             ("Foo=true", "unrecognized feature gate: Foo"),
             ("LeaseCheckpoint", "missing bool value for LeaseCheckpoint"),

@@ -1,10 +1,11 @@
-//! Log messages about the configuration. They are kept until the log is open, because the configuration also configures the log.
+//! Log messages about the configuration. They are deferred until logging is initialized, which itself depends on the
+//! configuration.
 
 use quorate_format::secret;
 
 use super::flag::table::{self, Effect};
 
-/// One log message.
+/// A deferred log message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// A configuration file was read. It replaces all flags and variables.
@@ -19,7 +20,7 @@ pub enum Notice {
     FileKeyIgnored {
         key: String,
     },
-    /// A value in the configuration file is an anchor or a comment for YAML, so that the key has no value.
+    /// YAML parsed an unquoted value as an anchor or a comment, which left its key empty.
     FileValueLost {
         line: usize,
     },
@@ -59,7 +60,7 @@ pub enum Notice {
     DefaultDataDir {
         path: String,
     },
-    /// The member's data is in the directory that is named after the name as a number.
+    /// Existing data was found in the directory that etcd derives from a numeric `name`, such as `1.1.etcd` for `1.10`.
     TypedDataDir {
         path: String,
         default: String,
@@ -90,10 +91,10 @@ pub enum Notice {
     },
 }
 
-/// End of etcd's text about flags that 3.6 has renamed.
+/// Suffix of etcd's warning for flags that were renamed in 3.6.
 const DECOMMISSIONED: &str = " in 3.6 and will be decommissioned in 3.7";
 
-/// Logs that a flag was renamed, with the texts of etcd 3.6.
+/// Logs that a flag was renamed, with the wording of etcd 3.6.
 fn log_renamed(flag: &str, successor: &str) {
     let end = if flag.starts_with("experimental-") { DECOMMISSIONED } else { "" };
     let value = if successor.starts_with("feature-gates=") { "=true" } else { "" };
@@ -169,7 +170,7 @@ impl Notice {
             ),
             Self::DefaultHost { host } => tracing::info!(host, "detected default host for advertise"),
             Self::Replaced { flag, given, used } => {
-                tracing::warn!(flag, given, used, "value is out of bounds, so another one is used")
+                tracing::warn!(flag, given, used, "flag value is out of range; using a fallback")
             }
             Self::SharedPort => {
                 tracing::warn!("Running http and grpc server on single port. This is not recommended for production.")

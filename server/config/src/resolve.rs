@@ -1,4 +1,4 @@
-//! Turns the given values into a [`Config`]: fills in defaults, checks bounds, and compares related flags.
+//! Turns the explicitly set flags into a [`Config`]: applies defaults, checks bounds, and validates flag combinations.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -22,11 +22,11 @@ const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
 const RECOMMENDED_REQUEST_BYTES: u64 = 10 << 20;
 const MIN_WATCH_PROGRESS: Duration = Duration::from_millis(100);
 const MIN_RAFT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Default of `--initial-cluster`. Exactly this text is replaced if the member's name isn't `default`, even if the text
-/// was given explicitly.
+/// Default of `--initial-cluster`. If `--name` isn't `default`, this exact value is replaced, even when it was set
+/// explicitly.
 const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
-/// Reader of values by flag name. A flag that wasn't given has the default of the table.
+/// Typed access to flag values, falling back to the defaults in the flag table.
 pub(super) struct Reader<'a> {
     pub given: &'a Given,
     pub notices: &'a mut Vec<Notice>,
@@ -44,7 +44,7 @@ macro_rules! getter {
 }
 
 impl Reader<'_> {
-    /// Returns the value of a flag, or its default. An empty text or list of addresses counts as not set.
+    /// Returns the value of a flag, or its default. An empty string or URL list counts as not set.
     fn value(&self, name: &'static str) -> Result<Value, Error> {
         let given = self.given.get(name).filter(|value| match value {
             Value::Text(text) => !text.is_empty(),
@@ -65,7 +65,7 @@ impl Reader<'_> {
     getter!(list, List, Vec<String>);
     getter!(urls, Urls, Vec<Url>);
 
-    /// Returns a number that limits something in memory, at most `usize::MAX`.
+    /// Returns an unsigned flag as `usize`, saturating on overflow.
     fn size(&self, name: &'static str) -> Result<usize, Error> {
         Ok(usize::try_from(self.uint(name)?).unwrap_or(usize::MAX))
     }
@@ -117,7 +117,7 @@ impl Reader<'_> {
     }
 }
 
-/// Resolves values on which `Given::settle` was called. Asks `sources` about the machine.
+/// Builds the [`Config`]. Call `Given::settle` first. `sources` provides the default host and file existence checks.
 #[allow(clippy::too_many_lines, reason = "most of it is one table of all settings")]
 pub fn resolve(given: &Given, sources: &Sources, notices: &mut Vec<Notice>) -> Result<Config, Error> {
     let mut r = Reader { given, notices };
@@ -317,8 +317,9 @@ fn read_data_dir(r: &mut Reader, name: &str, exists: &dyn Fn(&Path) -> bool) -> 
     Ok(PathBuf::from(path))
 }
 
-/// Returns the data directory that etcd would use, if the name in the configuration file is a number for it, such as 1.1 for `1.10`. The
-/// directory must have a log or a store, because an existing member would otherwise start without its data. The default directory must not exist.
+/// Returns etcd's default data directory for a `name` that YAML coerces to a number, such as `1.1.etcd` for `1.10`.
+/// Without this, an existing member would start without its data. Applies only if that directory has a WAL or a store,
+/// and `default` doesn't exist.
 fn typed_data_dir(given: &Given, default: &str, exists: &dyn Fn(&Path) -> bool) -> Option<String> {
     let path = format!("{}.etcd", given.typed_name.as_ref()?);
     let member = Path::new(&path).join("member");
@@ -441,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_etcds() {
+    fn defaults_match_etcd() {
         let config = config(&[]);
         assert_eq!(config.name, "default");
         assert_eq!(config.data_dir.to_str(), Some("default.etcd"));
@@ -476,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn values_out_of_bounds_are_refused() {
+    fn invalid_flag_values_and_combinations_are_rejected() {
         for (args, message) in [
             (
                 ["--election-timeout=100"].as_slice(),
@@ -550,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_follow_etcds_rules() {
+    fn listen_and_advertise_urls_are_validated_like_etcd() {
         for (args, message) in [
             (
                 ["--listen-client-urls=http://127.0.0.1:1"].as_slice(),
@@ -579,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_counts_as_not_set() {
+    fn empty_flag_value_counts_as_unset() {
         let flags = [
             "name",
             "initial-cluster",
@@ -596,13 +597,13 @@ mod tests {
     }
 
     #[test]
-    fn a_deprecated_flag_is_reported_even_with_its_default() {
+    fn deprecated_flag_warns_even_at_default_value() {
         let is_reported = |notice: &Notice| matches!(notice, Notice::NoEffect { flag, .. } if flag == "v2-deprecation");
         assert!(notices(&["--v2-deprecation=write-only"]).iter().any(is_reported));
     }
 
     #[test]
-    fn spaces_around_the_items_of_lists_do_not_count() {
+    fn list_items_are_trimmed() {
         let config = config(&[
             "--cipher-suites= a, b",
             "--cors=http://a:1, http://b:2",
@@ -621,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_cluster_follows_the_name() {
+    fn default_initial_cluster_is_derived_from_name() {
         for (args, list) in [
             (["--name=a"].as_slice(), "a=http://localhost:2380"),
             (&["--name=a", "--initial-advertise-peer-urls=http://b:1,http://c:2"], "a=http://b:1,a=http://c:2"),
@@ -633,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_listens_everywhere_advertises_the_machines_address() {
+    fn wildcard_listener_advertises_default_host() {
         let args = ["--name=a", "--listen-peer-urls=http://0.0.0.0:7001"];
         let (config, notices) = serve(read(&args, &[], &[]));
         assert_eq!(url::join(&config.advertise_peer_urls), "http://10.1.2.3:7001");
@@ -643,7 +644,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_and_limits_are_resolved_and_commented() {
+    fn extreme_limits_are_clamped_or_warned_about() {
         assert_eq!(config(&["--quota-backend-bytes=-1"]).quota_backend_bytes, None);
         assert_eq!(config(&["--quota-backend-bytes=0x100"]).quota_backend_bytes, Some(256));
         let large = 9_u64 << 30;
@@ -672,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_compaction_reads_hours_durations_and_revisions() {
+    fn auto_compaction_accepts_hours_durations_and_revisions() {
         let periodic = |seconds| AutoCompaction::Periodic(Duration::from_secs(seconds));
         for (mode, retention, expected) in [
             ("periodic", "0", AutoCompaction::Off),
@@ -732,7 +733,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_gates_without_effect_are_reported() {
+    fn changing_no_op_feature_gate_warns() {
         let told = |args: &[&str]| -> Vec<String> {
             let flag = |notice| match notice {
                 Notice::NoEffect { flag, .. } => flag.strip_prefix("feature-gates=").map(str::to_owned),

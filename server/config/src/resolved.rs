@@ -81,7 +81,7 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// `--discovery` or `--discovery-endpoints`, with the flags that belong to them. `None` if neither is set.
     pub discovery: Option<Discovery>,
-    /// `--discovery-srv`: DNS domain whose SRV records list the first members. `None` if not set.
+    /// `--discovery-srv`: DNS domain whose SRV records list the initial members. `None` if not set.
     pub discovery_srv: Option<String>,
     /// `--discovery-srv-name`: suffix of the service name in the SRV records of `--discovery-srv`.
     pub discovery_srv_name: Option<String>,
@@ -93,7 +93,7 @@ pub struct Config {
     pub max_learners: usize,
     /// `--force-new-cluster`: makes this member the only one of its cluster, and keeps its data and identity. Default false.
     pub force_new_cluster: bool,
-    /// `--unsafe-no-fsync`: doesn't sync the WAL, so a crash of the machine loses data. Default false.
+    /// `--unsafe-no-fsync`: doesn't fsync the WAL, so a crash of the machine loses data. Default false.
     pub unsafe_no_fsync: bool,
 
     // --- history and checks ---
@@ -112,7 +112,7 @@ pub struct Config {
     pub compact_hash_check_time: Duration,
     /// `--downgrade-check-time`: interval at which a running downgrade is checked. Default 5 s. `None` (0) means never.
     pub downgrade_check_time: Option<Duration>,
-    /// `--bootstrap-defrag-threshold-megabytes`: defragments the store at start if this frees at least so much. Default off.
+    /// `--bootstrap-defrag-threshold-megabytes`: defragments the store at startup if that frees at least this many MB. Default off.
     pub bootstrap_defrag_threshold_megabytes: Option<u64>,
     /// `--warning-apply-duration`: time above which applying an entry is logged as slow. Default 100 ms.
     pub warning_apply_duration: Duration,
@@ -159,16 +159,16 @@ pub enum InitialClusterState {
     Existing,
 }
 
-/// What a member of a cluster does if its data is lost or damaged.
+/// What a member does if its data is lost or corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnDataLoss {
-    /// It asks the other members to replace it by a new member.
+    /// Ask the cluster to replace it, and rejoin under a new member ID.
     Replace,
-    /// It exits with the reason, and keeps its data and its id.
+    /// Exit with an error, leaving the data and the member ID untouched.
     Stop,
 }
 
-/// Rule by which the leader compacts automatically.
+/// Auto-compaction policy, which the leader applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AutoCompaction {
     Off,
@@ -178,7 +178,7 @@ pub enum AutoCompaction {
     Revision(i64),
 }
 
-/// TLS settings for one kind of listener and for the outgoing connections of the same kind. An empty path is `None`.
+/// TLS settings for either client or peer traffic, inbound and outbound. An empty path is `None`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
     pub cert_file: Option<PathBuf>,
@@ -190,11 +190,11 @@ pub struct Tls {
     pub crl_file: Option<PathBuf>,
     /// Requires client certificates. A trusted CA alone requires them too: see [`Tls::requires_client_cert`].
     pub client_cert_auth: bool,
-    /// Generates a certificate unless one is configured.
+    /// Generates a self-signed certificate unless one is configured.
     pub auto: bool,
     pub allowed_cns: Vec<String>,
     pub allowed_hostnames: Vec<String>,
-    /// Doesn't compare a peer's address with its certificate.
+    /// Skips verifying a peer's address against its certificate's SANs.
     pub skip_client_san_verification: bool,
 }
 
@@ -283,7 +283,7 @@ impl Default for Log {
     }
 }
 
-/// etcd's log levels. With `Panic` and `Fatal`, only messages that end the process are written.
+/// etcd's log levels. With `Panic` and `Fatal`, only fatal errors are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
     Debug,
@@ -358,7 +358,7 @@ pub struct Tracing {
     /// Service name in traces. Default `etcd`.
     pub service_name: String,
     pub instance_id: String,
-    /// Number of requests traced out of a million, unless the caller's trace decides. Default 0.
+    /// Requests sampled per million, unless the parent span has made the decision. Default 0.
     pub sampling_rate_per_million: u32,
 }
 
@@ -373,12 +373,13 @@ impl Config {
         self.wal_dir.clone().unwrap_or_else(|| self.member_path().join("wal"))
     }
 
-    /// Returns whether clients may read profiles and change the log level. `--enable-pprof` allows it and, as in etcd, `--log-level=debug`.
+    /// Returns whether the pprof and log level endpoints are served: with `--enable-pprof` or, as in etcd,
+    /// `--log-level=debug`.
     pub fn can_be_debugged(&self) -> bool {
         self.enable_pprof || self.log.level == LogLevel::Debug
     }
 
-    /// Returns the time limit of a request: 5 s for the queue and the disk, plus two election timeouts. 7 s by default.
+    /// Returns the request timeout: 5 s for the queue and the disk, plus two election timeouts. 7 s by default.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
     }

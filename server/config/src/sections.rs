@@ -195,7 +195,7 @@ pub(super) fn auth_token(r: &Reader) -> Result<AuthToken, Error> {
     }
 }
 
-/// Returns the cost of hashing passwords. As in etcd, an invalid cost is replaced by the default, not refused.
+/// Returns the bcrypt cost. As in etcd, an invalid cost is replaced by the default, not refused.
 pub(super) fn bcrypt_cost(r: &mut Reader) -> Result<u32, Error> {
     match r.uint("bcrypt-cost")? {
         cost @ 4..=31 => Ok(cost as u32),

@@ -1,9 +1,10 @@
 //! Number of server threads, from `GOMAXPROCS` as in etcd.
 
-/// Maximum number of threads. More would only wait for each other.
+/// Upper bound on the thread count. More would only add contention.
 const MOST: usize = 1024;
 
-/// Number of cores up to which one thread is the default: there, moving work between threads costs more than it gains.
+/// With at most this many cores, the default is a single thread, because handing work between threads costs more than
+/// it gains.
 const CORES_OF_ONE_THREAD: usize = 2;
 
 /// Returns the number of threads. An invalid `GOMAXPROCS` is ignored, as in Go.
@@ -26,13 +27,13 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_decides_whatever_the_number_of_cores() {
+    fn gomaxprocs_overrides_core_count() {
         assert_eq!([asked("1", 8), asked("2", 1), asked("+7", 2)], [1, 2, 7]);
         assert_eq!(asked("2147483647", 2), MOST);
     }
 
     #[test]
-    fn without_a_valid_value_small_machines_have_one_thread_and_others_one_per_core() {
+    fn default_is_one_thread_up_to_two_cores_else_one_per_core() {
         for value in ["", "0", "-1", "4.0", " 4", "four", "2147483648"] {
             assert_eq!([asked(value, 1), asked(value, 2), asked(value, 3)], [1, 1, 3], "{value:?}");
         }

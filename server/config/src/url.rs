@@ -1,12 +1,12 @@
-//! Addresses that etcd accepts in flags and in the member list: `http`, `https`, `unix`, `unixs`.
+//! URLs that etcd accepts in flags and in the member list: `http`, `https`, `unix`, `unixs`.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use quorate_format::host::with_lower_case;
 
-/// A valid address. It compares, hashes and prints as its text, because member ids are computed from that text. Scheme and host
-/// name are in lower case, so that members agree on the ids however their users write the name.
+/// A validated URL. It compares, hashes and prints as its string form, from which member IDs are computed. Scheme and
+/// host are lowercased, so that members agree on the IDs however the URL is capitalized.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Url {
     text: String,
@@ -43,13 +43,12 @@ pub enum Error {
     EmptyHost(String),
 }
 
-/// Returns the text of each address.
 pub fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
 impl Url {
-    /// Parses one address. Ignores spaces around it.
+    /// Parses one URL, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let text = text.trim();
         if text.contains(|c: char| c.is_ascii_control()) {
@@ -84,12 +83,12 @@ impl Url {
         Ok(Self { text, scheme, host: with_lower_case(host), port })
     }
 
-    /// Parses a comma-separated list. Ignores empty items. The result is sorted by text and has no duplicates.
+    /// Parses a comma-separated list, ignoring empty items. The result is sorted and deduplicated.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, Error> {
         Self::parse_all(text.split(',').filter(|url| !url.trim().is_empty()))
     }
 
-    /// Parses several addresses. The result is sorted by text and has no duplicates.
+    /// Parses several URLs. The result is sorted and deduplicated.
     pub fn parse_all<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Self>, Error> {
         let mut urls = texts.into_iter().map(Self::parse).collect::<Result<Vec<_>, _>>()?;
         if urls.is_empty() {
@@ -100,7 +99,7 @@ impl Url {
         Ok(urls)
     }
 
-    /// Returns the address as text, with scheme and host in lower case.
+    /// Returns the URL with its scheme and host lowercased.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -123,7 +122,7 @@ impl Url {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
-    /// Returns whether the address stands for all addresses of this machine.
+    /// Returns whether the host is a wildcard: `0.0.0.0`, `::` or empty.
     pub fn is_wildcard(&self) -> bool {
         let is_any_ip = || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         !self.is_socket() && (self.host.is_empty() || is_any_ip())
@@ -161,7 +160,7 @@ impl Url {
         Ok(())
     }
 
-    /// Returns an address with the same scheme and another host and port.
+    /// Returns this URL with its host and port replaced.
     pub fn with_host(&self, host: IpAddr, port: u16) -> Self {
         let scheme = self.scheme;
         let text = match host {
@@ -189,14 +188,14 @@ impl fmt::Display for Url {
     }
 }
 
-/// Prints the text in quotes, so logs show lists of addresses as lists of strings.
+/// Prints the URL in quotes, so that logs show URL lists as JSON string arrays.
 impl fmt::Debug for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.text, f)
     }
 }
 
-/// Joins the addresses with commas.
+/// Joins the URLs with commas.
 pub fn join(urls: &[Url]) -> String {
     urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
 }
@@ -227,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_taken_apart() {
+    fn url_is_parsed_into_scheme_host_and_port() {
         for (text, scheme, host, port, address) in [
             ("http://localhost:2380", Scheme::Http, "localhost", 2380, "localhost:2380"),
             (" HTTPS://10.0.0.1:1 ", Scheme::Https, "10.0.0.1", 1, "10.0.0.1:1"),
@@ -243,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn schemes_and_host_names_are_the_same_in_any_case() {
+    fn parse_lowercases_scheme_and_host() {
         for (text, same) in [
             ("HTTP://M1.Example.COM:2380", "http://m1.example.com:2380"),
             ("https://[FE80::A]:1", "https://[fe80::a]:1"),
@@ -256,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_scheme_and_host_of_a_url_are_the_same_in_any_case() {
+    fn lowercasing_host_preserves_userinfo_and_path() {
         for (text, same) in [
             (
                 "HTTPS://Me:Secret@Discovery.Example.com:8087/Token",
@@ -270,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_addresses_say_what_is_wrong() {
+    fn invalid_urls_give_specific_errors() {
         for (text, message) in [
             ("", "URL scheme must be http, https, unix, or unixs: "),
             ("localhost:2379", "URL scheme must be http, https, unix, or unixs: localhost:2379"),
@@ -287,14 +286,14 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_sorted_and_unique() {
+    fn url_list_is_sorted_and_deduplicated() {
         let urls = Url::parse_list("http://b:1, http://a:2,http://B:1,").unwrap();
         assert_eq!(join(&urls), "http://a:2,http://b:1");
         assert_eq!(Url::parse_list(" , "), Err(Error::Empty));
     }
 
     #[test]
-    fn wildcards_stand_for_all_addresses() {
+    fn unspecified_or_empty_host_is_wildcard() {
         for (text, expected) in [
             ("http://0.0.0.0:1", true),
             ("http://[::]:1", true),
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_and_localhost_can_be_bound() {
+    fn only_ips_localhost_and_unix_sockets_can_be_bound() {
         for (text, good) in [
             ("http://localhost:1", true),
             ("http://0.0.0.0:1", true),

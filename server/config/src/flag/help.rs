@@ -7,7 +7,8 @@ use super::table::{FLAGS, Flag, Group, Kind};
 use crate::command::API_VERSION;
 use crate::feature_gate::Gate;
 
-/// Commit of a release. The program sets it, because a commit that is compiled into a library would compile all that uses the library again.
+/// Git commit of the build. The binary sets it at startup, because compiling it into this library would rebuild every
+/// dependent crate on each commit.
 pub static COMMIT: OnceLock<&str> = OnceLock::new();
 
 /// Usage text for standard error. After a usage error it follows the message.
@@ -29,13 +30,13 @@ Usage:
     heartbeat-interval and election-timeout are milliseconds.
 
   etcd gateway
-    Forward TCP connections of clients to members.
+    Run a TCP proxy that forwards client connections to members.
 
   etcd grpc-proxy
-    Forward calls of clients to members, and merge watches of the same keys.
+    Run a gRPC proxy that forwards client requests to members and coalesces watches.
 
   etcd discovery
-    Run a service through which the members of a new cluster find each other.
+    Run a discovery service for bootstrapping new clusters.
 
   GOMAXPROCS=N etcd ...
     Use N threads. Default: one thread on machines with up to two cores, otherwise one per core.
@@ -112,7 +113,7 @@ fn platform() -> String {
     format!("{}/{}", std::env::consts::OS, go_arch())
 }
 
-/// Returns Go's name of the CPU's architecture.
+/// Returns the CPU architecture under its `GOARCH` name.
 pub fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

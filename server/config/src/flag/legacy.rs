@@ -18,7 +18,7 @@ pub enum Became {
     Gate(Gate),
     /// Replaced by `--log-level=debug` if the value is true.
     DebugLevel,
-    /// Ignored. The log gives this reason.
+    /// Ignored, with a warning that gives this reason.
     Nothing(&'static str),
     /// `--proxy`, which is refused unless it is `off`.
     ProxyOff,
@@ -70,7 +70,7 @@ pub static REMOVED: &[Removed] = &[
     removed("enable-v2", Bool, Nothing(NO_V2)),
     removed("debug", Bool, DebugLevel),
     removed("log-output", List, Flag("log-outputs")),
-    removed("log-package-levels", Text, Nothing("levels by package were removed in 3.5; use --log-level")),
+    removed("log-package-levels", Text, Nothing("per-package log levels were removed in 3.5; use --log-level")),
     removed("proxy", Text, ProxyOff),
     removed("proxy-failure-wait", Uint, Nothing("the v2 proxy was removed in 3.6")),
     removed("proxy-refresh-interval", Uint, Nothing("the v2 proxy was removed in 3.6")),
@@ -85,7 +85,7 @@ mod tests {
     use crate::flag::table;
 
     #[test]
-    fn successors_exist_and_have_the_same_kind() {
+    fn successor_flags_exist_and_have_same_type() {
         for removed in REMOVED {
             assert!(table::find(removed.name).is_none(), "{} is still there", removed.name);
             if let Flag(successor) = removed.became {

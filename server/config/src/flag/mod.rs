@@ -1,4 +1,4 @@
-//! The flags that the server knows, their values, and their help.
+//! Server flags: the flag table, value parsing and help output.
 
 pub(crate) mod help;
 pub(crate) mod legacy;

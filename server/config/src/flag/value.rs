@@ -1,4 +1,4 @@
-//! Values of flags. Their text has the syntax of Go's `flag` package, so that this server accepts the same values as etcd.
+//! Flag values. They use the syntax of Go's `flag` package, so that this server accepts the same values as etcd.
 
 pub use quorate_format::go_value::{
     Error, OUT_OF_RANGE, duration, format_nanoseconds, parse_bool, parse_duration, parse_flag_int as parse_int,

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn values_follow_an_equals_sign_or_a_space() {
+    fn flag_value_follows_equals_sign_or_space() {
         for args in [["--name=a", "-pre-vote=false"].as_slice(), &["-name", "a", "--pre-vote=F"]] {
             let (given, positional) = check(args).unwrap();
             assert_eq!(given.get("name"), Some(&Value::Text("a".to_owned())));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn booleans_leave_the_next_argument_alone() {
+    fn boolean_flag_does_not_consume_next_argument() {
         let (given, positional) = check(&["--pre-vote", "false", "--name", "a"]).unwrap();
         assert_eq!(given.get("pre-vote"), Some(&Value::Bool(true)));
         assert_eq!(positional.as_deref(), Some("false"));
@@ -86,14 +86,14 @@ mod tests {
     }
 
     #[test]
-    fn two_dashes_end_the_flags() {
+    fn double_dash_ends_flag_parsing() {
         assert_eq!(check(&["--", "--name"]).unwrap().1.as_deref(), Some("--name"));
         assert_eq!(check(&["--"]).unwrap().1, None);
         assert_eq!(check(&["-"]).unwrap().1.as_deref(), Some("-"));
     }
 
     #[test]
-    fn the_last_value_wins_and_gates_add_up() {
+    fn repeated_flag_overrides_but_feature_gates_accumulate() {
         let (given, _) =
             check(&["--name=a", "--name=b", "--feature-gates=AllAlpha=true", "--feature-gates", "AllBeta=true"])
                 .unwrap();
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_the_texts_of_go() {
+    fn parse_errors_match_go_flag_package() {
         for (args, message) in [
             (["--foo"].as_slice(), "flag provided but not defined: -foo"),
             (&["---name"], "bad flag syntax: ---name"),

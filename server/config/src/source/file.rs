@@ -2,8 +2,7 @@
 //!
 //! Keys are flag names, with etcd's four exceptions: TLS files are in maps, discovery is a nested object, socket options are a
 //! map, and durations may be numbers of nanoseconds. A value means the same as that of the flag, with or without quotes. Unknown
-//! keys are ignored with a notice, because sample files contain keys that etcd removed long ago. As in etcd, keys are the same in
-//! upper and lower case, and the last of several equal ones counts.
+//! keys are ignored with a notice, because sample files contain keys that etcd removed long ago. As in etcd, keys are case-insensitive, and the last duplicate wins.
 
 use quorate_format::{secret, text_file};
 
@@ -83,18 +82,17 @@ pub fn read(path: &str, bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Given
     Ok(file.given)
 }
 
-/// Returns the entries that no later one replaces.
+/// Returns the last entry for each key, ignoring case.
 fn last_of_each(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
     let is_last =
         move |at: usize, key: &str| !entries[at + 1..].iter().any(|later| later.key.eq_ignore_ascii_case(key));
     entries.iter().enumerate().filter(move |(at, entry)| is_last(*at, &entry.key)).map(|(_, entry)| entry)
 }
 
-/// Returns the flag for a path in a map, in which the keys of nested maps are joined with dots. The flag is empty if the key has
-/// no meaning in this map.
+/// Maps a dotted key path within a section to its flag. An empty name means that the key doesn't apply to this section.
 type FlagOf = dyn Fn(&str) -> Option<&'static str>;
 
-/// A file that is being read.
+/// Collects the flag values of a configuration file.
 struct File<'a> {
     path: &'a str,
     given: Given,
@@ -170,10 +168,11 @@ fn is_plain_key(key: &str) -> bool {
         && !key.ends_with("-crl-file")
 }
 
-/// Quotes that word CPUs and web pages put around texts. For YAML they are a part of the text.
+/// Curly quotes, as inserted by document editors and web pages. YAML treats them as part of the value.
 const TYPOGRAPHIC_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}'];
 
-/// Converts a value to that of a flag. Returns `None` for an empty one, which counts as not set. The error says what to write.
+/// Converts a YAML node to a flag value. Returns `None` for an empty node, which counts as unset. The error describes
+/// the expected syntax.
 fn convert(flag: &str, kind: Kind, node: &Node) -> Result<Option<Value>, String> {
     let text = match node {
         Node::Empty => return Ok(None),
@@ -189,7 +188,7 @@ fn convert(flag: &str, kind: Kind, node: &Node) -> Result<Option<Value>, String>
         return Err(format!("{:?} is in typographic quotes: use \" or '", secret::setting(flag, &text)));
     }
     let (value, wanted) = match kind {
-        // A name or a token is also this text if it looks like a number.
+        // Keep strings verbatim, even if they look like numbers.
         Kind::Text => return Ok(Some(Value::Text(text))),
         Kind::List | Kind::Urls | Kind::UrlsOrAny | Kind::Gates => return table::read(kind, trimmed).map(Some),
         Kind::Choice(choices) => (table::read(kind, trimmed).ok(), choices.join(" or ")),
@@ -202,16 +201,16 @@ fn convert(flag: &str, kind: Kind, node: &Node) -> Result<Option<Value>, String>
     value.map(Some).ok_or_else(|| format!("{text:?} can't be used: write {wanted}"))
 }
 
-/// Joins the items of a list with commas, as flags have them.
+/// Joins list items with commas, as on the command line.
 fn join(items: &[Node]) -> Result<String, String> {
     let texts = items.iter().filter(|item| !matches!(item, Node::Empty)).map(|item| match item {
         Node::Text(text) => Ok(text.as_str()),
-        _ => Err("must be a list of texts".to_owned()),
+        _ => Err("must be a list of strings".to_owned()),
     });
     Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-/// Parses a boolean as flags and YAML have it.
+/// Parses a boolean in Go flag or YAML 1.1 syntax.
 fn boolean(text: &str) -> Option<Value> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" | "yes" | "y" | "on" => Some(Value::Bool(true)),
@@ -220,7 +219,7 @@ fn boolean(text: &str) -> Option<Value> {
     }
 }
 
-/// Parses a whole number. In YAML, it can also be written as `8e9` or `100.0`.
+/// Parses an integer. In YAML, it can also be written as `8e9` or `100.0`.
 fn whole(kind: Kind, text: &str) -> Option<Value> {
     let parsed = table::read(kind, text).ok();
     parsed.or_else(|| {
@@ -238,8 +237,7 @@ fn duration(text: &str) -> Option<Value> {
     }
 }
 
-/// Tests that a configuration file means the same however people and programs write it, or that the error names the line, the key
-/// and the fix.
+/// Tests that formatting differences don't change a file's meaning, and that errors name the line, the key and the fix.
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -291,7 +289,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn a_file_means_the_same_however_it_is_written() {
+    fn config_file_formatting_and_encoding_do_not_matter() {
         let expected = config(SAMPLE);
         assert_eq!((expected.name.as_str(), expected.snapshot_count), ("m1", 20_000));
         for (change, written) in [
@@ -307,7 +305,7 @@ cipher-suites: [
             ("other booleans", SAMPLE.replacen("false", "FALSE", 1).replacen("false", "'no'", 1)),
             ("numbers in quotes", SAMPLE.replace(": 200", ": \"200").replace("00\n", "00\"\n")),
             ("numbers with a point or an exponent", SAMPLE.replace("20000", "2e4").replace(": 200\n", ": 200.0\n")),
-            ("texts without quotes", SAMPLE.replace(['\'', '"'], "")),
+            ("unquoted strings", SAMPLE.replace(['\'', '"'], "")),
             ("keys in upper case", SAMPLE.replace("name:", "Name:").replace("cert-auth", "CERT-auth")),
             ("addresses in upper case", SAMPLE.replace("http://localhost:2379", "HTTP://LocalHost:2379")),
             ("a missing value", SAMPLE.replace("'new'", "")),
@@ -327,7 +325,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn an_ambiguous_value_is_refused_with_its_line_and_the_fix() {
+    fn config_file_errors_name_line_and_fix() {
         for (from, to, parts) in [
             ("name: ", "name:\u{a0}", ["line 3", "no-break space", "type a normal space"]),
             ("  client-cert", "\tclient-cert", ["line 19", "tab", "use spaces"]),
@@ -361,7 +359,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn a_file_without_settings_is_used_with_a_warning() {
+    fn empty_config_file_warns_and_uses_defaults() {
         for nothing in ["", "\u{feff}\r\n", "# name: m1\n", "{}"] {
             let (config, notices) = serve(read_bytes(nothing.as_bytes()));
             assert_eq!(config.name, "default");
@@ -370,7 +368,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn a_value_that_yaml_ignores_is_reported() {
+    fn value_parsed_as_yaml_anchor_or_comment_warns() {
         let is_reported =
             |file: &str| serve(read_bytes(file.as_bytes())).1.contains(&Notice::FileValueLost { line: 2 });
         for (value, expected) in
@@ -381,7 +379,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn a_text_is_the_same_in_the_file_and_in_the_flag() {
+    fn numeric_looking_strings_are_kept_verbatim() {
         for text in ["12345e67", "1.10", "0x1F", "010", "1_0", "yes", "+1", "2026-01-01", "\u{2019}s-Hertogenbosch"] {
             let file = format!("name: {text}\ndata-dir: {text}\ninitial-cluster-token: {text}\n");
             let flags = ["name", "data-dir", "initial-cluster-token"].map(|flag| format!("--{flag}={text}"));
@@ -394,7 +392,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn a_member_keeps_the_data_folder_that_is_named_after_a_number() {
+    fn existing_data_dir_of_yaml_coerced_name_is_reused() {
         const DATA: &str = "1.1.etcd/member/wal";
         const CASES: [(&str, &[&str], &str, bool); 8] = [
             ("name: 1.10", &[DATA], "1.1.etcd", true),
@@ -421,7 +419,7 @@ cipher-suites: [
     }
 
     #[test]
-    fn durations_may_have_units() {
+    fn config_file_durations_accept_units_or_nanoseconds() {
         for value in ["600000000000", "\"600000000000\"", "6e11", "10m", "'10m0s'"] {
             let config = config(&format!("corrupt-check-time: {value}"));
             assert_eq!(config.corrupt_check_time, Some(std::time::Duration::from_secs(600)), "{value}");

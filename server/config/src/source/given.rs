@@ -16,7 +16,7 @@ pub struct Given {
     pub gates: Vec<(Gate, bool)>,
     /// Whether the values come from a configuration file. etcd checks some rules only for flags and variables (see `resolve`).
     pub from_file: bool,
-    /// The name in the configuration file as etcd reads it, if it is a number or a boolean for YAML.
+    /// The configuration file's `name` as etcd would read it, if YAML coerces it to a number or boolean.
     pub typed_name: Option<String>,
     /// Line of each value in the configuration file.
     pub lines: BTreeMap<&'static str, usize>,

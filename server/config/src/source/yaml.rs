@@ -1,10 +1,11 @@
-//! Reads YAML and JSON into a tree that has every value as it was written.
+//! Parses YAML and JSON into a tree that keeps every scalar verbatim.
 //!
-//! YAML gives values without quotes a type by their form: `1.10` is a number, and would become the text `1.1`. But only the flag
-//! knows what it expects. The parser returns values as texts where it is asked for texts, so the file is read twice: the first
-//! time finds out where values are, and where lists and maps.
+//! YAML infers the type of unquoted scalars: `1.10` is a number, and would become the string `1.1`. But only the flag
+//! knows which type it expects. The parser returns a scalar verbatim only when a string is requested, so the file is
+//! parsed twice: the first pass finds the structure (scalars, lists and maps), and the second reads the scalars as
+//! strings.
 //!
-//! The parser must be a port of libyaml, as etcd's is. Strict parsers of YAML 1.2 refuse files that etcd accepts.
+//! The parser must be a port of libyaml, as etcd's is. Strict YAML 1.2 parsers reject files that etcd accepts.
 
 use std::cell::Cell;
 use std::fmt;
@@ -21,7 +22,7 @@ pub enum Node {
     Map(Vec<Entry>),
 }
 
-/// An entry of a map. If keys are equal, the last one counts.
+/// A map entry. Among duplicate keys, the last one wins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub key: String,
@@ -35,7 +36,8 @@ pub fn parse(text: &str) -> Result<Node, serde_norway::Error> {
     seed.deserialize(serde_norway::Deserializer::from_str(text))
 }
 
-/// Returns the member's name as etcd reads it, if it has no quotes and is a number or a boolean for etcd: `1.1` for `1.10`.
+/// Returns `name` as etcd would read it, if it is unquoted and YAML coerces it to a number or boolean: `1.1` for
+/// `1.10`.
 pub fn typed_name(text: &str) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct File<'a> {
@@ -48,7 +50,8 @@ pub fn typed_name(text: &str) -> Option<String> {
     if is_quoted { None } else { typed(name) }
 }
 
-/// Returns what etcd makes of a value without quotes. It follows YAML 1.1, in which `on` is a boolean and `010` is 8.
+/// Coerces an unquoted scalar as etcd does, following YAML 1.1: `on` is `true` and `010` is 8. Returns `None` for a
+/// plain string.
 fn typed(value: &str) -> Option<String> {
     match value.to_ascii_lowercase().as_str() {
         "y" | "yes" | "true" | "on" => return Some("true".to_owned()),
@@ -68,7 +71,7 @@ fn typed(value: &str) -> Option<String> {
     whole.ok().map(|number| number.to_string()).or_else(float)
 }
 
-/// Writes a number as Go does by default: `1`, `1.1`, `1.2e+06`.
+/// Formats a float like Go's `%g`: `1`, `1.1`, `1.2e+06`.
 fn format_float(number: f32) -> String {
     let scientific = format!("{number:e}");
     let parts = scientific.split_once('e').and_then(|(digits, power)| Some((digits, power.parse::<i32>().ok()?)));
@@ -78,7 +81,7 @@ fn format_float(number: f32) -> String {
     }
 }
 
-/// Returns the likely reason why a text isn't YAML, with its line and the fix.
+/// Guesses why `text` isn't valid YAML. The hint names the line and the fix.
 pub fn find_mistake(text: &str) -> Option<String> {
     const NO_BREAK_SPACE: char = '\u{a0}';
     let is_json = text.trim_start().starts_with('{');
@@ -87,7 +90,7 @@ pub fn find_mistake(text: &str) -> Option<String> {
         let indent = &line[..line.len() - content.len()];
         let value = value_of(content);
         let fix = if content.starts_with("```") {
-            "is a code fence of Markdown: remove it"
+            "is a Markdown code fence: remove it"
         } else if indent.contains('\t') && !is_json {
             "begins with a tab: use spaces"
         } else if indent.contains(NO_BREAK_SPACE) || value.starts_with(NO_BREAK_SPACE) {
@@ -103,8 +106,8 @@ pub fn find_mistake(text: &str) -> Option<String> {
     })
 }
 
-/// Returns the lines whose value is one word that YAML takes for a comment, or for an anchor that the text doesn't use. Generated tokens and
-/// passwords can look like that.
+/// Returns the numbers of lines whose one-word value YAML parses as a comment (`#abc`) or an unused anchor (`&abc`).
+/// Generated tokens and passwords can look like that.
 pub fn find_lost_values(text: &str) -> impl Iterator<Item = usize> {
     let is_lost = |value: &str| match value.strip_prefix('&') {
         Some(anchor) => !text.contains(&format!("*{anchor}")),
@@ -120,11 +123,11 @@ fn value_of(line: &str) -> &str {
     line.split_once(':').filter(|(key, _)| is_key(key)).map_or("", |(_, value)| value)
 }
 
-/// Where a text has values, lists and maps.
+/// Structure of a document, as found by the first pass.
 enum Shape {
     Value,
     List(Vec<Shape>),
-    /// The shapes of the values. Keys are always texts.
+    /// The shapes of the values. Keys are always strings.
     Map(Vec<Shape>),
 }
 
@@ -188,7 +191,7 @@ impl<'de> Visitor<'de> for ShapeVisitor {
     }
 }
 
-/// Reads a part of the text whose shape is known.
+/// Second pass: deserializes a node whose shape is known.
 #[derive(Clone, Copy)]
 struct Seed<'a> {
     text: &'a str,
@@ -247,13 +250,13 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 }
 
-/// Returns the entries that a merge key takes from one or several other maps, which are aliases in most cases. As in etcd, they count
-/// where the key stands. Returns the value if the key is another one.
+/// Expands a merge key (`<<`) into the entries of the maps that it refers to. As in etcd, they take the merge key's
+/// position. For any other key, returns the value in `Err`.
 fn merged(key: &str, value: Node) -> Result<Vec<Entry>, Node> {
     match value {
         Node::Map(others) if key == "<<" => Ok(others),
         Node::List(maps) if key == "<<" => {
-            // The first of several maps counts most.
+            // Earlier maps take precedence. Reverse them, because the last duplicate wins.
             let entries = |map: Node| if let Node::Map(others) = map { others } else { Vec::new() };
             Ok(maps.into_iter().rev().flat_map(entries).collect())
         }
@@ -261,7 +264,7 @@ fn merged(key: &str, value: Node) -> Result<Vec<Entry>, Node> {
     }
 }
 
-/// Reads a key, and notes its line.
+/// Deserializes a key and records its line number.
 struct Key<'a>(Seed<'a>);
 
 impl<'de> DeserializeSeed<'de> for Key<'_> {
@@ -279,7 +282,8 @@ impl<'de> Visitor<'de> for Key<'_> {
         f.write_str("the name of a setting")
     }
 
-    /// Gets a key that is a part of the text, which shows its place. A key with escapes isn't, and keeps the line before it.
+    /// A borrowed key's address gives its line number. A key with escapes isn't borrowed, and inherits the previous
+    /// key's line.
     fn visit_borrowed_str<E>(self, key: &'de str) -> Result<String, E> {
         let Seed { text, line, .. } = self.0;
         if let Some(offset) = key.as_ptr().addr().checked_sub(text.as_ptr().addr()) {
@@ -311,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_as_they_were_written() {
+    fn scalars_are_kept_verbatim() {
         for value in ["1.10", "0x1F", "12345e67", "010", "1_000", "yes", "TRUE", "2026-01-01", "+1", ".5", "NaN", "a b"]
         {
             for written in [value.to_owned(), format!("'{value}'"), format!("\"{value}\""), format!("&a {value} # c")] {
@@ -327,9 +331,9 @@ mod tests {
         assert_eq!(parse("# only a comment").unwrap(), Node::Empty);
     }
 
-    /// etcd 3.7 gives these names to members.
+    /// The expected names are what etcd 3.7 produces.
     #[test]
-    fn a_name_without_quotes_is_known_as_etcd_reads_it() {
+    fn unquoted_name_is_coerced_like_etcd() {
         for (written, name) in [
             ("1.10", "1.1"),
             ("1.0", "1"),
@@ -355,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_lines_whatever_ends_these() {
+    fn key_line_numbers_work_with_any_line_ending() {
         let expected =
             map(&[("a", 2, map(&[("b", 3, text("1")), ("c", 4, Node::List(vec![text("2")]))])), ("a", 5, text("3"))]);
         let written = "# \u{e9}\na:\n  b: 1\n  \"c\": [2]\na: 3\n";
@@ -365,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_maps_count_where_they_stand() {
+    fn merge_keys_are_expanded_in_place() {
         let read = parse("- &one {a: 1}\n- &two {a: 2}\n- b: 3\n  <<: [*one, *two]\n  a: 4\n- <<: *one\n").unwrap();
         let Node::List(maps) = read else { panic!() };
         let expected = [("b", 3, text("3")), ("a", 2, text("2")), ("a", 1, text("1")), ("a", 5, text("4"))];
@@ -373,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_accepts_beyond_yaml_1_2_is_read() {
+    fn lenient_libyaml_syntax_is_accepted() {
         let list = Node::List(vec![text("x")]);
         for (written, value) in [("'x,\ny'", text("x, y")), ("[\nx\n]", list), ("'x'# c", text("x"))] {
             assert_eq!(parse(&format!("k: {written}\n")).unwrap(), map(&[("k", 1, value)]), "{written}");
@@ -381,15 +385,15 @@ mod tests {
     }
 
     #[test]
-    fn json_is_read_too() {
+    fn json_is_accepted() {
         let expected = map(&[("a", 2, map(&[("b", 2, text("1e3"))])), ("c", 3, Node::Empty)]);
         assert_eq!(parse("{\n\t\"a\": {\"b\": 1e3},\n\t\"c\": null\n}").unwrap(), expected);
     }
 
     #[test]
-    fn mistakes_are_named_with_the_fix() {
+    fn syntax_hints_name_line_and_fix() {
         for (written, mistake) in [
-            ("```yaml\na: b\n```", "line 1 is a code fence of Markdown: remove it"),
+            ("```yaml\na: b\n```", "line 1 is a Markdown code fence: remove it"),
             ("a:\n\tb: c", "line 2 begins with a tab: use spaces"),
             (
                 "a: b\nname:\u{a0}'m1'\nc: d",
