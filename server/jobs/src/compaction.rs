@@ -1,4 +1,4 @@
-//! Compacts automatically, by time or by number of revisions. The leader proposes the compactions.
+//! Auto-compaction of the MVCC history, in periodic or revision mode. The leader proposes the compactions.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Number of times that the revision is recorded per interval in periodic mode, as in etcd.
 const SAMPLES: u32 = 10;
 
-/// Runs until Raft stops.
+/// Runs auto-compaction in the given mode.
 pub async fn compact_periodically(raft: consensus::Handle, store: Store, mode: AutoCompaction) {
     match mode {
         AutoCompaction::Off => {}
@@ -69,7 +69,7 @@ async fn by_time(raft: &consensus::Handle, store: &Store, period: Duration) {
     }
 }
 
-/// Returns the name of the mode with its value: the period, or the number of revisions.
+/// Returns the log fields for a policy: the mode's name, the period and the number of retained revisions.
 fn told(kept: AutoCompaction) -> (&'static str, Option<String>, Option<i64>) {
     match kept {
         AutoCompaction::Revision(retention) => ("revision", None, Some(retention)),
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_has_the_mode_with_its_value() {
+    fn auto_compaction_logs_mode_and_retention() {
         assert_eq!(told(AutoCompaction::Periodic(HOUR)), ("periodic", Some("1h0m0s".to_owned()), None));
         assert_eq!(told(AutoCompaction::Revision(7)), ("revision", None, Some(7)));
     }

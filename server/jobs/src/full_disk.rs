@@ -1,5 +1,5 @@
-//! Handles a full disk: reports it to the other members, transfers the leadership to one with space, and returns the space of
-//! deleted and compacted data to the disk.
+//! Disk-full handling: notifies the other members, transfers leadership to a member with free space, and reclaims the
+//! space of deleted and compacted data.
 
 use std::io;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use quorate_machine::{background, threads};
 use quorate_member::full_disk::{Disks, Look, Patience};
 use quorate_store::Store;
 
-/// Pause between two checks for new compactions.
+/// Interval for polling free space and new compactions.
 const PACE: Duration = Duration::from_millis(250);
-/// Pause after a failed transfer of the leadership. The leader takes no requests during a transfer.
+/// Delay before retrying a failed leadership transfer. The leader accepts no requests during a transfer.
 const TRANSFER_PACE: Duration = Duration::from_secs(10);
-/// Pause between two attempts to continue with hardly any space.
+/// Minimum time between restarts while the disk is still nearly full.
 const RESTART_PACE: Duration = Duration::from_secs(3);
 
-/// Waits until a store that has run out of space can be opened again. For a member that doesn't run yet.
+/// Waits during startup until there is enough free space to reopen a store that ran out of it.
 pub async fn wait_for_space(mut disks: Disks) {
     let begun = Instant::now();
     while !disks.look(|| 0).is_ok_and(|look| may_restart(look, begun)) {
@@ -26,12 +26,12 @@ pub async fn wait_for_space(mut disks: Disks) {
     }
 }
 
-/// Returns whether there is enough space to try again with a store that had no space at `begun`.
+/// Returns whether to retry opening a store that ran out of space at `begun`.
 fn may_restart(look: Look, begun: Instant) -> bool {
     !look.is_full || look.has_some && begun.elapsed() > RESTART_PACE
 }
 
-/// Runs as long as the member. `look` finds out how much space there is.
+/// Monitors and reclaims disk space for the member's lifetime. `look` measures the free space.
 pub async fn watch_disks(
     raft: consensus::Handle,
     store: Store,
@@ -55,7 +55,7 @@ async fn watch_space(
         let look = match threads::spawn_blocking(move || (*looked.lock())()).await {
             Ok(Ok(look)) => look,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "can't find out how much space the disk has");
+                tracing::warn!(%error, "failed to read free disk space");
                 Look::failed(was_full)
             }
             Err(_) => return,
@@ -63,7 +63,7 @@ async fn watch_space(
         let is_full = look.is_full || patience.has_short_log();
         let space = Space::of(is_full, raft.refuses_growth(), patience);
         let restarts = may_restart(look, begun) && patience.needs_restart();
-        // The reason for a restart is logged instead: the user needn't make space for it.
+        // Before a restart, only its reason is logged, because the user doesn't need to free any space.
         if space != std::mem::replace(&mut before, space) && !restarts {
             space.log();
         }
@@ -82,19 +82,19 @@ async fn watch_space(
     }
 }
 
-/// What a member can do with the space on its disk.
+/// Which writes the remaining disk space allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Space {
     Enough,
     /// Only deletes and compactions are possible.
     Little,
-    /// The log takes no entries, or the store applies nothing before a restart.
+    /// The WAL accepts no entries, or the store can't apply any until a restart.
     Nothing,
 }
 
 impl Space {
-    /// Returns what this member can do. `refuses_growth` says whether most members' disks are full. If they aren't, the others take the
-    /// entries for which this log has no space.
+    /// `refuses_growth` means that a majority of members have a full disk. Otherwise, the others can commit the entries
+    /// that don't fit into this member's WAL.
     fn of(is_full: bool, refuses_growth: bool, patience: &Patience) -> Self {
         match patience.needs_restart() || patience.holds_up_log() && refuses_growth {
             true => Self::Nothing,
@@ -117,25 +117,26 @@ impl Space {
     }
 }
 
-/// Transfers the leadership. Called only if most of the other members have space. Returns false if a transfer has failed.
+/// Transfers leadership away from this member. Only called if most other members have free space. Returns false if the
+/// transfer failed.
 async fn give_way(raft: &consensus::Handle) -> bool {
     let Some(successor) = raft.successor() else { return true };
     match raft.move_leader(successor, raft.request_timeout()).await {
         Ok(()) => {
-            tracing::info!(to = format!("{successor:x}"), "a member with space on its disk leads now");
+            tracing::info!(to = format!("{successor:x}"), "transferred leadership to a member with free disk space");
             true
         }
         Err(error) => {
-            tracing::warn!(%error, "no member with space on its disk could take over");
+            tracing::warn!(%error, "failed to transfer leadership to a member with free disk space");
             false
         }
     }
 }
 
-/// Returns the space of compacted keys and of old log entries to the disk. Does the former at the start and after each compaction.
-/// Both flush the store, so they wait until there is room for that.
+/// Reclaims disk space by purging old Raft log entries, and by defragmenting at startup and after each compaction. Both
+/// flush the store, so they wait until there is space for a flush.
 async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
-    // The last compaction whose space was returned to the disk. `None` if that isn't known since the start.
+    // Compact revision up to which space has been reclaimed. `None` if unknown since startup.
     let mut freed = None;
     let (mut was_full, mut lacked_segment, mut is_log_short) = (false, false, false);
     let mut lacked_room = false;
@@ -146,7 +147,7 @@ async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
         let is_worse = is_full && !was_full || lacks_segment && !lacked_segment;
         (was_full, lacked_segment) = (is_full, lacks_segment);
         if is_worse {
-            // Waits for one round. Another process may be taking the last bytes at this moment, so that writes could fail.
+            // Skip one iteration. Another process may be consuming the last free bytes right now, so writes could fail.
             is_log_short = false;
             continue;
         }
@@ -172,14 +173,14 @@ async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
         }
         let rewritten = store.clone();
         match background::run("free-space", move || rewritten.defragment()).await {
-            Ok(Ok(())) => tracing::info!("returned compacted space to the disk"),
+            Ok(Ok(())) => tracing::info!("reclaimed disk space after compaction"),
             Ok(Err(error)) => {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,
-                    "failed to return compacted space to the disk"
+                    "failed to reclaim disk space after compaction"
                 );
             }
-            Err(error) => tracing::warn!(%error, "failed to run the thread that returns compacted space to the disk"),
+            Err(error) => tracing::warn!(%error, "failed to run the thread that reclaims disk space"),
         }
         is_log_short = false;
         if freed.is_some() && store.lacked_space() {
@@ -192,14 +193,14 @@ async fn free(raft: &consensus::Handle, store: &Store, patience: &Patience) {
     }
 }
 
-/// Checks the disk now, because the result of the last regular check may be too old while another process fills it.
+/// Measures free space afresh, because the periodic check may be stale while another process fills the disk.
 async fn lacks_room_to_flush(store: &Store) -> bool {
-    // Without rows in memory there is nothing to check. A simulated store never reports any, so it needs no thread here.
+    // Empty memtables need no check. A simulated store always takes this path, so it never spawns a thread.
     if store.unflushed_bytes() == 0 {
         return false;
     }
     let store = store.clone();
-    // This fails only if it panics, which ends the process.
+    // The task only fails on a panic, which terminates the process.
     threads::spawn_blocking(move || !store.has_room_to_flush()).await.unwrap_or_default()
 }
 
@@ -210,21 +211,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_member_that_had_no_space_to_start_starts_when_there_is_some() {
+    async fn wait_for_space_returns_when_disk_has_free_space() {
         let folder = tempfile::tempdir().unwrap();
         let disks = Disks::new(folder.path(), folder.path(), folder.path(), folder.path().join("reserve"));
-        // Tests need some free space.
+        // Assumes that the test machine has free disk space.
         tokio::time::timeout(Duration::from_secs(30), wait_for_space(disks)).await.unwrap();
     }
 
     #[test]
-    fn a_member_that_can_delete_nothing_does_not_advise_to_delete_keys() {
+    fn exhausted_disk_message_advises_deleting_files_not_keys() {
         let lines = capture::lines(|| Space::Nothing.log()).join("\n");
         assert!(lines.contains("delete other files") && !lines.contains("delete keys"), "{lines}");
     }
 
     #[test]
-    fn requests_fail_at_once_if_the_store_or_most_logs_have_no_space() {
+    fn space_is_exhausted_when_store_or_majority_of_wals_are_full() {
         let patience = Patience::new();
         let space = |is_full, refuses_growth| Space::of(is_full, refuses_growth, &patience);
         assert_eq!(
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_tried_again_with_hardly_any_space_but_not_all_the_time() {
+    fn restarts_are_rate_limited_while_disk_is_nearly_full() {
         let look = |is_full, has_some| Look { is_full, has_some, pause: PACE };
         let now = Instant::now();
         let earlier = now.checked_sub(2 * RESTART_PACE).unwrap();

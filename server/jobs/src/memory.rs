@@ -1,4 +1,4 @@
-//! Lets the memory for events and for new rows follow the load.
+//! Releases memory when load drops: evicts old watch events and flushes idle memtables.
 
 use std::time::Duration;
 
@@ -9,39 +9,40 @@ use quorate_store::Store;
 /// Events stay in memory for one to two of these intervals, unless newer ones need the space earlier. Watchers that lag more than that read
 /// the store.
 const EVENT_INTERVAL: Duration = Duration::from_secs(30);
-/// Pause between two checks of the rows that aren't flushed.
+/// Interval between checks of the memtable size.
 const ROW_INTERVAL: Duration = Duration::from_secs(2);
-/// A store is quiet if these rows grow by less than this between two checks.
+/// The store counts as idle if its memtables grow by less than this between two checks.
 const QUIET_BYTES: u64 = 64 << 10;
-/// Smallest amount of memory for which a quiet store writes a table.
+/// Minimum memtable size worth flushing to an SST file when idle.
 const FLUSH_BYTES: u64 = 2 << 20;
 
-/// Frees the memory of old events. Never ends.
+/// Periodically evicts old watch events from memory. Never returns.
 pub async fn forget_old_events(store: Store) {
     loop {
         tokio::time::sleep(EVENT_INTERVAL).await;
         let hub = store.watch().clone();
-        // Freeing many events takes milliseconds. This fails only if it panics, which ends the process.
+        // Freeing many events takes milliseconds. The task only fails on a panic, which terminates the process.
         let _ = threads::spawn_blocking(move || hub.forget_old()).await;
     }
 }
 
-/// Flushes the store when it has become quiet. RocksDB would keep the new rows in memory until a memtable is full. Never ends.
+/// Flushes the memtables when the store goes idle. RocksDB would otherwise keep them in memory until they are full.
+/// Never returns.
 pub async fn flush_when_quiet(raft: consensus::Handle, store: Store) {
     let mut before = 0;
     loop {
         tokio::time::sleep(ROW_INTERVAL).await;
-        // After a flush that finds no space, the store takes no writes until it is opened again.
+        // A flush that runs out of space leaves the store read-only until it is reopened.
         if raft.has_full_disk() {
             continue;
         }
         let store = store.clone();
-        // This fails only if it panics, which ends the process.
+        // The task only fails on a panic, which terminates the process.
         before = threads::spawn_blocking(move || flush_if_quiet(&store, before)).await.unwrap_or_default();
     }
 }
 
-/// `before` is the size of the unflushed rows at the previous check. Returns their size for the next one.
+/// Flushes if the memtables have barely grown from `before` bytes. Returns the size to pass to the next check.
 fn flush_if_quiet(store: &Store, before: u64) -> u64 {
     let now = store.unflushed_bytes();
     if is_worth_a_flush(before, now)
@@ -53,7 +54,7 @@ fn flush_if_quiet(store: &Store, before: u64) -> u64 {
 }
 
 fn is_worth_a_flush(before: u64, now: u64) -> bool {
-    // If there are fewer rows than before, RocksDB has flushed a full memtable.
+    // A smaller size than before means that RocksDB has flushed a full memtable, so the store is busy.
     now >= FLUSH_BYTES && (before..before + QUIET_BYTES).contains(&now)
 }
 
@@ -62,12 +63,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_quiet_store_with_many_new_rows_is_flushed() {
+    fn memtable_is_flushed_only_when_large_and_idle() {
         const MIB: u64 = 1 << 20;
         assert!(is_worth_a_flush(9 * MIB, 9 * MIB));
         assert!(is_worth_a_flush(9 * MIB, 9 * MIB + 5000), "some clients renew a lock all the time");
         assert!(!is_worth_a_flush(8 * MIB, 9 * MIB), "it is busy");
         assert!(!is_worth_a_flush(15 * MIB, 3 * MIB), "it is so busy that it has filled a memtable");
-        assert!(!is_worth_a_flush(MIB, MIB), "the table would be tiny");
+        assert!(!is_worth_a_flush(MIB, MIB), "the SST file would be tiny");
     }
 }

@@ -1,4 +1,4 @@
-//! Publishes a member's name and client URLs to the cluster after its start.
+//! Publishes a member's name and client URLs to the cluster at startup.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
-/// Pause while the store is stuck, because its disk was full. This member restarts when there is space.
+/// Retry interval while a full disk blocks writes. The member restarts once there is space.
 const STUCK_PAUSE: Duration = Duration::from_secs(5);
 
 /// Proposes the attributes until they are committed, which requires a quorum. Proposes nothing if the cluster already

@@ -1,4 +1,4 @@
-//! Asks the members for their releases, by `GET /version` on their peer ports.
+//! Fetches the members' server versions with `GET /version` on their peer ports.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ struct Answer {
     etcdserver: String,
 }
 
-/// Returns the release of each member, beginning with this one. `None` stands for a member that doesn't respond. Asks
-/// all members at the same time.
+/// Fetches all members' server versions concurrently, and lists this member's first. An unreachable member yields
+/// `None`.
 pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Version>> {
     let own_id = raft.identity().member_id;
     let (members, limit) = (raft.status().members, raft.fetch_timeout());
@@ -25,7 +25,7 @@ pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Ver
     releases
 }
 
-/// Returns the response from the first of a member's URLs that answers.
+/// Tries a member's peer URLs in order, and returns the first version that it gets.
 async fn of_one(dial: &Dial, peer_urls: &[String], limit: Duration) -> Option<Version> {
     for url in peer_urls {
         if let Some(release) = ask(dial, url, limit).await {

@@ -11,10 +11,10 @@ use quorate_tls::net::dial::Dial;
 
 use super::releases;
 
-/// Pause between two checks while the version may have to change, and while only a downgrade could change it.
+/// Poll intervals: short while the cluster version may need to change, longer once only a downgrade could change it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause before asking the members again if the version can't be changed yet, as in etcd.
+/// Delay before fetching the server versions again if the cluster version can't change yet, as in etcd.
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 
 /// Raises the cluster version to what all members support, and lowers it to the target of a downgrade.
@@ -40,19 +40,19 @@ pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial:
                 None => wait = ASK_AGAIN,
             }
         }
-        // A new leader decides at once, because clients may come as soon as it leads.
+        // Wake up on leader changes, so that a new leader sets the version before clients arrive.
         if let Ok(Err(_)) = tokio::time::timeout(wait, changes.changed()).await {
             return;
         }
     }
 }
 
-/// Ends a downgrade when every member runs the target's release. Never does so if `every` is `None`.
+/// Completes a downgrade once every member runs the target version. Checks at the given interval; `None` disables it.
 pub async fn end_downgrade(raft: consensus::Handle, store: Store, dial: Dial, every: Option<Duration>) {
     let Some(every) = every else { return };
     loop {
         tokio::time::sleep(every).await;
-        // If this member runs another release, the downgrade isn't complete, so the others needn't be asked.
+        // Skip querying the others while this member itself doesn't run the target version.
         let Some(target) = Known::of(&store).downgrade.filter(|target| *target == Version::OWN) else { continue };
         if !raft.is_leader() || releases::of_members(&raft, &dial).await.iter().any(|own| *own != Some(target)) {
             continue;
@@ -72,7 +72,7 @@ async fn propose(raft: &consensus::Handle, version: Version) -> Result<(), conse
     raft.propose(request).await.map(drop)
 }
 
-/// The versions on which the cluster has agreed.
+/// The committed cluster version and downgrade target.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     cluster: Option<Version>,
@@ -88,7 +88,7 @@ impl Known {
         }
     }
 
-    /// Returns whether the cluster version could change, depending on the other members' releases.
+    /// Returns whether the cluster version could change, depending on the other members' server versions.
     fn is_open(self, own: Version) -> bool {
         match (self.cluster, self.downgrade) {
             (None, _) => true,
@@ -97,7 +97,7 @@ impl Known {
         }
     }
 
-    /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's release is unknown.
+    /// Returns the next cluster version. Returns `None` if it stays the same, or if a member's server version is unknown.
     fn next(self, releases: &[Option<Version>]) -> Option<Version> {
         let Some(cluster) = self.cluster else {
             // A new cluster doesn't wait for members that haven't started. They have to support the version that the others
@@ -123,25 +123,25 @@ mod tests {
         (!text.is_empty()).then(|| Version::parse(text).unwrap())
     }
 
-    /// Tests one decision. An empty text stands for a version that is unknown or missing.
+    /// Asserts the next cluster version. An empty string means unknown or none.
     #[track_caller]
     fn check(cluster: &str, downgrade: &str, releases: &[&str], expected: &str) {
         let known = Known { cluster: version(cluster), downgrade: version(downgrade) };
         let releases: Vec<_> = releases.iter().map(|text| version(text)).collect();
         assert_eq!(known.next(&releases), version(expected));
         let own = releases.first().copied().flatten().unwrap();
-        assert!(expected.is_empty() || known.is_open(own), "the question is not asked");
+        assert!(expected.is_empty() || known.is_open(own), "the leader would skip this version change");
     }
 
     #[test]
-    fn a_cluster_that_begins_takes_the_oldest_release_that_answers() {
+    fn new_cluster_uses_lowest_version_among_reachable_members() {
         check("", "", &["3.7"], "3.7");
         check("", "", &["3.7", "3.6", "3.7"], "3.6");
         check("", "", &["3.7", "", ""], "3.7");
     }
 
     #[test]
-    fn a_version_rises_when_every_member_has_answered_and_is_newer() {
+    fn cluster_version_rises_only_when_all_members_are_newer() {
         check("3.6", "", &["3.7", "3.7"], "3.7");
         check("3.6", "", &["3.7", "3.6"], "");
         check("3.6", "", &["3.7", ""], "");
@@ -149,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn a_version_never_falls_by_itself() {
+    fn cluster_version_never_drops_without_downgrade() {
         check("3.7", "", &["3.6", "3.6"], "");
     }
 
     #[test]
-    fn a_downgrade_lowers_it_by_one_when_every_member_can() {
+    fn downgrade_lowers_cluster_version_by_exactly_one_minor() {
         check("3.7", "3.6", &["3.7", "3.7"], "3.6");
         check("3.7", "3.5", &["3.7", "3.7"], "");
         check("3.7", "3.6", &["3.7", ""], "");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_does_not_rise_during_a_downgrade() {
+    fn cluster_version_does_not_rise_during_downgrade() {
         check("3.6", "3.6", &["3.7", "3.7"], "");
         check("3.6", "", &["3.7", "3.7"], "3.7");
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::comparison::Verdict;
 use super::members::Members;
 
-/// Runs until Raft stops. Never compares if `interval` is `None`.
+/// Runs the compaction hash check every `interval`. `None` disables it.
 pub async fn compare_compactions(members: Members, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
     tracing::info!(local_member_id = format!("{:x}", members.own_id()), ?interval, "enabled compaction hash checking");
@@ -18,8 +18,8 @@ pub async fn compare_compactions(members: Members, interval: Option<Duration>) {
     }
 }
 
-/// Compares the newest compaction whose hash all members have. This also covers the older ones. Returns the revision of the
-/// last compaction that needn't be compared again.
+/// Compares the newest compaction hash that all members have, which also covers the older ones. Returns the revision up
+/// to which compactions have been checked.
 async fn compare(members: &Members, checked: i64) -> i64 {
     for kept in members.store.compaction_hashes() {
         if kept.hash_revision <= checked {

@@ -1,4 +1,4 @@
-//! Decides which members have damaged data, by comparing their responses about one revision.
+//! Identifies corrupt members by majority, from their KV hashes at one revision.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,17 +6,17 @@ use std::fmt;
 use quorate_proto::peer::HashKvResponse;
 use quorate_store::HashKv;
 
-/// A member's response about a revision. Members with the same history give the same response.
+/// What a member reports for a revision. Members with the same history report the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Said {
     Hash(u32),
     /// The member has applied every entry up to the revision, but its store doesn't have the revision.
     Missing,
-    /// The member's store has a revision or a compaction that no committed entry has made.
+    /// The member's revision or compact revision is ahead of anything committed.
     Beyond,
 }
 
-/// Reason why a member couldn't be compared. Its data may or may not be damaged.
+/// Reason why a member couldn't be compared. Its data may or may not be corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NotCompared {
     NoAnswer(String),
@@ -30,14 +30,14 @@ pub enum NotCompared {
     },
 }
 
-/// The newest revision and compaction that committed entries have made.
+/// The latest committed revision and compact revision.
 #[derive(Debug, Clone, Copy)]
 pub struct Agreed {
     pub revision: i64,
     pub compact_revision: i64,
 }
 
-/// Interprets a member's response about the revision of `own`.
+/// Classifies a peer's `HashKV` response against the local hash `own`.
 pub fn read(own: &HashKv, answer: &HashKvResponse, agreed: Agreed) -> Result<Said, NotCompared> {
     let &HashKvResponse { hash, compact_revision, revision } = answer;
     if revision > agreed.revision || compact_revision > agreed.compact_revision {
@@ -54,9 +54,9 @@ pub fn read(own: &HashKv, answer: &HashKvResponse, agreed: Agreed) -> Result<Sai
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Same,
-    /// More than half of the cluster give the same response. These members give another one.
+    /// A majority agrees, and these members differ from it.
     Differ(Vec<u64>),
-    /// No response is given by more than half of the cluster.
+    /// The reports differ, and none has a majority.
     NoMajority,
 }
 
@@ -90,7 +90,7 @@ impl fmt::Display for Said {
 impl fmt::Display for NotCompared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoAnswer(reason) => write!(f, "no answer: {reason}"),
+            Self::NoAnswer(reason) => write!(f, "no response: {reason}"),
             Self::OtherCompaction { compact_revision } => write!(f, "its compact revision is {compact_revision}"),
             Self::Gone { compact_revision } => {
                 write!(f, "it has no such hash any more; its compact revision is {compact_revision}")
@@ -103,8 +103,8 @@ impl fmt::Display for NotCompared {
 mod tests {
     use super::*;
 
-    /// Gives the responses of members 1, 2, … as characters. A letter is a hash, `-` a missing revision, `+` an extra
-    /// revision, and `.` no response.
+    /// Asserts the verdict for `all`, which has one character per member: a letter is a hash, `-` a missing revision,
+    /// `+` an uncommitted revision, and `.` no response.
     #[track_caller]
     fn check(all: &str, expected: &Verdict) {
         let said: Vec<(u64, Said)> = (1..)
@@ -120,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn members_that_differ_from_the_majority_are_found() {
+    fn hash_comparison_blames_members_outside_majority() {
         use Verdict::{Differ, NoMajority, Same};
         for (all, expected) in [
             ("a", Same),
             ("aaa", Same),
             ("a..", Same),
             ("aab", Differ(vec![3])),
-            // The first member is the leader. Its response counts no more than the others'.
+            // The first member is the leader. Its response has no extra weight.
             ("baa", Differ(vec![1])),
             ("aaabc", Differ(vec![4, 5])),
             ("baaa.", Differ(vec![1])),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_count_only_where_the_same_history_is_hashed() {
+    fn hashes_are_comparable_only_at_same_compact_revision() {
         let own = HashKv { hash: 7, compact_revision: 10, hash_revision: 20, revision: 25 };
         let agreed = Agreed { revision: 30, compact_revision: 15 };
         let answer = |hash, compact_revision, revision| HashKvResponse { hash, compact_revision, revision };

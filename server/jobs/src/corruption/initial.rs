@@ -8,12 +8,13 @@ use quorate_consensus::{FatalReason, Remedy};
 use super::comparison::Verdict;
 use super::members::{Comparison, Error, Members};
 
-/// Pauses before asking again members that couldn't be compared yet.
+/// Delay before retrying members that couldn't be compared.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(5));
 
-/// Waits until this member may serve clients. Never returns if its data differs, because the member then ends.
+/// Runs the initial corruption check, and returns once this member may serve clients. Never returns if its data
+/// differs, because the member then exits.
 ///
-/// Members that don't respond are compared later, while this member already serves. etcd leaves them out for good.
+/// Unreachable members are compared later in the background. etcd skips them.
 pub async fn compare_before_serving(members: &Members) {
     tracing::info!(local_member_id = format!("{:x}", members.own_id()), "starting initial corruption check");
     let rest = match compare(members).await {
@@ -42,14 +43,14 @@ async fn compare(members: &Members) -> Result<Vec<u64>, Error> {
     Ok(comparison.not_compared.into_iter().map(|(member, _)| member).collect())
 }
 
-/// Compares the remaining members, until all are compared or the process ends.
+/// Retries the skipped members until all have been compared.
 async fn compare_rest(members: Members, mut rest: Vec<u64>) {
     let mut backoff = RETRY;
     while !rest.is_empty() {
         backoff.wait().await;
         let others = members.others();
         rest.retain(|member| others.contains(member));
-        // A comparison reads the whole history, so it needs at least one remaining member that answers.
+        // A comparison reads the whole history, so only start one if a pending member responds.
         if rest.is_empty() || !members.answers(&rest).await {
             continue;
         }
@@ -70,8 +71,8 @@ fn log_passed(members: &Members) {
     );
 }
 
-/// Ends this member if its data differs from the majority's or if there is no majority. It continues if more than half
-/// of the cluster agree with it. etcd's member also ends in this case, if any other member differs.
+/// Stops this member if its data differs from the majority's, or if there is no majority. A member that agrees with the
+/// majority keeps running, unlike in etcd, where it exits on any mismatch.
 pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
     let own_id = members.own_id();
     let (advice, remedy) = match comparison.verdict() {
@@ -81,7 +82,7 @@ pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
                 revision = comparison.own.hash_revision,
                 members = comparison.told(),
                 corrupted_member_ids = format!("{differing:x?}"),
-                "found hash mismatch: the data of other members differs from that of this one and of the majority"
+                "found hash mismatch: other members differ from the majority, which includes this member"
             );
             return;
         }
@@ -100,6 +101,6 @@ pub(super) async fn act_on(members: &Members, comparison: &Comparison) {
         comparison.told()
     );
     members.raft.declare_fatal(FatalReason { reason, remedy });
-    // The caller of `fatal_reason` ends this process.
+    // Never return: the task that waits on `fatal_reason` terminates the process.
     std::future::pending::<()>().await;
 }

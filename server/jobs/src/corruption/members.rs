@@ -1,4 +1,4 @@
-//! Asks all members, including this one, about one revision.
+//! Collects the KV hashes of all members at one revision, and raises CORRUPT alarms.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -15,11 +15,11 @@ use tonic::Status;
 
 use super::comparison::{self, Agreed, NotCompared, Said, Verdict};
 
-/// Most attempts of a comparison. It starts again if a compaction interferes.
+/// Maximum number of attempts per comparison. It restarts if it races with a compaction.
 const ATTEMPTS: usize = 3;
-/// Pauses before asking again a member whose response would give a majority.
+/// Backoff while waiting for enough responses to form a majority.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
-/// Member id in an alarm if it isn't known which member has damaged data, as in etcd.
+/// Member ID for an alarm when the corrupt member can't be identified, as in etcd.
 const ANY_MEMBER: u64 = 0;
 
 #[derive(Debug, thiserror::Error)]
@@ -32,17 +32,17 @@ pub enum Error {
     Thread(#[from] io::Error),
 }
 
-/// Access to all members.
+/// Compares this member's KV hash with its peers' hashes.
 #[derive(Clone)]
 pub struct Members {
     pub raft: consensus::Handle,
     pub store: Store,
 }
 
-/// The members' answers.
+/// Result of one round of hash requests.
 pub struct Comparison {
     pub own: HashKv,
-    /// Answers of the members that could be compared, including this one.
+    /// Reports from the members that could be compared, including this one.
     pub said: Vec<(u64, Said)>,
     pub not_compared: Vec<(u64, NotCompared)>,
 }
@@ -52,7 +52,7 @@ impl Comparison {
         comparison::compare_hashes(&self.said, self.said.len() + self.not_compared.len())
     }
 
-    /// Returns all answers as text, for the log.
+    /// Formats all reports for a log line.
     pub fn told(&self) -> String {
         let each = self.said.iter().map(|(member, said)| format!("{member:x}: {said}"));
         each.collect::<Vec<_>>().join(", ")
@@ -107,8 +107,8 @@ impl Members {
         }
     }
 
-    /// Compares as [`Members::compare_now`] does. If there is no majority, waits for members that haven't answered. Members that start at
-    /// the same time may be a little late.
+    /// Like [`Members::compare_now`], but retries up to the request timeout while there is no majority and some members
+    /// were skipped. Members that start together may respond a little late.
     pub async fn decide(&self) -> Result<Comparison, Error> {
         let late = Instant::now() + self.raft.request_timeout();
         let mut backoff = RETRY;
@@ -129,12 +129,13 @@ impl Members {
         self.compare(own, answers).await
     }
 
-    /// Returns whether at least one of these members can answer about the current revision.
+    /// Returns whether any of these members responds to a hash request for the current revision.
     pub async fn answers(&self, members: &[u64]) -> bool {
         self.ask(members, self.at_present()).await.iter().any(|(_, answer)| answer.is_ok())
     }
 
-    /// Reads the revision before the applied index. So the index may include later entries, but never lacks one that made the revision.
+    /// Builds a hash request for the current revision. The revision is read before the applied index, so that the index
+    /// covers the entry that created the revision.
     fn at_present(&self) -> HashKvRequest {
         let revision = self.store.revision();
         HashKvRequest { revision, applied: self.store.applied().index, of_compaction: false }
@@ -149,7 +150,7 @@ impl Members {
         join_all(members.iter().map(async |member| (*member, self.raft.hash_kv_of(*member, request).await))).await
     }
 
-    /// Interprets the responses. Reads the committed revision only after all members have answered, so that an intact member can't be ahead
+    /// Interprets the responses. Reads the committed revision only after all members have responded, so that an intact member can't be ahead
     /// of it.
     async fn compare(
         &self,
@@ -215,12 +216,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_says_when_a_member_was_not_compared() {
+    fn member_skipped_by_corruption_check_is_logged() {
         let own = HashKv { hash: 1, compact_revision: -1, hash_revision: 5, revision: 5 };
         let not_compared = vec![(0xab, NotCompared::NoAnswer("it is stopped".to_owned()))];
         let comparison = Comparison { own, said: Vec::new(), not_compared };
         let logged = capture::lines(|| comparison.log_not_compared()).concat();
-        // The docs have quoted this text from the first release on, so users search for it.
+        // This message has been documented since the first release, so users search for it.
         assert!(logged.contains("nothing was compared with a member"), "{logged}");
     }
 }

@@ -1,14 +1,14 @@
-//! Compares the members' data. The same entries produce the same history on all members. So if a member's history has a
-//! different hash, its data is damaged.
+//! Corruption detection. Applying the same entries produces the same MVCC history on all members, so a member whose
+//! history has a different hash is corrupt.
 //!
-//! Comparisons begin in four places:
-//! - [`initial`]: a restarted member, before it serves clients.
-//! - [`periodic`]: the leader, every `--corrupt-check-time`.
-//! - [`sums`]: every member that learns of different checksums.
-//! - [`compactions`]: the leader, every `--compact-hash-check-time`.
+//! There are four checks:
+//! - [`initial`]: on a restarted member, before it serves clients.
+//! - [`periodic`]: on the leader, every `--corrupt-check-time`.
+//! - [`sums`]: on any member that sees a checksum mismatch in heartbeats.
+//! - [`compactions`]: on the leader, every `--compact-hash-check-time`.
 //!
-//! [`members`] asks all members, and [`comparison`] decides which ones differ. This leads to an alarm, or ends the member that
-//! differs.
+//! [`members`] collects the hashes, and [`comparison`] decides which members differ. A mismatch raises the CORRUPT
+//! alarm or stops the corrupt member.
 
 mod compactions;
 mod comparison;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::members::Members;
 
-/// Runs until Raft stops. Never compares if `interval` is `None`.
+/// Runs the corruption check every `interval`. `None` disables it.
 pub async fn compare_periodically(members: Members, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
     tracing::info!(local_member_id = format!("{:x}", members.own_id()), ?interval, "enabled corruption checking");

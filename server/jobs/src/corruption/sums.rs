@@ -1,5 +1,5 @@
-//! Compares the members' histories as soon as their checksums differ. Members send each other a checksum of everything they have written with
-//! each heartbeat. This is always enabled.
+//! Runs a corruption check as soon as the members' checksums differ. Every heartbeat carries a running checksum of
+//! everything the member has written. This check is always enabled.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use super::comparison::Verdict;
 use super::initial::act_on;
 use super::members::Members;
 
-/// Pauses before repeating a comparison that failed.
+/// Backoff before retrying a failed comparison.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 
-/// Runs as long as the member. If this member's history differs from that of more than half of the members, it ends and is replaced.
+/// Runs for the member's lifetime. If its history differs from the majority's, the member exits and is replaced.
 pub async fn compare_where_sums_differ(members: Members) {
     let mut differences = members.raft.differences();
     while differences.changed().await.is_ok() {
@@ -32,7 +32,7 @@ pub async fn compare_where_sums_differ(members: Members) {
         };
         match comparison.verdict() {
             Verdict::Differ(_) => act_on(&members, &comparison).await,
-            // Only the leader raises alarms and restarts the checksums.
+            // Only the leader raises alarms and resets the checksums.
             _ if !members.raft.is_leader() => {}
             Verdict::NoMajority => {
                 members.raise(&comparison).await;

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-/// Longest time between two readings of the clock.
+/// The clock must be read at least this often.
 pub const PULSE: Duration = Duration::from_millis(100);
 /// A longer time between two readings means that the process or its machine was paused.
 const HELD_UP: Duration = Duration::from_millis(200);
 
-/// Clock that leaves out pauses. While a member is paused, its clients can't renew their leases, and their requests wait in
-/// its sockets. So after a pause, every lease has as much time left as before.
+/// Monotonic clock that skips process pauses. Clients can't renew their leases while the member is paused, because
+/// their keepalives sit in its socket buffers, so a pause must not count against any TTL.
 #[derive(Debug)]
 pub struct Awake {
     read: Instant,
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_does_not_count_however_long_it_was() {
+    fn lease_clock_skips_process_pauses() {
         let begin = Instant::now();
         let mut clock = Awake::new(begin);
         let ms = Duration::from_millis;

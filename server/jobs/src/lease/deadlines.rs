@@ -1,4 +1,4 @@
-//! Stores when leases end and when their remaining times must be recorded. It has no clock or tasks.
+//! Lease expiry and checkpoint schedule. A pure data structure, without a clock or tasks.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use quorate_store::LeaseView;
 use quorate_store::lease::Change;
 
-/// Time from a lease's end to its revocation. A client counts a lease's time from when it receives the response, which is later than
-/// on the leader.
+/// Delay between a lease's expiry and its revocation. A client counts the TTL from when it receives the response, which
+/// is later than on the leader.
 pub const GRACE: Duration = Duration::from_millis(100);
-/// Longest time between two records of a lease's remaining time, as in etcd.
+/// Maximum interval between checkpoints of a lease's remaining TTL, as in etcd.
 const RECORD_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The leases of a leader. All times come from one clock.
+/// The leader's lease deadlines. All times are readings of the same clock.
 #[derive(Debug, Clone, Default)]
 pub struct Deadlines {
     leases: HashMap<i64, Lease>,
-    /// All leases, by the time of their revocation.
+    /// Leases ordered by revocation time.
     revocations: BTreeSet<(Duration, i64)>,
-    /// All leases that aren't being revoked, by the time when their remaining time must be recorded.
+    /// Leases ordered by next checkpoint time, except those being revoked.
     records: BTreeSet<(Duration, i64)>,
 }
 
@@ -26,11 +26,11 @@ pub struct Deadlines {
 struct Lease {
     ttl_s: i64,
     end: Duration,
-    /// The lease's key in `revocations`. `None` while a revocation is under way.
+    /// The lease's key in `revocations`. `None` while a revocation is in flight.
     revocation: Option<Duration>,
     /// The lease's key in `records`.
     record: Duration,
-    /// Whether the store has a remaining time for the lease, or may get one from a request under way.
+    /// Whether the store has a checkpoint for the lease, or one is in flight.
     is_recorded: bool,
     /// Whether a revocation was proposed and may take effect.
     is_ending: bool,
@@ -44,10 +44,10 @@ pub enum Renewal {
     Renewed {
         ttl_s: i64,
     },
-    /// The lease was renewed here. But the store still has a recorded remaining time, with which the next leader would shorten the
-    /// lease.
+    /// The lease was renewed in memory, but its checkpoint must still be cleared. The next leader would otherwise
+    /// restore the shorter TTL.
     Recorded,
-    /// A revocation is under way. Its result decides whether the lease still exists.
+    /// A revocation is in flight. Its result decides whether the lease still exists.
     Ending,
 }
 
@@ -55,14 +55,14 @@ fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(seconds.max(0).unsigned_abs())
 }
 
-/// Returns the time after which a lease's remaining time must be recorded. A running client renews after about a third of the time.
-/// If it hasn't renewed after two thirds, a new leader must not give the lease its full time again.
+/// Returns the delay until a lease is checkpointed. A live client renews after about a third of the TTL. If it hasn't
+/// after two thirds, a new leader must not reset the lease to its full TTL.
 fn record_after(remaining: Duration) -> Duration {
     (remaining * 2 / 3).min(RECORD_INTERVAL)
 }
 
 impl Deadlines {
-    /// Creates the deadlines of a new leader. Each lease gets `extension` more, because clients couldn't renew during the election.
+    /// Creates the deadlines of a new leader. Each lease is extended by `extension`, because clients couldn't renew during the election.
     pub fn restore(leases: &[LeaseView], now: Duration, extension: Duration) -> Self {
         let mut deadlines = Self::default();
         for lease in leases {
@@ -77,7 +77,7 @@ impl Deadlines {
         self.leases.is_empty()
     }
 
-    /// Applies a change of the store's leases.
+    /// Applies a lease grant, revocation or checkpoint from the store.
     pub fn apply(&mut self, change: Change, now: Duration) {
         match change {
             Change::Granted { id, ttl } => self.put(id, Lease::new(ttl, now, seconds(ttl), false)),
@@ -92,7 +92,7 @@ impl Deadlines {
         }
     }
 
-    /// Restarts the time of a lease.
+    /// Resets a lease to its full TTL.
     pub fn renew(&mut self, id: i64, now: Duration) -> Renewal {
         let Some(&lease) = self.leases.get(&id) else { return Renewal::Unknown };
         if lease.is_ending {
@@ -114,7 +114,8 @@ impl Deadlines {
         self.revocations.first().map(|(at, _)| *at)
     }
 
-    /// Returns at most `limit` leases to revoke, ordered by their ends. They can't be renewed any more.
+    /// Marks up to `limit` expired leases as being revoked, and returns them in expiry order. They can no longer be
+    /// renewed.
     pub fn revoke(&mut self, now: Duration, limit: usize) -> Vec<i64> {
         let due: Vec<i64> =
             self.revocations.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
@@ -128,7 +129,7 @@ impl Deadlines {
         due
     }
 
-    /// Schedules another revocation `at` this time, after one has failed. The lease can be renewed until then, unless the failed
+    /// Schedules the retry of a failed revocation for time `at`. The lease can be renewed until then, unless the failed
     /// revocation may still take effect.
     pub fn revoke_again(&mut self, id: i64, at: Duration, may_take_effect: bool) {
         if let Some(mut lease) = self.take(id) {
@@ -138,12 +139,12 @@ impl Deadlines {
         }
     }
 
-    /// Returns the time at which the next remaining time must be recorded.
+    /// Returns when the next checkpoint is due.
     pub fn next_record(&self) -> Option<Duration> {
         self.records.first().map(|(at, _)| *at)
     }
 
-    /// Returns at most `limit` leases whose remaining time must be recorded, with that time in seconds.
+    /// Takes up to `limit` due checkpoints, as pairs of lease ID and remaining TTL in seconds.
     pub fn record(&mut self, now: Duration, limit: usize) -> Vec<(i64, i64)> {
         let due: Vec<i64> =
             self.records.iter().take_while(|(at, _)| *at <= now).take(limit).map(|(_, id)| *id).collect();
@@ -161,7 +162,8 @@ impl Deadlines {
         records
     }
 
-    /// Makes all leases due for recording, except those with their full time. The next leader begins with the recorded times.
+    /// Makes a checkpoint due for every lease below its full TTL, so that the next leader resumes from the remaining
+    /// TTLs.
     pub fn record_all(&mut self, now: Duration) {
         let aged = |(id, lease): (&i64, &Lease)| lease.to_record(now).map(|_| *id);
         for id in self.leases.iter().filter_map(aged).collect::<Vec<_>>() {
@@ -199,7 +201,8 @@ impl Lease {
         Self { ttl_s, end, revocation, record, is_recorded, is_ending: false }
     }
 
-    /// Returns the remaining time in seconds, rounded up. `None` if the lease has its full time or no time left.
+    /// Returns the remaining TTL to checkpoint in seconds, rounded up. `None` if the lease has its full TTL, has
+    /// expired or is being revoked.
     fn to_record(self, now: Duration) -> Option<i64> {
         let left = self.end.checked_sub(now)?;
         let left_s = i64::try_from(left.as_secs()).ok()? + i64::from(left.subsec_nanos() > 0);
@@ -207,7 +210,6 @@ impl Lease {
     }
 }
 
-/// Tests of the deadlines, by single rules and against a simple model.
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
@@ -242,12 +244,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_after_its_time_and_not_before() {
+    fn lease_is_revoked_only_after_ttl_and_grace_period() {
         let mut deadlines = granted(&[(1, 2)]);
         assert_eq!(deadlines.next_revocation(), Some(s(2) + GRACE));
         assert!(deadlines.revoke(s(2), ALL).is_empty());
         assert_eq!(deadlines.revoke(s(2) + GRACE, ALL), [1]);
-        assert_eq!((deadlines.revoke(s(9), ALL), deadlines.next_revocation()), (vec![], None), "it is on its way");
+        assert_eq!((deadlines.revoke(s(9), ALL), deadlines.next_revocation()), (vec![], None), "the revocation is in flight");
         assert_eq!(deadlines.renew(1, s(9)), Renewal::Ending);
         deadlines.apply(Change::Revoked { id: 1 }, s(9));
         assert_eq!(deadlines.renew(1, s(9)), Renewal::Unknown);
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_starts_the_time_anew_until_a_revocation_is_under_way() {
+    fn renewal_resets_ttl_until_revocation_starts() {
         let mut deadlines = granted(&[(1, 10)]);
         assert_eq!(deadlines.renew(1, s(9)), Renewal::Renewed { ttl_s: 10 });
         assert_eq!(deadlines.remaining_s(1, ms(9_500)), Some(9));
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_can_be_renewed_after_a_failed_revocation_only_if_that_had_no_effect() {
+    fn failed_revocation_allows_renewal_only_if_it_had_no_effect() {
         for (may_take_effect, renewal) in [(true, Renewal::Ending), (false, Renewal::Renewed { ttl_s: 2 })] {
             let mut deadlines = granted(&[(1, 2)]);
             assert_eq!(deadlines.revoke(s(3), ALL), [1]);
@@ -277,21 +279,21 @@ mod tests {
     }
 
     #[test]
-    fn expired_leases_are_revoked_in_order_up_to_the_limit() {
+    fn expired_leases_are_revoked_in_expiry_order_up_to_limit() {
         let mut deadlines = granted(&[(1, 4), (2, 2), (3, 3)]);
         assert_eq!(deadlines.revoke(s(9), 2), [2, 3]);
         assert_eq!(deadlines.revoke(s(9), 2), [1]);
     }
 
     #[test]
-    fn a_new_leader_gives_every_lease_an_election_more() {
+    fn new_leader_extends_leases_by_election_timeout() {
         let deadlines = Deadlines::restore(&[found(1, 10, 0), found(2, 10, 3)], s(5), s(1));
         assert_eq!((deadlines.remaining_s(1, s(5)), deadlines.remaining_s(2, s(5))), (Some(11), Some(4)));
         assert_eq!(deadlines.next_revocation(), Some(s(9) + GRACE));
     }
 
     #[test]
-    fn the_remaining_time_is_recorded_after_missed_renewals() {
+    fn remaining_ttl_is_checkpointed_after_missed_renewals() {
         let mut deadlines = granted(&[(1, 60), (2, 3600)]);
         assert_eq!(deadlines.renew(1, s(20)), Renewal::Renewed { ttl_s: 60 });
         assert_eq!(deadlines.next_record(), Some(s(60)));
@@ -302,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_says_when_a_recorded_time_has_to_go() {
+    fn renewal_reports_checkpoint_that_must_be_cleared() {
         let mut deadlines = granted(&[(1, 60)]);
         assert_eq!(deadlines.record(s(40), ALL), [(1, 20)]);
-        assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded, "the record is on its way");
+        assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded, "the checkpoint is in flight");
         deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 20 }, s(41));
         assert_eq!(deadlines.renew(1, s(41)), Renewal::Recorded);
         deadlines.apply(Change::Recorded { id: 1, remaining_ttl: 0 }, s(41));
@@ -315,11 +317,11 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_stops_records_the_remaining_time_of_every_lease() {
+    fn stopping_leader_checkpoints_all_leases_below_full_ttl() {
         let mut deadlines = granted(&[(1, 60), (2, 5)]);
         deadlines.apply(Change::Granted { id: 3, ttl: 60 }, s(4));
         deadlines.record_all(ms(4_500));
-        assert_eq!(deadlines.record(ms(4_500), ALL), [(1, 56), (2, 1)], "the third has lost nothing worth recording");
+        assert_eq!(deadlines.record(ms(4_500), ALL), [(1, 56), (2, 1)], "lease 3 still has its full TTL");
     }
 
     #[derive(Debug, Clone)]
@@ -347,7 +349,7 @@ mod tests {
         prop::collection::vec(step, 0..120)
     }
 
-    /// A lease in the model: its time, the start of that time, and whether a revocation may take effect.
+    /// Reference model of a lease: its TTL, its last renewal, and whether a revocation may take effect.
     struct Known {
         ttl: i64,
         since: Duration,

@@ -1,5 +1,5 @@
-//! The leader's loop for leases. It confirms the leadership with a quorum, answers renewals, and revokes expired
-//! leases.
+//! The leader's lease loop. It confirms leadership with a quorum, serves renewals, checkpoints remaining TTLs and
+//! revokes expired leases.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,19 +19,20 @@ use super::awake::{Awake, PULSE};
 use super::deadlines::{Deadlines, Renewal};
 use super::lessor::{Question, Request};
 
-/// Most requests that may wait for a round or for the removal of a record. Others stay in the queue.
+/// Maximum number of requests waiting for leadership confirmation or for a checkpoint to be cleared. Further requests
+/// stay in the channel (backpressure).
 const WAITING: usize = 4096;
-/// Most revocations under way. Each is a log entry, so this limit lets other writes through.
+/// Maximum number of in-flight revocations. Each is a Raft log entry, so the limit keeps them from starving other
+/// writes.
 const REVOCATIONS: usize = 256;
-/// Most leases in one entry that records remaining times, as in etcd.
+/// Maximum number of lease checkpoints per Raft log entry, as in etcd.
 const RECORDS_AN_ENTRY: usize = 1000;
-/// Most changes of leases to apply at once.
+/// Maximum number of lease changes to apply in one batch.
 const CHANGES: usize = 1024;
-/// Pause after a failed round.
+/// Delay after a failed leadership confirmation.
 const AGAIN: Duration = Duration::from_millis(20);
-/// Pause before a failed revocation is tried again.
 const REVOKE_AGAIN: Duration = Duration::from_millis(500);
-/// Pause if there are no leases.
+/// How long to sleep when there are no leases.
 const IDLE: Duration = Duration::from_secs(3600);
 
 pub struct Leader {
@@ -42,8 +43,8 @@ pub struct Leader {
     pub extension: Duration,
 }
 
-/// The end of a [`Term`]: this member doesn't lead any more, or must begin again. Requests that are dropped with it go
-/// to the next leader.
+/// Signals that the [`Term`] is over: this member lost leadership or must rebuild its lease state. Pending requests are
+/// dropped, and their callers retry with the next leader.
 struct Over;
 
 impl Leader {
@@ -53,7 +54,7 @@ impl Leader {
             if status.borrow_and_update().leader != self.raft.identity().member_id {
                 tokio::select! {
                     changed = status.changed() => if changed.is_err() { return },
-                    // Drops the request, because this member doesn't lead.
+                    // Not the leader: drop the request, which the caller sees as `NotLeader`.
                     request = requests.recv() => if request.is_none() { return },
                 }
                 continue;
@@ -69,7 +70,7 @@ impl Leader {
                 Err(error) => {
                     tracing::debug!(
                         %error,
-                        "a quorum has not confirmed yet that this member leads, so it doesn't manage leases"
+                        "not managing leases yet: leadership is not confirmed by a quorum"
                     );
                     tokio::time::sleep(AGAIN).await;
                 }
@@ -79,7 +80,7 @@ impl Leader {
 
     async fn begin(&self) -> Result<Term<'_>, consensus::Error> {
         let term = self.raft.confirm_leadership().await?.term;
-        // Waits for revocations that this member proposed before it lost contact with the others for a while.
+        // First apply any revocations that this member proposed before it temporarily lost its quorum.
         self.raft.apply_log().await?;
         let mut clock = Awake::new(Instant::now());
         let (leases, changes) = self.store.follow_leases();
@@ -101,35 +102,35 @@ impl Leader {
     }
 }
 
-/// The state of a leader in one term.
+/// The leader's lease state for one Raft term.
 struct Term<'a> {
     leader: &'a Leader,
     term: u64,
     clock: Awake,
     deadlines: Deadlines,
     changes: mpsc::Receiver<Change>,
-    /// Requests for the next round.
+    /// Requests waiting for the next leadership confirmation.
     waiting: Vec<Request>,
-    /// Renewals of leases whose remaining time is recorded. They are answered when the record is removed.
+    /// Renewals of checkpointed leases. They complete once the checkpoint is cleared.
     recorded: Vec<Request>,
-    /// Request to record all remaining times. It is answered when that is done.
+    /// Pending request to checkpoint all leases before shutdown.
     leaving: Option<Request>,
     under_way: FuturesUnordered<BoxFuture<'static, Done>>,
-    /// Whether a round is under way. There is only one at a time, and requests that arrive meanwhile share the next
-    /// one.
+    /// Whether a leadership confirmation is in flight. Only one runs at a time; requests that arrive meanwhile are
+    /// batched into the next.
     is_confirming: bool,
-    /// Whether a record is being written. There is only one at a time, so that a renewal's entry comes after the one
-    /// whose record it removes.
+    /// Whether a checkpoint entry is in flight. Only one runs at a time, so that the entry that clears a checkpoint
+    /// follows the entry that wrote it.
     is_recording: bool,
     revocations: usize,
 }
 
 /// Result of a background operation.
 enum Done {
-    /// A quorum was asked to confirm the leadership, for these requests and for expired leases.
+    /// Leadership confirmation for these requests and for any expired leases.
     Confirmed(Vec<Request>, Result<Position, consensus::Error>),
     Revoked(i64, Result<apply::Response, consensus::Error>),
-    /// Remaining times were recorded, and removed for these renewals.
+    /// Checkpoint entry, which also clears the checkpoints of these renewals.
     Recorded(Vec<Request>, Result<apply::Response, consensus::Error>),
 }
 
@@ -194,15 +195,15 @@ impl Term<'_> {
         let now = self.now();
         for request in arrived.drain(..) {
             if let Question::Renew(id) = request.question {
-                // Renews at once, because the request arrived in time, no matter how long the quorum takes. The response
-                // restarts the lease's time again.
+                // Renew immediately: the request arrived in time, however long the confirmation takes. The TTL is reset
+                // again when the response is sent.
                 self.deadlines.renew(id, now);
             }
             self.waiting.push(request);
         }
     }
 
-    /// Begins a round with the quorum if requests or expired leases wait for one.
+    /// Starts a leadership confirmation if requests or expired leases are waiting for one.
     fn confirm(&mut self, now: Duration) {
         if self.is_confirming {
             return;
@@ -223,7 +224,7 @@ impl Term<'_> {
         }));
     }
 
-    /// Begins to record remaining times if some are due and no other record is being written.
+    /// Proposes a checkpoint entry if any checkpoints are due and no such entry is in flight.
     fn record(&mut self, now: Duration) {
         if self.is_recording {
             return;
@@ -243,7 +244,7 @@ impl Term<'_> {
             Question::Renew(id) => Some((id, 0)),
             Question::Remaining(_) | Question::RecordAll => None,
         });
-        // Removals come after the records. So if a lease is in both, its renewal counts.
+        // Clearing comes last, so that the renewal wins if a lease is in both lists.
         let checkpoints = records.into_iter().chain(removed);
         let checkpoints = checkpoints.map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl }).collect();
         let request = pb::InternalRaftRequest {
@@ -272,7 +273,7 @@ impl Term<'_> {
                 match outcome {
                     Ok(_) => renewals.into_iter().for_each(|request| self.answer(request)),
                     Err(error) => {
-                        tracing::warn!(%error, "failed to record the remaining time of leases");
+                        tracing::warn!(%error, "failed to checkpoint leases");
                         renewals.into_iter().for_each(|request| request.answer(Err(same(&error))));
                     }
                 }
@@ -285,8 +286,7 @@ impl Term<'_> {
         match confirmed {
             Ok(position) if position.term == self.term => {
                 self.take_changes();
-                // Answers renewals before revoking leases, so that those which waited while this member was paused
-                // still count.
+                // Serve renewals before revoking, so that renewals that queued up during a process pause still count.
                 asked.into_iter().for_each(|request| self.answer(request));
                 self.revoke();
                 Ok(())
@@ -299,7 +299,7 @@ impl Term<'_> {
         }
     }
 
-    /// Applies changes that the store has made since the last look.
+    /// Applies all pending lease changes from the store.
     fn take_changes(&mut self) {
         let now = self.now();
         while let Ok(change) = self.changes.try_recv() {
@@ -307,7 +307,7 @@ impl Term<'_> {
         }
     }
 
-    /// Answers a request, after a quorum has confirmed that this member leads.
+    /// Serves a request once a quorum has confirmed this member's leadership.
     fn answer(&mut self, request: Request) {
         let now = self.now();
         match request.question {
@@ -370,7 +370,7 @@ fn has_no_effect(error: &consensus::Error) -> bool {
     matches!(error, Error::NotLeader | Error::Overloaded | Error::TooLarge { .. } | Error::Refused(_))
 }
 
-/// Returns an equal error for each caller that waited for the same entry.
+/// Copies an error for each caller that waited on the same entry. Unlisted errors become `Timeout`.
 fn same(error: &consensus::Error) -> consensus::Error {
     match error {
         consensus::Error::NotLeader => consensus::Error::NotLeader,

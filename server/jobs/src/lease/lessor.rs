@@ -1,4 +1,4 @@
-//! The interface to the times of leases for the rest of the server.
+//! The lessor: the handle through which the server renews leases and queries their TTLs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,38 +10,38 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::leader::Leader;
 
-/// Most requests that may wait for the leader's next round.
+/// Capacity of the request channel to the lease loop.
 const QUEUE: usize = 16 << 10;
 
-/// Handle to the times of leases. Clones are cheap. Every member has one, but only the leader's responses.
+/// Handle to the lease loop. Cheap to clone. Every member has one, but requests only succeed on the leader.
 #[derive(Clone)]
 pub struct Lessor {
     raft: consensus::Handle,
     requests: mpsc::Sender<Request>,
 }
 
-/// A request to a member as the leader.
+/// A request to the lease loop.
 pub(super) struct Request {
     pub question: Question,
-    /// Dropped if the member doesn't lead.
+    /// Dropped without a response if this member isn't the leader.
     pub answer: oneshot::Sender<Answer>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Question {
-    /// Restarts a lease's time. The response is its full time in seconds.
+    /// Renews a lease. Returns its granted TTL in seconds.
     Renew(i64),
-    /// Asks for a lease's remaining whole seconds.
+    /// Returns a lease's remaining TTL in whole seconds.
     Remaining(i64),
-    /// Records the remaining times of all leases. The response has no number.
+    /// Checkpoints all leases. Returns `None`.
     RecordAll,
 }
 
-/// Answer to a [`Question`]. `None` if the lease doesn't exist.
+/// Result of a [`Question`]: a TTL, or `None` if the lease doesn't exist.
 pub(super) type Answer = Result<Option<i64>, consensus::Error>;
 
 impl Lessor {
-    /// Starts counting, until Raft ends or the last handle is dropped.
+    /// Spawns the lease loop, which runs until Raft stops or the last handle is dropped.
     pub fn start(raft: consensus::Handle, store: Store, metrics: Arc<Metrics>, election_timeout: Duration) -> Self {
         let (requests, receiver) = mpsc::channel(QUEUE);
         let leader = Leader { raft: raft.clone(), store, metrics, extension: election_timeout };
@@ -49,12 +49,12 @@ impl Lessor {
         Self { raft, requests }
     }
 
-    /// Returns whether this member leads, as far as it knows. A quorum confirms it before each answer.
+    /// Returns whether this member believes that it is the leader. A quorum confirms this before each response.
     pub fn leads(&self) -> bool {
         self.raft.is_leader()
     }
 
-    /// Restarts a lease's time and returns it in seconds. Returns `None` if the lease doesn't exist or has expired.
+    /// Renews a lease and returns its TTL in seconds. Returns `None` if the lease doesn't exist or has expired.
     /// Works only on the leader.
     pub async fn renew(&self, id: i64) -> Result<Option<i64>, consensus::Error> {
         self.ask(Question::Renew(id)).await
@@ -65,15 +65,15 @@ impl Lessor {
         self.ask(Question::Remaining(id)).await
     }
 
-    /// Records how much time all leases have left, for the next leader. To be called before a leader stops.
+    /// Checkpoints the remaining TTL of every lease for the next leader. Call this before a leader shuts down.
     pub async fn record_all(&self, limit: Duration) {
         if !self.leads() {
             return;
         }
         match tokio::time::timeout(limit, self.ask(Question::RecordAll)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "failed to record the remaining times of leases before stopping"),
-            Err(_) => tracing::warn!("the remaining times of some leases were not recorded in time before stopping"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to checkpoint leases before shutdown"),
+            Err(_) => tracing::warn!("timed out checkpointing leases before shutdown"),
         }
     }
 

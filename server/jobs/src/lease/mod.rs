@@ -1,12 +1,12 @@
-//! Expires leases. Only the leader counts their time, with its own monotonic clock. Renewals aren't written to the log.
+//! Lease expiry. Only the leader tracks TTLs, on its own monotonic clock. Renewals don't go through the Raft log.
 //!
 //! - [`lessor`] passes requests from the API to the leader's loop.
-//! - [`leader`] is that loop. It learns from the store which leases exist. It proposes revocations and records of remaining
-//!   times in its own term only.
-//! - [`deadlines`] stores when leases end, and [`awake`] is the clock for it.
+//! - [`leader`] is that loop. It follows the store's leases, and proposes revocations and checkpoints in its own term
+//!   only.
+//! - [`deadlines`] schedules expiries and checkpoints, and [`awake`] provides the time.
 //!
-//! Two clients must never hold the same lock. So a member revokes leases and answers requests only after a quorum has
-//! confirmed that it still leads.
+//! Two clients must never hold the same lock. To prevent split brain, a member only revokes leases and serves requests
+//! after a quorum has confirmed its leadership.
 
 mod awake;
 mod deadlines;
