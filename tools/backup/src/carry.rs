@@ -1,4 +1,4 @@
-//! Uploads a snapshot to the store in parts, and downloads it again.
+//! Transfers a snapshot to and from the object store as a sequence of checksummed parts.
 
 use std::fs::File;
 use std::io::Write;
@@ -22,13 +22,13 @@ pub enum Error {
     Seal(#[from] seal::Error),
     #[error("the snapshot can't be read")]
     Read(#[source] std::io::Error),
-    #[error("part {name} of backup {id} was changed or damaged in the store: its size or checksum is wrong")]
+    #[error("part {name} of backup {id} was modified or corrupted in the store: its size or checksum is wrong")]
     Altered { id: String, name: String },
     #[error("part {name} of backup {id} is missing in the store")]
     Gone { id: String, name: String },
-    #[error("backup {id} is damaged: its parts don't result in the database that its manifest describes")]
+    #[error("backup {id} is corrupt: its parts don't add up to the database that its manifest describes")]
     Another { id: String },
-    #[error("an internal task ended unexpectedly")]
+    #[error("an internal task failed unexpectedly")]
     GivenUp,
 }
 
@@ -56,7 +56,7 @@ pub struct Arrived {
     pub database_sha256: String,
 }
 
-/// Compresses and encrypts a file, and uploads it as parts of the backup `id`, to the directory `attempt`.
+/// Compresses and encrypts `file`, and uploads it in parts under the prefix `attempt` of backup `id`.
 pub async fn up(store: &dyn ObjectStore, id: &str, attempt: &str, file: &Path, seal: &Seal) -> Result<Arrived, Error> {
     let file = File::open(file).map_err(Error::Read)?;
     let (writer, mut receiver) = seal::parts();
@@ -76,14 +76,14 @@ pub async fn up(store: &dyn ObjectStore, id: &str, attempt: &str, file: &Path, s
         parts.push(Part { name, bytes: size, sha256 });
     }
     let (database_bytes, sha256) = sealing.await.map_err(|_| Error::GivenUp)?.map_err(|error| match error {
-        // The file on this machine, not the backup.
+        // A read error here concerns the local file, so it must not be reported as a corrupt backup.
         seal::Error::Read(error) => Error::Read(error),
         error => error.into(),
     })?;
     Ok(Arrived { parts, database_bytes, database_sha256: hex(&sha256) })
 }
 
-/// Downloads all parts of a backup, writes the database to `out`, and compares everything with the manifest.
+/// Downloads a backup, writes the database to `out`, and verifies all sizes and checksums against the manifest.
 pub async fn down<W>(store: &dyn ObjectStore, manifest: &Manifest, keys: &Keys, mut out: W) -> Result<W, Error>
 where
     W: Write + Send + 'static,
@@ -120,7 +120,7 @@ async fn send(
             return Err(Error::Altered { id, name });
         }
         progress.add(bytes.len());
-        // The reader has stopped because of an error, which `down` returns.
+        // The decoder thread has failed. The caller gets its error when it joins the thread.
         if sender.send(bytes).await.is_err() {
             return Ok(());
         }
@@ -128,7 +128,7 @@ async fn send(
     Ok(())
 }
 
-/// Checks the parts without decrypting them, for a backup whose key isn't available.
+/// Verifies the parts' checksums without decrypting them. Used when the private key isn't available.
 pub async fn check_parts(store: &dyn ObjectStore, manifest: &Manifest) -> Result<(), Error> {
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
     let drained = async { while receiver.recv().await.is_some() {} };
@@ -153,7 +153,7 @@ pub(crate) mod tests {
 
     const ID: &str = "20261128T050000Z-4f3a9c1e";
 
-    /// Returns random bytes, which can't be compressed. They fill three parts.
+    /// Returns enough incompressible bytes for three parts.
     fn database() -> Vec<u8> {
         let mut bytes = vec![0; 2 * PART_BYTES + 4096];
         rand::rng().fill(&mut bytes[..]);
@@ -204,7 +204,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_database_is_rebuilt_from_its_parts() {
+    async fn database_round_trips_through_upload_and_download() {
         let identity = Identity::generate();
         let database = database();
         for recipients in [Vec::new(), vec![identity.to_public()]] {
@@ -219,7 +219,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn every_altered_truncated_or_missing_part_is_found() {
+    async fn download_detects_modified_truncated_or_missing_part() {
         let seal = Seal { compression: Compression::None, recipients: Vec::new() };
         let (store, manifest) = stored(&database(), &seal).await;
         let keys = Keys::default();
@@ -233,17 +233,17 @@ pub(crate) mod tests {
                 assert_eq!(reason(&store, &manifest, &keys).await, Reason::BackupDamaged, "byte {at} of part {number}");
             }
             store.put(&place, good.slice(..good.len() - 1).into()).await.unwrap();
-            assert_eq!(reason(&store, &manifest, &keys).await, Reason::BackupDamaged, "part {number} is cut");
+            assert_eq!(reason(&store, &manifest, &keys).await, Reason::BackupDamaged, "part {number} is truncated");
             assert!(check_parts(&store, &manifest).await.is_err());
             store.delete(&place).await.unwrap();
-            assert_eq!(reason(&store, &manifest, &keys).await, Reason::BackupDamaged, "part {number} is gone");
+            assert_eq!(reason(&store, &manifest, &keys).await, Reason::BackupDamaged, "part {number} is missing");
             store.put(&place, good.into()).await.unwrap();
         }
         down(&store, &manifest, &keys, io::sink()).await.unwrap();
     }
 
     #[tokio::test]
-    async fn parts_of_another_database_are_not_used_for_this_one() {
+    async fn download_fails_when_database_checksum_differs_from_manifest() {
         let seal = Seal { compression: Compression::Zstd, recipients: Vec::new() };
         let (store, mut manifest) = stored(&[1; 4096], &seal).await;
         manifest.database_sha256 = hex(&Sha256::digest([2; 4096]));
@@ -253,7 +253,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_key_is_not_reported_as_damage() {
+    async fn wrong_decryption_key_is_not_reported_as_corruption() {
         let seal = Seal { compression: Compression::Zstd, recipients: vec![Identity::generate().to_public()] };
         let (store, manifest) = stored(&[1; 4096], &seal).await;
         check_parts(&store, &manifest).await.unwrap();
@@ -265,7 +265,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn an_existing_part_is_not_overwritten() {
+    async fn upload_never_overwrites_existing_part() {
         let store = InMemory::new();
         store.put(&Name::from(layout::below(ID, "attempt/00000")), Bytes::from_static(b"1").into()).await.unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();

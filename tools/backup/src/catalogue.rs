@@ -1,4 +1,4 @@
-//! Lists and deletes the backups of a store, and removes what unfinished backups have left.
+//! The backup catalogue: lists, prunes and deletes backups, and garbage-collects abandoned uploads.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use crate::report::{Failure, Reason};
 use crate::retention::{self, Retention};
 use crate::{layout, store};
 
-/// Maximum number of backups in a list. Each takes about 500 bytes of memory, because the list of parts is removed.
+/// Maximum number of backups in a listing. Each takes about 500 bytes of memory without its list of parts.
 const BACKUPS_MAX: usize = 50_000;
-/// Maximum number of chunks that are deleted concurrently. At its default interval, a recorder stores up to 29,000 a
-/// day, and a backup has to delete those of a week or a month within its time limit.
+/// Maximum number of concurrent chunk deletions. At its default interval, the recorder stores up to 29,000 chunks a
+/// day, and one backup job may have to prune a week or a month of them before it times out.
 const DELETIONS_MAX: usize = 32;
 /// A backup without a manifest counts as abandoned if nothing was written to it for this long.
 const UNFINISHED: SignedDuration = SignedDuration::from_hours(24);
-/// Difference between the clocks of a machine and of the store that counts as normal.
+/// Tolerated clock skew between the backup host and the object store.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Debug, thiserror::Error)]
@@ -34,9 +34,9 @@ pub enum Error {
     Manifest { id: String, source: manifest::Error },
     #[error("the directory of backup {id} has the manifest of another backup, {other}")]
     Foreign { id: String, other: String },
-    #[error("backup {id} has format {format}, which needs a newer version of this program")]
+    #[error("backup {id} has format {format}, which needs a newer version of quorate-backup")]
     Newer { id: String, format: u32 },
-    #[error("there is no backup {0} in this store; `quorate-backup list` shows those that are there")]
+    #[error("there is no backup {0} in this store; `quorate-backup list` shows the available backups")]
     Missing(String),
     #[error(
         "the store has more than {BACKUPS_MAX} backups, too many to list or prune: delete old ones with \
@@ -75,7 +75,7 @@ pub struct Summary {
     pub oldest: String,
     pub newest: String,
     pub stored_bytes: u64,
-    /// Number of unreadable backups, of all clusters.
+    /// Number of unreadable backups in the whole store, regardless of cluster.
     #[serde(skip_serializing_if = "is_zero")]
     pub unreadable: usize,
 }
@@ -94,19 +94,20 @@ struct Format {
 pub struct Listed {
     /// Sorted by time, newest first.
     pub entries: Vec<Entry>,
-    /// Number of backups whose manifests can't be read. The log has their ids.
+    /// Number of backups with an unreadable manifest. Their IDs are logged.
     pub unreadable: usize,
 }
 
-/// A backup whose manifest has an empty list of parts. `stored_bytes` is the total size of the parts.
+/// A listed backup. `manifest.parts` is cleared to save memory; `stored_bytes` is the total size of the parts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
     pub manifest: Manifest,
     pub stored_bytes: u64,
-    /// Whether the backup's directory has at least as many bytes as its parts. `verify` checks their contents.
+    /// Whether the objects under the backup's prefix total at least `stored_bytes`. Only `verify` checks their
+    /// contents.
     pub is_complete: bool,
-    /// The manifest's time, or the store's if that is clearly earlier: a backup is taken before it is stored, so the
-    /// machine's clock was ahead then.
+    /// Sort key: the manifest's timestamp, capped at the object's modification time plus [`CLOCK_SKEW`]. A backup is
+    /// taken before it is stored, so a later timestamp means that the host's clock was ahead.
     pub time: Timestamp,
 }
 
@@ -168,7 +169,7 @@ pub async fn list(store: &dyn ObjectStore, cluster_id: Option<&str>) -> Result<L
     for entry in &mut entries {
         entry.is_complete = found_bytes.get(&entry.manifest.id).is_some_and(|found| *found >= entry.stored_bytes);
     }
-    // Ids that users have chosen needn't sort by time.
+    // User-chosen IDs don't sort chronologically.
     entries.sort_by(|one, other| {
         let key = |entry: &Entry| (entry.time, entry.manifest.taken, entry.manifest.id.clone());
         key(other).cmp(&key(one))
@@ -211,12 +212,12 @@ pub struct Pruned {
     pub ids: Vec<String>,
     /// The remaining backups of the cluster, in all its branches.
     pub left: Listed,
-    /// Why something could not be deleted, for example because of an object lock.
+    /// The last deletion error, caused for example by an object lock.
     pub trouble: Option<Failure>,
 }
 
 impl Pruned {
-    /// Keeps the error of a deletion, and returns whether it has succeeded.
+    /// Records the error if a deletion failed. Returns whether it succeeded.
     fn note(&mut self, deleted: Result<(), Error>) -> bool {
         deleted.map_err(|error| self.trouble = Some(error.into())).is_ok()
     }
@@ -232,9 +233,10 @@ pub enum Scope<'a> {
     Branch(&'a str, Option<&'a str>),
 }
 
-/// Deletes backups that `retention` doesn't keep, parts of unfinished backups, and changes that no remaining backup
-/// needs. Applies `retention` to each cluster, branch and series separately. If `retention` names a series, the backups
-/// of other series stay, and those without a series count as part of it.
+/// Deletes expired backups, abandoned uploads, and change log chunks that no remaining backup needs.
+///
+/// `retention` applies to each cluster, branch and series separately. If it names a series, other series are left
+/// alone, and backups without a series count as part of the named one.
 pub async fn prune(
     store: &dyn ObjectStore,
     scope: Scope<'_>,
@@ -260,8 +262,8 @@ pub async fn prune(
         let revision = oldest.entry(manifest.history()).or_insert(manifest.revision);
         *revision = manifest.revision.min(*revision);
     }
-    // An unreadable backup may need any of the changes, so all are kept in that case. Otherwise this also deletes
-    // changes that an earlier run could not delete.
+    // An unreadable backup may need any chunk, so all chunks are kept while one exists. Otherwise this also retries
+    // deletions that failed in an earlier run.
     if listed.unreadable == 0 {
         for ((cluster_id, branch), revision) in oldest {
             pruned.note(forget_changes(store, layout::changes_of(cluster_id, branch), revision).await);
@@ -273,7 +275,7 @@ pub async fn prune(
     Ok(Pruned { left: listed, ..pruned })
 }
 
-/// Returns the ids of the backups that `retention` doesn't keep.
+/// Returns the IDs of the backups that `retention` doesn't keep.
 fn surplus<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retention, now: Timestamp) -> Vec<String> {
     let mut groups: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in newest_first.filter(|entry| retention.applies_to(entry.manifest.series.as_deref())) {
@@ -293,7 +295,7 @@ fn surplus<'a>(newest_first: impl Iterator<Item = &'a Entry>, retention: &Retent
     ids
 }
 
-/// Returns whether the store has any object of a backup, even of an unfinished or damaged one.
+/// Returns whether any object exists under the backup's prefix, even if the backup is incomplete or corrupt.
 pub async fn exists(store: &dyn ObjectStore, id: &str) -> Result<bool, Error> {
     let mut listed = store.list(Some(&Path::from(format!("{}/{id}", layout::BACKUPS))));
     Ok(listed.try_next().await.map_err(listing)?.is_some())
@@ -306,12 +308,12 @@ pub async fn delete(store: &dyn ObjectStore, id: &str) -> Result<(), Error> {
     clear(store, &format!("{}/{id}", layout::BACKUPS)).await
 }
 
-/// Deletes all objects below a path.
+/// Deletes all objects under a prefix.
 pub async fn clear(store: &dyn ObjectStore, below: &str) -> Result<(), Error> {
     clear_but(store, below, |_| false).await
 }
 
-/// Deletes the parts that other attempts at this backup have written. They can't become a backup, because the id
+/// Deletes the parts uploaded by other attempts with the same backup ID. They can never be committed, because the ID
 /// already has a manifest.
 pub async fn clear_attempts(store: &dyn ObjectStore, manifest: &Manifest) -> Result<(), Error> {
     let id = &manifest.id;
@@ -334,7 +336,7 @@ async fn clear_but(store: &dyn ObjectStore, below: &str, is_kept: impl Fn(&Path)
     Ok(())
 }
 
-/// Returns the ids of backups that have no manifest and to which nothing was written for [`UNFINISHED`].
+/// Returns the IDs of backups that have no manifest and no write within [`UNFINISHED`].
 async fn unfinished(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<String>, Error> {
     let root = Path::from(layout::BACKUPS);
     let folders = store.list_with_delimiter(Some(&root)).await.map_err(listing)?.common_prefixes;
@@ -355,7 +357,7 @@ async fn unfinished(store: &dyn ObjectStore, now: Timestamp) -> Result<Vec<Strin
     Ok(left)
 }
 
-/// Deletes the changes up to `revision`, which the oldest remaining backup contains.
+/// Deletes the chunks that end at or before `revision`, the revision of the oldest remaining backup.
 async fn forget_changes(store: &dyn ObjectStore, folder: String, revision: i64) -> Result<(), Error> {
     let path = Path::from(folder);
     let forget = |object: ObjectMeta| async move {
@@ -428,7 +430,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_manifest_with_one_altered_digit_is_refused() {
+    async fn manifest_with_modified_field_fails_checksum() {
         let store = InMemory::new();
         let manifest = add(&store, "c1", 2, 20).await;
         assert_eq!(read(&store, &manifest.id).await.unwrap(), manifest);
@@ -445,7 +447,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn backups_are_listed_newest_first_and_unreadable_ones_are_counted() {
+    async fn list_sorts_newest_first_and_counts_unreadable_backups() {
         let store = InMemory::new();
         let old = add(&store, "c1", 2, 20).await;
         let new = add(&store, "c1", 1, 30).await;
@@ -466,7 +468,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pruning_keeps_the_chosen_backups_and_the_changes_after_them() {
+    async fn prune_keeps_retained_backups_and_later_changes() {
         let store = InMemory::new();
         for (hours, revision) in [(3, 10), (2, 20), (1, 30)] {
             add(&store, "c1", hours, revision).await;
@@ -482,7 +484,7 @@ mod tests {
         assert_eq!(prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap().left.unreadable, 1);
         assert_eq!(names(&store, "").await.len(), before + 1);
         delete(&store, "broken").await.unwrap();
-        // Changes that every backup contains are deleted.
+        // Chunks that precede the oldest backup are deleted.
         let pruned = prune(&store, Scope::Cluster("c1"), Retention::default(), now()).await.unwrap();
         assert_eq!((pruned.ids.len(), pruned.trouble), (0, None));
         assert_eq!(names(&store, "").await.len(), before - 1);
@@ -496,7 +498,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn changes_are_deleted_concurrently() {
+    async fn prune_deletes_change_log_chunks_concurrently() {
         let store = InMemory::new();
         add(&store, "c1", 1, 100).await;
         for last in 1..=64 {
@@ -514,7 +516,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_cluster_keeps_its_newest() {
+    async fn prune_applies_retention_per_cluster() {
         let store = InMemory::new();
         for (cluster, hours) in [("c1", 2), ("c1", 1), ("c2", 9), ("c2", 8)] {
             add(&store, cluster, hours, 10).await;
@@ -526,7 +528,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_schedule_keeps_the_backups_of_other_schedules() {
+    async fn prune_keeps_backups_of_other_schedules() {
         let store = InMemory::new();
         for (hours, revision, series) in
             [(5, 10, Some("nightly")), (4, 20, None), (3, 30, Some("hourly")), (2, 40, Some("hourly")), (1, 50, None)]
@@ -547,7 +549,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_branch_and_the_original_keep_each_others_backups_and_changes() {
+    async fn prune_treats_cloned_cluster_and_original_separately() {
         let store = InMemory::new();
         let mut ids = Vec::new();
         for (hours, revision, branch) in [(4, 10, None), (3, 20, None), (2, 30, Some("drill")), (1, 40, Some("drill"))]
@@ -566,7 +568,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_that_has_lost_its_parts_supersedes_no_other() {
+    async fn backup_with_missing_parts_does_not_count_toward_retention() {
         let store = InMemory::new();
         add(&store, "c1", 2, 20).await;
         let newest = add(&store, "c1", 1, 30).await;
@@ -575,7 +577,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_is_not_newer_than_the_time_at_which_it_was_stored() {
+    async fn future_backup_timestamp_is_capped_at_upload_time() {
         let store = InMemory::new();
         let later = |hours: i64| Timestamp::now().checked_add(hours.hours()).unwrap();
         add_named(&store, "fast-clock", "c1", later(24), 10).await;
@@ -585,7 +587,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_newest_backup_is_found_by_its_time_and_not_by_its_name() {
+    async fn newest_backup_is_chosen_by_timestamp_not_id() {
         let store = InMemory::new();
         add_named(&store, "zzz", "c1", now().checked_sub(5.hours()).unwrap(), 10).await;
         let newest = add(&store, "c1", 1, 20).await;
@@ -595,7 +597,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn folders_without_a_manifest_are_deleted_a_day_later() {
+    async fn prune_deletes_upload_without_manifest_after_24_hours() {
         let store = InMemory::new();
         store.put(&Path::from("backups/killed/a/00000"), "x".into()).await.unwrap();
         let written = Timestamp::now();
@@ -607,7 +609,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deletion_removes_all_files_of_a_backup_and_no_others() {
+    async fn delete_removes_only_objects_of_given_backup() {
         let store = InMemory::new();
         let one = add(&store, "c1", 2, 20).await;
         let other = add(&store, "c1", 1, 30).await;
@@ -620,7 +622,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_attempts_at_a_finished_backup_are_deleted() {
+    async fn parts_of_other_attempts_are_deleted_once_backup_completes() {
         let store = InMemory::new();
         let manifest = add(&store, "c1", 1, 30).await;
         let part = format!("backups/{}/one/00000", manifest.id);

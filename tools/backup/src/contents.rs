@@ -1,4 +1,4 @@
-//! Reads the revisions of a snapshot, and computes the hash of its keys, which can be compared with a member's.
+//! Reads a snapshot's revisions and computes its `HashKV`, for comparison with the member's.
 
 use quorate_format::bbolt::{self, Reader};
 use quorate_format::hash_kv::{self, Hasher};
@@ -16,7 +16,7 @@ pub enum Error {
     Row(#[from] revision::Error),
     #[error("the snapshot has a malformed value")]
     Value(#[from] hash_kv::NotAKeyValue),
-    #[error("the snapshot has four billion rows: compact the cluster")]
+    #[error("the snapshot has more than four billion rows: compact the cluster")]
     TooMany,
 }
 
@@ -29,7 +29,7 @@ impl From<quorate_format::contents::Error> for Error {
     }
 }
 
-/// Returns the hash of the keys at `revision`, and the number of rows. A member returns the same hash if its last
+/// Returns the KV hash at `revision`, and the number of rows. A member returns the same hash if its last
 /// compaction was at `compact_revision`.
 pub fn hash(reader: &Reader, revision: i64, compact_revision: i64) -> Result<(u32, u64), Error> {
     let mut hasher = Hasher::new(compact_revision, revision);

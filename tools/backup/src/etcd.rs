@@ -1,4 +1,4 @@
-//! Connects to the members of a cluster, and logs in.
+//! Connects and authenticates to cluster members.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::report::Reason;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const LOGIN_LIMIT: Duration = Duration::from_secs(8);
-/// What to do if the members refuse a call.
+/// Hint appended to authentication and permission errors.
 const ACCESS_ADVICE: &str = "use --user or a client certificate of a user with the role root";
 
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ impl Error {
     }
 }
 
-/// Returns the reason to report for a member's error.
+/// Maps a gRPC status to the failure reason in the report.
 pub fn reason(status: &Status) -> Reason {
     // etcd sends some denials with the codes InvalidArgument and Unknown.
     let is_denied = matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
@@ -55,12 +55,12 @@ pub fn reason(status: &Status) -> Reason {
     if is_denied { Reason::ClusterDenied } else { Reason::ClusterUnavailable }
 }
 
-/// Returns whether a token has expired, or is older than a change of users or roles.
+/// Returns whether the auth token has expired or predates the current auth revision.
 pub fn is_token_stale(status: &Status) -> bool {
     status.code() == Code::Unauthenticated || EtcdError::of(status.message()) == Some(EtcdError::AuthOldRevision)
 }
 
-/// Returns the text of a member's error, with advice if it has refused the call.
+/// Returns the status message, with a hint if access was denied.
 pub fn explain(status: &Status) -> String {
     match reason(status) {
         Reason::ClusterDenied => format!("{} ({ACCESS_ADVICE})", status.message()),
@@ -68,17 +68,17 @@ pub fn explain(status: &Status) -> String {
     }
 }
 
-/// Parses an id, which is written in hexadecimal.
+/// Parses a hexadecimal cluster ID.
 pub fn parse_id(text: &str) -> Result<u64, std::num::ParseIntError> {
     u64::from_str_radix(text, 16)
 }
 
-/// Returns an id in the form that manifests have: lower case, and without leading zeros.
+/// Normalizes a cluster ID to the manifest's format: lowercase hexadecimal without leading zeros.
 pub fn plain_id(text: &str) -> Result<String, std::num::ParseIntError> {
     parse_id(text).map(|id| format!("{id:x}"))
 }
 
-/// A user of the cluster.
+/// Credentials of an etcd user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
     pub name: String,
@@ -91,10 +91,10 @@ impl fmt::Debug for User {
     }
 }
 
-/// The members of a cluster, and the credentials for connecting to them.
+/// The endpoints of a cluster and the credentials for connecting to it.
 #[derive(Clone, Debug, Default)]
 pub struct Members {
-    /// Addresses in the forms that etcdctl accepts.
+    /// Addresses in the formats that etcdctl accepts.
     pub endpoints: Vec<String>,
     pub authorities: Option<PathBuf>,
     /// Client certificate and its private key.
@@ -105,7 +105,7 @@ pub struct Members {
 impl Members {
     /// Connects to one of the members, without logging in.
     pub async fn connect(&self, endpoint: &str) -> Result<Channel, Error> {
-        // As in etcdctl, an address without a scheme uses TLS if there are files for it.
+        // As in etcdctl, an address without a scheme uses TLS if a CA or client certificate is set.
         let address = Address::parse(endpoint, self.pair.is_some() || self.authorities.is_some());
         let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
         let dial = match address.is_secured() {
@@ -156,16 +156,16 @@ impl Session {
         InterceptedService::new(self.channel.clone(), self.token.clone())
     }
 
-    /// Gets a new token. A token expires, by default after five minutes. Does nothing without a user.
+    /// Fetches a new auth token; tokens expire after five minutes by default. Does nothing without a user.
     pub async fn log_in(&mut self) -> Result<(), Error> {
         let Some(User { name, password }) = &self.user else { return Ok(()) };
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
         let mut client = AuthClient::new(self.channel.clone());
         let answer = tokio::time::timeout(LOGIN_LIMIT, client.authenticate(request)).await;
-        let silent = || Status::deadline_exceeded("no answer; a password needs a quorum, a client certificate doesn't");
+        let silent = || Status::deadline_exceeded("timed out; password authentication needs a quorum, a client certificate doesn't");
         self.token = match answer.unwrap_or_else(|_| Err(silent())) {
             Ok(answer) => Token(answer.into_inner().token.parse().ok()),
-            // The same command works before and after `etcdctl auth enable`.
+            // Continue without a token, so that the same command works before and after `etcdctl auth enable`.
             Err(status) if EtcdError::of(status.message()) == Some(EtcdError::AuthNotEnabled) => Token(None),
             Err(status) => return Err(Error::Login { user: name.clone(), status: Box::new(status) }),
         };

@@ -9,15 +9,16 @@ use quorate_format::revision::RevisionKey;
 
 use crate::contents::Error;
 
-/// Maximum number of keys in one pass over the rows, which takes 18 MB. More keys take more passes.
+/// Maximum number of keys tracked in one pass over the rows (18 MB). Larger keyspaces take several passes.
 pub const KEYS_MAX: usize = 900_000;
 
 /// State of a key that has no live version.
 const NONE: u32 = u32::MAX;
-/// State of a key that was deleted exactly at the revision. Like etcd, ignores later writes of the same transaction.
+/// State of a key deleted exactly at the compaction revision. As in etcd, later writes in the same transaction are
+/// ignored.
 const ENDED: u32 = u32::MAX - 1;
 
-/// One bit per row, which is set if the row survives. Rows are numbered in the order of their revisions.
+/// A bitmap of the MVCC rows that survive compaction, indexed in revision order.
 #[derive(Debug, Default)]
 pub struct Kept {
     bits: Vec<u64>,
@@ -25,8 +26,8 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Finds the surviving rows. Keys are compared by 64-bit hashes with a random seed. With a million keys, two keys
-    /// have the same hash in one of 37 million runs. The snapshot's hash then differs from the member's.
+    /// Finds the surviving rows. Keys are identified by randomly seeded 64-bit hashes. With a million keys, one run in
+    /// 37 million has a collision, which shows up as a hash mismatch between snapshot and member.
     pub fn find(keys: &Bucket<'_>, revision: i64, keys_max: usize) -> Result<Self, Error> {
         let seed = RandomState::new();
         let mut kept = Self::default();
@@ -114,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// Rows as (main revision, sub-revision, key, whether it is a deletion).
+    /// Rows as (main revision, sub-revision, key, is tombstone).
     type Rows = Vec<(i64, i64, u8, bool)>;
 
     fn database(rows: &Rows) -> Reader {
@@ -141,7 +142,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_same_rows_are_kept_as_by_the_set_of_keys(rows in rows(), revision in 1i64..24, keys_max in 2usize..8) {
+        fn multi_pass_scan_keeps_same_rows_as_in_memory_key_set(rows in rows(), revision in 1i64..24, keys_max in 2usize..8) {
             let reader = database(&rows);
             let kept = Kept::find(&reader.bucket(b"key").unwrap().unwrap(), revision, keys_max).unwrap();
             let mut set = KeepSet::new(revision);

@@ -1,14 +1,14 @@
-//! Names of the objects, relative to the path in the store's URL:
+//! The object store layout. Names are relative to the path in the store's URL:
 //!
 //! ```text
 //! backups/ID/manifest.json           written last, and never overwritten
-//! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own directory
+//! backups/ID/ATTEMPT/00000           a part; each attempt at a backup has its own prefix
 //! changes/CLUSTER/AFTER-LAST-SHA256  recorded changes of the revisions AFTER + 1 to LAST
 //! ```
 //!
 //! The changes of a branch are in `changes/CLUSTER.BRANCH`.
 //!
-//! Listings are in chronological order: IDs begin with the time (`20261128T050000Z-4f3a9c1e`), and revisions have 19
+//! Listings are in chronological order: IDs start with the time (`20261128T050000Z-4f3a9c1e`), and revisions have 19
 //! digits.
 
 use jiff::Timestamp;
@@ -19,20 +19,20 @@ pub const MANIFEST: &str = "manifest.json";
 const ID_BYTES_MAX: usize = 128;
 const BRANCH_BYTES_MAX: usize = 32;
 
-/// Returns a backup's id. `unique` has eight letters or digits that differ from those of other backups in the same
+/// Generates a backup ID. `unique` is eight alphanumeric characters that distinguish backups started in the same
 /// second.
 pub fn id(started: Timestamp, unique: &str) -> String {
     format!("{}-{unique}", started.strftime("%Y%m%dT%H%M%SZ"))
 }
 
-/// Parses an id from a flag. Refuses characters with which the id could refer to anything but one backup's directory.
+/// Parses a backup ID from a flag. Rejects characters that would allow path traversal out of the backup's prefix.
 pub fn parse_id(text: &str) -> Result<String, String> {
     let is_plain = |letter: u8| letter.is_ascii_alphanumeric() || matches!(letter, b'-' | b'_' | b'.');
     let is_id = (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain) && !text.starts_with('.');
     if is_id { Ok(text.to_owned()) } else { Err("use 1 to 128 letters, digits, - _ or .".to_owned()) }
 }
 
-/// Returns whether an id has the form that [`id`] returns.
+/// Returns whether `id` has the format of a generated backup ID.
 pub fn is_generated(id: &str) -> bool {
     id.split_once('-').is_some_and(|(time, unique)| {
         let is_time = time.len() == 16 && jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", time).is_ok();
@@ -51,12 +51,12 @@ pub fn manifest(id: &str) -> String {
     format!("{BACKUPS}/{id}/{MANIFEST}")
 }
 
-/// Returns the name of a part as manifests have it, relative to the backup's directory.
+/// Returns a part's name in the manifest, which is relative to the backup's prefix.
 pub fn part(attempt: &str, number: usize) -> String {
     format!("{attempt}/{number:05}")
 }
 
-/// Returns the directory of a cluster's changes.
+/// Returns the prefix of a cluster's change log.
 pub fn changes_of(cluster_id: &str, branch: Option<&str>) -> String {
     match branch {
         Some(branch) => format!("{CHANGES}/{cluster_id}.{branch}"),
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_people_choose_differ_from_generated_ones() {
+    fn generated_backup_ids_are_distinguished_from_user_ids() {
         assert!(is_generated("20261128T050000Z-4f3a9c1e"));
         for chosen in ["nightly", "2026-11-28", "20261128T050000Z-nightly", "20261128T050000Z", "yesterday-4f3a9c1e"] {
             assert!(!is_generated(chosen), "{chosen}");
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_names_one_folder() {
+    fn backup_id_must_be_single_safe_path_segment() {
         assert!(parse_id(&id(Timestamp::UNIX_EPOCH, "4f3a9c1e")).is_ok());
         for bad in ["", ".", "..", "../x", "a/b", "a b", "ä", &"a".repeat(129)] {
             assert!(parse_id(bad).is_err(), "{bad}");

@@ -1,16 +1,13 @@
-//! `quorate-backup` copies a cluster's data to an object store, and makes data directories from these copies.
+//! `quorate-backup`: backup to an object store, restore, point-in-time recovery (PITR) and live migration.
 //!
-//! - [`program`]: parses the arguments, runs a command and returns the exit code. [`command`]: the commands and their
-//!   flags. [`report`]: the result, printed as JSON. [`progress`]: log lines during transfers.
-//! - [`mod@take`]: copies a member's snapshot to the store and verifies it. [`contents`]: hashes its keys, with the
-//!   help of [`kept`].
-//! - [`manifest`]: describes a backup. It is written last, so a backup without one is incomplete. [`layout`]: names of
-//!   the objects.
-//! - [`catalogue`]: lists and deletes backups. [`retention`]: decides which ones to keep.
-//! - [`store`]: the object store or directory. [`seal`]: compression and encryption. [`carry`]: upload and download.
-//! - [`changes`]: what was written to a cluster after a backup. [`record`]: the recorder, which stores it.
-//! - [`restore`]: makes data directories. [`mirror`]: writes the changes of a running cluster to a copy of it.
-//! - [`etcd`]: connects to the members of a cluster.
+//! - [`program`] and [`command`]: the CLI. [`report`]: its JSON result. [`progress`]: progress logging.
+//! - [`mod@take`]: uploads and verifies a member's snapshot. [`contents`] and [`kept`] compute its KV hash.
+//! - [`manifest`]: a backup's metadata, written last to commit it. [`layout`]: object names.
+//! - [`catalogue`]: lists and deletes backups. [`retention`]: the retention policy.
+//! - [`store`]: object store access. [`seal`]: compression and encryption. [`carry`]: upload and download.
+//! - [`changes`]: the change log for PITR. [`record`]: the recorder that writes it.
+//! - [`restore`]: creates data directories. [`mirror`]: replicates a running cluster to a copy of it.
+//! - [`etcd`]: connections to cluster members.
 //!
 //! This crate is internal to Quorate's binaries.
 

@@ -1,5 +1,5 @@
-//! The manifest describes a backup. It is written last and never changed, so parts without a manifest are an unfinished
-//! backup. The manifests of a store are its list of backups.
+//! The backup manifest. It is immutable and written last, which commits the backup: parts without a manifest are an
+//! incomplete upload. A store has no index besides its manifests.
 
 use jiff::Timestamp;
 use quorate_format::hex;
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// Newest version of the manifest's format. Readers refuse a higher number.
+/// Newest version of the manifest's format. Readers reject a higher number.
 pub const FORMAT: u32 = 2;
 
-/// Returns the format of a new manifest. Only a branch needs version 2: releases that don't know branches can't read
-/// such a backup, so they don't prune it.
+/// Returns the format version for a new manifest. Only a branch uses version 2, so that releases without branch support
+/// can't read its backups and therefore never prune them.
 pub fn format(branch: Option<&str>) -> u32 {
     if branch.is_some() { 2 } else { 1 }
 }
@@ -24,15 +24,15 @@ pub const BYTES_MAX: u64 = 4 << 20;
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
     pub format: u32,
-    /// Name of the backup's directory, see [`crate::layout`].
+    /// The backup ID, which also names its prefix. See [`crate::layout`].
     pub id: String,
-    /// In hexadecimal.
+    /// Cluster ID in hexadecimal.
     pub cluster_id: String,
-    /// The member that sent the snapshot, in hexadecimal.
+    /// ID of the member that served the snapshot, in hexadecimal.
     pub member_id: String,
     pub etcd_version: String,
     pub started: Timestamp,
-    /// Time when the snapshot was complete. Everything in it was written before.
+    /// When the snapshot download finished. All writes in the snapshot precede this time.
     pub taken: Timestamp,
     pub finished: Timestamp,
     /// Newest revision in the snapshot.
@@ -51,19 +51,19 @@ pub struct Manifest {
     /// The series that the backup belongs to, such as a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series: Option<String>,
-    /// Separates the backups of a copy of a cluster from those of the original, which has the same id.
+    /// Separates the backups of a cloned cluster from those of the original, which has the same cluster ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
     pub parts: Vec<Part>,
 }
 
-/// Hash that the member returned for its keys. The hash computed from the snapshot was the same.
+/// The member's `HashKV` response, which matched the hash computed from the snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Hash {
     pub hash: u32,
     pub revision: i64,
-    /// The member's last compaction when it returned the hash.
+    /// The member's compact revision when it computed the hash.
     pub compact_revision: i64,
 }
 
@@ -92,7 +92,7 @@ pub struct Part {
     pub sha256: String,
 }
 
-/// A manifest with its own checksum, as the store has it.
+/// The stored representation: a manifest plus its checksum.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Written {
@@ -106,7 +106,7 @@ struct Written {
 pub enum Error {
     #[error("the file isn't a manifest")]
     Form(#[from] serde_json::Error),
-    #[error("its checksum is wrong: the manifest was changed or damaged")]
+    #[error("its checksum is wrong: the manifest was modified or corrupted")]
     Altered,
 }
 
@@ -125,7 +125,8 @@ impl Manifest {
         Ok(hex(&Sha256::digest(serde_json::to_vec(self)?)))
     }
 
-    /// Returns the cluster's id and the branch. Revisions can be compared only within one history.
+    /// Returns the cluster ID and branch, which together identify a revision history. Revisions of different histories
+    /// aren't comparable.
     pub fn history(&self) -> (&str, Option<&str>) {
         (&self.cluster_id, self.branch.as_deref())
     }

@@ -1,4 +1,4 @@
-//! Parses the arguments, runs the command until it ends or a signal stops it, and reports the result.
+//! The CLI entry point: parses arguments, runs the command, handles signals and reports the result.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -29,7 +29,15 @@ use crate::{carry, catalogue, layout};
 const OPERATOR_REPORT: &str = "/dev/termination-log";
 
 #[derive(Parser)]
-#[command(name = "quorate-backup", version, about = "Backs up, restores and copies clusters of etcd and Quorate")]
+#[command(
+    name = "quorate-backup",
+    version,
+    about = concat!(
+        "quorate-backup (Quorate ",
+        env!("CARGO_PKG_VERSION"),
+        ")\nBacks up, restores and migrates etcd and Quorate clusters"
+    )
+)]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -44,7 +52,7 @@ enum Command {
     Take(Take),
     /// Lists the backups in a store, newest first
     List(At),
-    /// Reads a whole backup to check it, without writing anything
+    /// Verifies a backup by reading all of it; writes nothing
     Verify(Verify),
     /// Deletes old backups that --keep-last and --keep-for don't keep
     Prune(Prune),
@@ -52,13 +60,13 @@ enum Command {
     Delete(Delete),
     /// Writes a backup to a snapshot file for `etcdutl snapshot restore`
     Export(FromStore<Export>),
-    /// Makes a data directory from a backup
+    /// Creates a data directory from a backup
     Restore(FromStore<Restore>),
-    /// Makes a data directory from a running etcd cluster
+    /// Creates a data directory from a running etcd cluster
     Copy(FromMembers<Copy>),
-    /// Records all changes of keys, so that any revision or time can be restored
+    /// Continuously records all writes for point-in-time recovery (PITR)
     Record(Record),
-    /// Copies all changes of an etcd cluster to a copy of it, until the cut-over
+    /// Replicates all writes of an etcd cluster to a copy of it, until the cut-over
     Mirror(Mirror),
 }
 
@@ -79,8 +87,8 @@ struct FromMembers<C: Args> {
 }
 
 impl Arguments {
-    /// Returns whether the operator has made this call. It repeats calls whose result was lost, and expects its directory to
-    /// be created. Released operators don't pass `--idempotent` and `--create-store`.
+    /// Returns whether the operator started this process. The operator retries jobs whose result was lost and expects
+    /// the store directory to be created, but released operators pass neither `--idempotent` nor `--create-store`.
     fn is_operator(&self) -> bool {
         let has_its_id = match &self.command {
             Command::Take(take) => take.id.as_deref().is_some_and(layout::is_generated),
@@ -91,7 +99,7 @@ impl Arguments {
     }
 }
 
-/// Runs the command that the arguments name.
+/// Runs `quorate-backup` with the process's arguments.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let is_operator = arguments.is_operator();
@@ -147,11 +155,10 @@ async fn perform(command: Command, is_operator: bool) -> Result<Value, Failure> 
 
 async fn run(command: Command, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
     let done = match command {
-        // After a signal, the recorder still writes what it has received, and `take` deletes the parts of an unfinished
-        // backup.
+        // Graceful shutdown: the recorder flushes buffered changes, and `take` deletes its incomplete upload.
         Command::Record(record) => Some(Box::pin(record.run(is_operator, stop)).await),
         Command::Take(take) => Some(Box::pin(take.run(is_operator, stop)).await),
-        // The other commands can be stopped at any point: the next run removes what they have left.
+        // The other commands can be cancelled at any point: the next run cleans up after them.
         Command::List(at) => stop.run_until_cancelled(run_list(&at)).await,
         Command::Verify(verify) => stop.run_until_cancelled(verify.run()).await,
         Command::Prune(prune) => stop.run_until_cancelled(prune.run()).await,
@@ -241,12 +248,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flags_of_each_command_are_consistent() {
+    fn help_starts_with_quorate_version() {
+        let help = Arguments::command().render_long_help().to_string();
+        assert_eq!(help.lines().next(), Some(concat!("quorate-backup (Quorate ", env!("CARGO_PKG_VERSION"), ")")));
+    }
+
+    #[test]
+    fn clap_definition_is_valid() {
         Arguments::command().debug_assert();
     }
 
     #[test]
-    fn the_operator_is_recognized_by_its_report_and_its_id() {
+    fn operator_invocation_is_detected_by_report_path_and_backup_id() {
         let (report, id) = ("--report=/dev/termination-log", "--id=20261128T050000Z-4f3a9c1e");
         for (flags, wanted) in [
             (&["take", report, id][..], true),

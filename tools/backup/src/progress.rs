@@ -3,11 +3,11 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// Time between two lines on a terminal, and in a log.
+/// Intervals between progress lines when stderr is a terminal, and when it isn't.
 const TERMINAL_INTERVAL: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(15);
 
-/// One transfer.
+/// Rate-limited progress logging for one transfer.
 pub struct Progress {
     step: &'static str,
     bytes: u64,
@@ -17,7 +17,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Logs that the step begins.
+    /// Logs the start of `step`.
     pub fn begin(step: &'static str, total_bytes: Option<u64>) -> Self {
         tracing::info!(total = total_bytes.map(size), "{step}");
         let interval = if std::io::stderr().is_terminal() { TERMINAL_INTERVAL } else { LOG_INTERVAL };
@@ -33,7 +33,7 @@ impl Progress {
     }
 }
 
-/// Returns a size for people, such as `20 KiB`.
+/// Formats a human-readable size, such as `20 KiB`.
 pub fn size(bytes: u64) -> String {
     if bytes < 10 << 20 { format!("{} KiB", bytes.div_ceil(1 << 10)) } else { format!("{} MiB", bytes >> 20) }
 }

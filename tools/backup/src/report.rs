@@ -7,7 +7,7 @@ use quorate_format::secret;
 pub use quorate_format::short_error_chain as sentence;
 use serde::{Deserialize, Serialize};
 
-/// Reason of a failure, as a word that programs can check.
+/// A machine-readable failure reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// The flags contradict each other, or have values that can't be used.
@@ -18,21 +18,21 @@ pub enum Reason {
     StoreMissing,
     /// The credentials are wrong, or don't allow the request.
     StoreDenied,
-    /// No member can be reached, or provides the data.
+    /// No member is reachable or able to serve the data.
     ClusterUnavailable,
     /// The members deny access.
     ClusterDenied,
-    /// The members belong to another cluster than the flags say.
+    /// The members report a different cluster ID than expected.
     WrongCluster,
     /// The store has no matching backup.
     BackupMissing,
     /// Stored data is missing, truncated or altered.
     BackupDamaged,
-    /// The store already has a backup with this id.
+    /// The store already has a backup with this ID.
     BackupExists,
     /// The store has matching backups of several clusters, and no flag chooses one.
     BackupAmbiguous,
-    /// The data directory already has a member.
+    /// The data directory is already initialized.
     MemberExists,
     /// Recorded changes are missing, so the time or revision can't be restored.
     ChangesMissing,
@@ -58,7 +58,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Joins an error and its causes into one message without the passwords of URLs, and limits its length.
+    /// Formats the error chain as one message, redacts passwords in URLs, and truncates it.
     pub fn new(error: Reason, cause: &dyn std::error::Error) -> Self {
         let message = secret::urls(&sentence(cause));
         Self { error, message: message.chars().take(MESSAGE_CHARS_MAX).collect() }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_reported_without_passwords_of_urls() {
+    fn failure_message_redacts_url_passwords() {
         let error = std::io::Error::other("http://me:hunter2@a.test is away");
         assert_eq!(Failure::new(Reason::Other, &error).message, "http://***@a.test is away");
     }

@@ -1,4 +1,4 @@
-//! Decides which backups to keep. Has no side effects.
+//! The retention policy: a pure function that decides which backups to keep.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -33,7 +33,7 @@ fn time(text: &str) -> Result<SignedDuration, String> {
         .ok_or_else(|| "use numbers with s, m, h, d or w, such as 30d or 1h30m".into())
 }
 
-/// What the rules need to know about a backup.
+/// The properties of a backup that retention depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Backup {
     pub taken: Timestamp,
@@ -48,13 +48,14 @@ impl Retention {
         self.series.is_none() || series.is_none() || self.series.as_deref() == series
     }
 
-    /// Returns the indexes of the backups to delete. `newest_first` has the backups of one cluster, branch and series.
+    /// Returns the indexes of the backups to delete. `newest_first` holds the backups of one cluster, branch and
+    /// series.
     ///
-    /// A backup is deleted only if it is superseded: a newer one stays that is complete and has no lower revision. A
-    /// cluster that has lost its data and kept its id therefore doesn't delete the backups with that data.
+    /// A backup is deleted only if a newer, complete backup with at least the same revision is retained. So a cluster
+    /// that lost its data but kept its ID can't rotate out the backups of that data.
     ///
-    /// A time in the future comes from a machine whose clock was wrong. Such a backup is kept and doesn't count.
-    /// Otherwise, later backups, which have more recent data, would be deleted in its place.
+    /// A future timestamp indicates clock skew. Such a backup is kept but not counted; otherwise it would displace
+    /// backups with more recent data.
     pub fn surplus(&self, newest_first: &[Backup], now: Timestamp) -> Vec<usize> {
         let Self { keep_last, keep_for, series: _ } = *self;
         if keep_last.is_none() && keep_for.is_none() {
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_is_kept_if_either_rule_keeps_it_or_if_it_is_the_newest() {
+    fn retention_keeps_newest_backup_and_any_matching_either_rule() {
         let at = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
         let all = [at(99), at(90), at(50), at(10)].map(|taken| Backup { taken, revision: 7, is_complete: true });
         let gone = |keep_last, hours: Option<i64>, now| {
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_complete_backup_with_no_lower_revision_supersedes_another() {
+    fn backup_expires_only_if_complete_newer_one_covers_its_revision() {
         let gone = |backups: &[(i64, bool)]| {
             let backup = |&(revision, is_complete)| Backup { taken: Timestamp::UNIX_EPOCH, revision, is_complete };
             let backups: Vec<Backup> = backups.iter().map(backup).collect();
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_with_their_units() {
+    fn keep_for_parses_durations_with_units() {
         assert_eq!(time("90s"), Ok(SignedDuration::from_secs(90)));
         assert_eq!(time("2w"), Ok(SignedDuration::from_hours(14 * 24)));
         assert_eq!(time("1h30m"), Ok(SignedDuration::from_mins(90)));

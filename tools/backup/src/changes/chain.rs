@@ -1,13 +1,15 @@
+//! Selects the change log rows to replay for a point-in-time recovery.
+
 use jiff::Timestamp;
 use quorate_format::revision::{Revision, RevisionKey};
 
 use super::chunk::follows;
 use super::{Chunk, Lease, Link, Moment, Name, Row};
 
-/// Selects the rows that follow a backup from chunks. Chunks must be offered in the order of their names.
+/// Stitches chunks into a gapless sequence of MVCC rows after a backup. Chunks must be fed in name order.
 ///
-/// Chunks may overlap. If the cluster went back to an earlier revision, some chunks belong to its abandoned history.
-/// These are skipped.
+/// Chunks may overlap. If the cluster was rolled back to an earlier revision, chunks of the abandoned history are
+/// skipped.
 #[derive(Clone, Debug)]
 pub struct Chain {
     cluster_id: u64,
@@ -15,35 +17,35 @@ pub struct Chain {
     at: Revision,
     /// The last complete revision.
     done: i64,
-    /// The last row of revision `done`, and the last row of all.
+    /// Digests of the last row of revision `done` and of the last row accepted so far.
     links: [Option<Link>; 2],
     last_moment: Option<Moment>,
-    /// The revision to stop at. If the goal is a time, it is known only when a moment at or after that time is found.
+    /// The revision to stop at. For a time target, it is unknown until a watermark at or after that time is read.
     until: Option<i64>,
 }
 
-/// Where a restore ends.
+/// The target of a point-in-time recovery (PITR).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
     Revision(i64),
-    /// The last revision that had been received at that time.
+    /// The last revision that the recorder had received at this Unix time.
     UnixMs(i64),
 }
 
 impl Goal {
-    /// Returns whether a chunk with this name can be needed to reach the goal from a backup at `revision`.
+    /// Returns whether the named chunk may be needed to reach this target from a backup at `revision`.
     pub fn may_need(self, name: &Name, revision: i64) -> bool {
         let is_beyond = matches!(self, Self::Revision(until) if name.after >= until);
         name.last >= revision && !is_beyond
     }
 }
 
-/// Whether a chunk is needed, according to its name.
+/// Whether a restore needs a chunk, judging by its name alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     No,
     Yes,
-    /// Changes before this chunk are missing, and no later chunk has them.
+    /// The change log has a gap before this chunk, and no later chunk can fill it.
     Beyond,
 }
 
@@ -51,7 +53,7 @@ pub enum Wanted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reached {
     pub revision: i64,
-    /// Time until which no later revision had been received.
+    /// Latest time at which `revision` was still the newest revision that the recorder had received.
     pub unix_ms: Option<i64>,
 }
 
@@ -62,7 +64,7 @@ impl Reached {
 }
 
 impl Chain {
-    /// Starts after a backup at `revision`. `link` is the last row of that revision, if the backup has it.
+    /// Starts after a backup at `revision`. `link` is the digest of that revision's last row, if the backup has it.
     pub fn new(cluster_id: u64, revision: i64, link: Option<Link>, goal: Goal) -> Self {
         let until = match goal {
             Goal::Revision(until) => Some(until),
@@ -73,7 +75,7 @@ impl Chain {
         Self { cluster_id, goal, at, done: revision, links: [link.clone(), link], last_moment: None, until }
     }
 
-    /// Returns whether the goal is reached.
+    /// Returns whether the recovery target has been reached.
     pub fn is_complete(&self) -> bool {
         self.until.is_some_and(|until| self.done >= until)
     }
@@ -89,12 +91,12 @@ impl Chain {
         if name.last < self.done || self.is_complete() {
             return Wanted::No;
         }
-        // The chunk has no new rows, but may have a later moment, which matters if the goal is a time.
+        // A chunk without new rows may still carry a later watermark, which matters for a time target.
         let is_old = name.last == self.done && !matches!(self.goal, Goal::UnixMs(_));
         if is_old { Wanted::No } else { Wanted::Yes }
     }
 
-    /// Returns the leases and rows that the chunk adds. Both are empty if it belongs to another history.
+    /// Returns the leases and rows that the chunk adds. Both are empty if it belongs to a divergent history.
     pub fn take(&mut self, chunk: Chunk) -> (Vec<Lease>, Vec<Row>) {
         let nothing = (Vec::new(), Vec::new());
         if chunk.cluster_id != self.cluster_id || chunk.after > self.done || !self.is_same_history(&chunk) {
@@ -103,7 +105,7 @@ impl Chain {
         let at = self.at;
         let new = chunk.rows.into_iter().filter_map(|row| row.revision().ok().map(|revision| (revision, row)));
         let mut new = new.skip_while(|(revision, _)| *revision <= at).peekable();
-        // If the next row doesn't follow, rows before it are missing.
+        // Skip the chunk if there is a gap before its first new row.
         if new.peek().is_some_and(|(revision, _)| !follows(at, *revision)) {
             return nothing;
         }
@@ -126,7 +128,7 @@ impl Chain {
         (chunk.leases, added)
     }
 
-    /// Returns false if the chunk contradicts one of `links`. A chunk without any of these rows can't be checked, and
+    /// Returns false if the chunk contradicts a digest in `links`. A chunk that covers neither row can't be checked and
     /// is accepted.
     fn is_same_history(&self, chunk: &Chunk) -> bool {
         self.links.iter().flatten().all(|link| {
@@ -137,7 +139,7 @@ impl Chain {
                 return chunk.rows[at].link() == *link && !is_longer;
             }
             let first_whole = chunk.after + if chunk.first_sub() > 0 { 2 } else { 1 };
-            // The chunk covers this revision, but has other rows.
+            // The chunk covers this whole revision but lacks the row, so the histories differ.
             if (first_whole..=chunk.done()).contains(&main) {
                 return false;
             }
@@ -150,8 +152,8 @@ impl Chain {
     }
 
     fn take_moments(&mut self, moments: &[Moment]) {
-        // Ignores moments of earlier revisions, which have been processed already. Another recorder may have received
-        // these revisions later.
+        // Ignore watermarks of revisions that are already processed: a second recorder may have received those
+        // revisions later.
         let (done, is_done) = (self.done, self.is_complete());
         for moment in moments.iter().filter(|moment| moment.revision >= done && !is_done) {
             match self.goal {
@@ -162,7 +164,7 @@ impl Chain {
                     }
                 }
                 Goal::UnixMs(goal_ms) => {
-                    // Chunks without rows have the same revisions, so their names don't sort by time.
+                    // Consecutive empty chunks share a revision range, so their names don't sort chronologically.
                     let order = |moment: Moment| (moment.revision, moment.unix_ms);
                     if moment.unix_ms <= goal_ms && self.last_moment.is_none_or(|last| order(last) < order(*moment)) {
                         self.last_moment = Some(*moment);
@@ -193,7 +195,7 @@ mod tests {
         Name { after, first_sub: chunk.first_sub(), last, unfinished, sha256: [number; 8] }
     }
 
-    /// Follows the chunks from revision 4 on, as a restore does.
+    /// Replays the chunks on top of a backup at revision 4.
     fn follow(mut chunks: Vec<Chunk>, goal: Goal) -> (Chain, Vec<Row>) {
         chunks.sort_by_key(|chunk| name(chunk, 0));
         let mut chain = Chain::new(7, 4, Some(row(4, 0, "v").link()), goal);
@@ -222,7 +224,7 @@ mod tests {
         assert_eq!(rows, wanted);
     }
 
-    /// Returns a chunk of another history, which has the same revisions with other values.
+    /// Returns a chunk of a divergent history: the same revisions with different values.
     fn other(after: i64, last: i64) -> Chunk {
         let mut chunk = chunk(after, last);
         chunk.link = Some(row(after, 0, "w").link());
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_leads_to_any_revision_in_it() {
+    fn replay_reaches_every_recorded_revision() {
         for until in 5..=12 {
             let chunks = vec![chunk(4, 6), chunk(6, 6), chunk(6, 9), chunk(9, 12)];
             check(chunks, Goal::Revision(until), true, rows(5..=until));
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_ends_at_the_last_revision_before_it() {
+    fn replay_stops_at_last_revision_before_gap() {
         let (chain, _) = follow(vec![chunk(4, 6), chunk(7, 9)], Goal::Revision(8));
         assert_eq!((chain.is_complete(), chain.reached()), (false, Reached { revision: 6, unix_ms: Some(6000) }));
         check(vec![chunk(5, 9)], Goal::Revision(8), false, Vec::new());
@@ -248,16 +250,16 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_chunks_give_each_row_once() {
+    fn overlapping_chunks_yield_each_row_once() {
         check(vec![chunk(2, 6), chunk(3, 8), chunk(4, 7), chunk(7, 12)], Goal::Revision(11), true, rows(5..=11));
     }
 
     #[test]
-    fn a_time_leads_to_the_last_revision_that_had_been_received() {
+    fn time_target_resolves_to_last_revision_received_by_then() {
         for (ms, until) in [(4000, 4), (5999, 5), (6000, 6), (6001, 6), (9000, 9)] {
             check(vec![chunk(4, 6), chunk(6, 9)], Goal::UnixMs(ms), true, rows(5..=until));
         }
-        // The chunks don't say what happened after the last moment.
+        // A time after the last watermark can't be reached.
         check(vec![chunk(4, 6), chunk(6, 9)], Goal::UnixMs(9001), false, rows(5..=9));
         let mut idle = chunk(9, 9);
         idle.moments = vec![Moment { revision: 9, unix_ms: 60_000 }];
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_of_another_history_are_skipped() {
+    fn replay_skips_chunks_of_divergent_history() {
         check(vec![other(4, 9), chunk(4, 7)], Goal::Revision(6), true, rows(5..=6));
         check(vec![chunk(4, 7), other(7, 9)], Goal::Revision(8), false, rows(5..=7));
         check(vec![chunk(4, 7), other(6, 9), chunk(7, 9)], Goal::Revision(8), true, rows(5..=8));
@@ -276,7 +278,7 @@ mod tests {
         check(vec![foreign], Goal::Revision(6), false, Vec::new());
     }
 
-    /// Revision 6 has five rows in three chunks. The last of them also has revision 7.
+    /// Returns chunks in which the five rows of revision 6 span three chunks. The last chunk also holds revision 7.
     fn pieces() -> Vec<Chunk> {
         let piece = |rows: Vec<Row>, link: Row, unfinished, moments: &[(i64, i64)]| {
             let last = rows.last().unwrap().revision().unwrap().main;
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_in_pieces_is_restored_only_if_all_pieces_exist() {
+    fn revision_split_across_chunks_is_restored_only_if_complete() {
         for goal in [Goal::Revision(6), Goal::UnixMs(6100), Goal::UnixMs(6950)] {
             let (chain, rows) = follow(pieces(), goal);
             assert_eq!((chain.is_complete(), chain.done, rows.len()), (true, 6, 6), "{goal:?}");
@@ -310,7 +312,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn chunks_give_the_same_rows_however_they_are_cut_and_overlap(
+        fn replayed_rows_are_independent_of_chunk_boundaries(
             cuts in prop::collection::vec((0_i64..20, 1_i64..8), 1..20),
             until in 5_i64..24,
         ) {

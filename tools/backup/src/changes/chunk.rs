@@ -1,18 +1,20 @@
+//! The protobuf format of change log chunks.
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_format::revision::{Revision, RevisionKey};
 use sha2::{Digest, Sha256};
 
-/// Version of [`Chunk`]'s format. Readers refuse a higher number.
+/// Version of [`Chunk`]'s format. Readers reject a higher number.
 pub const FORMAT: u32 = 1;
 
-/// Size at which a chunk is ended. Chunks can be larger, because the events of one watch response stay together.
+/// Size at which a chunk is cut. Chunks can be larger, because the events of one watch response stay together.
 pub const CHUNK_BYTES: usize = 4 << 20;
 
-/// The changes of the revisions `after + 1` to `last`, as one watch has sent them.
+/// One object of the change log: the MVCC rows of revisions `after + 1` to `last`, as received from a watch.
 ///
-/// The rows of a revision can be split over several chunks. `unfinished` means that more rows of `last` follow in
-/// another chunk, whose first row then isn't the first of its revision.
+/// A revision can span several chunks. `unfinished` means that more rows of `last` follow in the next chunk, which then
+/// starts at a nonzero sub-revision.
 #[derive(Clone, PartialEq, Message)]
 pub struct Chunk {
     #[prost(uint32, tag = "1")]
@@ -25,22 +27,23 @@ pub struct Chunk {
     pub last: i64,
     #[prost(bool, tag = "5")]
     pub unfinished: bool,
-    /// The last row before this chunk, if it was received.
+    /// Digest of the last row before this chunk, if the recorder received that row.
     #[prost(message, optional, tag = "6")]
     pub link: Option<Link>,
     #[prost(uint64, tag = "7")]
     pub raft_term: u64,
-    /// Revisions and times both ascend. Two moments with the same revision mean that nothing was written between them.
+    /// Ascending in both revision and time. Two watermarks with the same revision mean that the cluster had no writes
+    /// in between.
     #[prost(message, repeated, tag = "8")]
     pub moments: Vec<Moment>,
-    /// The leases that rows refer to, except those that an earlier chunk of the same recorder run contains.
+    /// Leases referenced by the rows, unless the same recorder process has stored them in an earlier chunk.
     #[prost(message, repeated, tag = "9")]
     pub leases: Vec<Lease>,
     #[prost(message, repeated, tag = "10")]
     pub rows: Vec<Row>,
 }
 
-/// A time at which exactly the revisions up to `revision` had been received.
+/// Maps wall-clock time to a revision: at `unix_ms`, the newest revision that the recorder had received was `revision`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Moment {
     #[prost(int64, tag = "1")]
@@ -53,12 +56,12 @@ pub struct Moment {
 pub struct Lease {
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Granted TTL in seconds; 0 if the lease had ended before the recorder could ask for it.
+    /// Granted TTL in seconds, or 0 if the lease was gone before the recorder could query it.
     #[prost(int64, tag = "2")]
     pub ttl_s: i64,
 }
 
-/// A row of etcd's bucket `key`.
+/// An MVCC row, as stored in etcd's `key` bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Row {
     #[prost(bytes = "bytes", tag = "1")]
@@ -67,8 +70,8 @@ pub struct Row {
     pub value: Bytes,
 }
 
-/// A row by which chunks of different histories are told apart: it must be the same wherever two chunks meet. A cluster
-/// that was recovered from a lost quorum may have gone back to an earlier revision, and written other changes since.
+/// Digest of a row, used to detect divergent histories: adjacent chunks must agree on the row at their boundary. A
+/// cluster recovered from quorum loss may have rolled back and reused revision numbers for different writes.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Link {
     #[prost(bytes = "bytes", tag = "1")]
@@ -77,21 +80,21 @@ pub struct Link {
     pub value_sha256: Bytes,
 }
 
-/// Reasons why data is not a valid chunk.
+/// An error from decoding or validating a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("the object has another format")]
+    #[error("the object isn't a change log chunk")]
     Encoding,
-    #[error("it has format {0}, which needs a newer version of this program")]
+    #[error("it has format {0}, which needs a newer version of quorate-backup")]
     Newer(u32),
     #[error("revisions are missing, malformed or out of order")]
     Rows,
-    #[error("its times are out of order")]
+    #[error("its timestamps are out of order")]
     Moments,
 }
 
 impl Chunk {
-    /// Decodes a chunk, and checks the order of its rows and moments.
+    /// Decodes a chunk, and checks the order of its rows and watermarks.
     pub fn open(bytes: Bytes) -> Result<Self, Malformed> {
         let chunk = Self::decode(bytes).map_err(|_| Malformed::Encoding)?;
         if chunk.format > FORMAT {
@@ -121,19 +124,19 @@ impl Chunk {
         if last == self.last && (self.last > self.after || !self.unfinished) { Ok(()) } else { Err(Malformed::Rows) }
     }
 
-    /// Returns the last revision that is complete with this chunk and earlier ones.
+    /// Returns the last revision whose rows are all in this chunk or earlier ones.
     pub fn done(&self) -> i64 {
         if self.unfinished { self.last - 1 } else { self.last }
     }
 
-    /// Returns the number of rows that the first revision has in earlier chunks.
+    /// Returns the sub-revision of the first row. It is nonzero if that revision started in an earlier chunk.
     pub fn first_sub(&self) -> i64 {
         self.rows.first().and_then(|row| row.revision().ok()).map_or(0, |revision| revision.sub)
     }
 }
 
-/// Returns whether `revision` directly follows `before`. Revisions are consecutive, and the writes within a revision are
-/// numbered from 0.
+/// Returns whether `revision` directly follows `before`. Revisions are consecutive, and the writes within a revision
+/// are numbered from 0.
 pub(super) fn follows(before: Revision, revision: Revision) -> bool {
     let same = before.main == revision.main && before.sub + 1 == revision.sub;
     same || (before.main + 1 == revision.main && revision.sub == 0)
@@ -164,14 +167,14 @@ impl Link {
 pub(super) mod tests {
     use super::*;
 
-    /// Returns the row of a put, or of a deletion if `value` is empty.
+    /// Returns the row of a put, or a tombstone if `value` is empty.
     pub(in crate::changes) fn row(main: i64, sub: i64, value: &str) -> Row {
         let key = RevisionKey { revision: Revision::new(main, sub), tombstone: value.is_empty() };
         let (bytes, len) = key.to_bytes();
         Row { key: Bytes::copy_from_slice(&bytes[..len]), value: Bytes::copy_from_slice(value.as_bytes()) }
     }
 
-    /// Returns a chunk with one row per revision. Each was received at 1000 ms times its revision.
+    /// Returns a chunk with one row per revision. Revision N is timestamped at N seconds.
     pub(in crate::changes) fn chunk(after: i64, last: i64) -> Chunk {
         let mains = after + 1..=last;
         let mut chunk = Chunk { format: FORMAT, cluster_id: 7, after, last, raft_term: 2, ..Chunk::default() };
@@ -186,7 +189,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_chunk_survives_encoding_and_decoding() {
+    fn chunk_encoding_round_trips() {
         let whole = chunk(4, 9);
         assert_eq!(open(&whole), Ok(whole));
         let idle = chunk(4, 4);
@@ -194,7 +197,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_chunk_with_a_missing_or_repeated_row_is_refused() {
+    fn chunk_with_missing_or_duplicate_row_is_rejected() {
         for at in 0..5 {
             let mut missing = chunk(4, 9);
             missing.rows.remove(at);
@@ -206,7 +209,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn other_bytes_newer_formats_and_moments_out_of_order_are_refused() {
+    fn decode_rejects_garbage_newer_format_and_unordered_timestamps() {
         assert_eq!(Chunk::open(Bytes::from_static(b"\xff\xff")), Err(Malformed::Encoding));
         assert_eq!(open(&Chunk { format: 2, ..chunk(4, 9) }), Err(Malformed::Newer(2)));
         let mut swapped = chunk(4, 9);

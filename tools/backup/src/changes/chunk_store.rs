@@ -1,3 +1,5 @@
+//! Object storage for the change log.
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +17,7 @@ use crate::store;
 
 /// Maximum size of a chunk's object. One revision can have more rows than a chunk normally holds.
 const CHUNK_BYTES_MAX: u64 = 256 << 20;
-/// Maximum number of chunks that a restore can need. Their names take 48 bytes each. At the operator's shortest
+/// Maximum number of chunks in one restore. Their names take 48 bytes each. At the operator's shortest
 /// interval of half a second, a recorder stores 5 million in a month.
 const NAMES_MAX: usize = 6_000_000;
 
@@ -25,7 +27,7 @@ pub enum ChunkStoreError {
     Store(#[source] store::Cause),
     #[error("the recorded changes in {name} can't be read")]
     Chunk { name: Name, source: Malformed },
-    #[error("the recorded changes in {0} were changed or damaged in the store: the checksum is wrong")]
+    #[error("the recorded changes in {0} were modified or corrupted in the store: the checksum is wrong")]
     Altered(Name),
     #[error("can't encode or decode recorded changes {name}")]
     Seal { name: String, source: seal::Error },
@@ -54,7 +56,7 @@ impl From<object_store::Error> for ChunkStoreError {
     }
 }
 
-/// The chunks of one cluster in a store.
+/// Reads and writes one cluster's change log chunks in the object store.
 #[derive(Clone)]
 pub struct ChunkStore {
     store: Arc<dyn ObjectStore>,
@@ -70,7 +72,7 @@ impl ChunkStore {
         Self { store, cluster_id, branch: None, seal, keys: Keys::default() }
     }
 
-    /// Returns the changes that follow a backup, for reading only.
+    /// Opens the change log of a backup's cluster and branch, for reading only.
     pub fn after(manifest: &Manifest, store: Arc<dyn ObjectStore>, keys: Keys) -> Self {
         let cluster_id = crate::etcd::parse_id(&manifest.cluster_id).unwrap_or_default();
         Self::new(store, cluster_id).of_branch(manifest.branch.clone()).encrypted(Vec::new(), keys)
@@ -104,8 +106,8 @@ impl ChunkStore {
         Ok(())
     }
 
-    /// Returns the names and sizes of the chunks that can be needed to reach `goal` from a backup at `revision`, in the
-    /// order in which they are read.
+    /// Returns the names and sizes of the chunks that may be needed to reach `goal` from a backup at `revision`, in
+    /// replay order.
     pub async fn objects(&self, revision: i64, goal: Goal) -> Result<Vec<(Name, u64)>, ChunkStoreError> {
         self.objects_up_to(NAMES_MAX, revision, goal).await
     }
@@ -134,7 +136,7 @@ impl ChunkStore {
         Ok(objects)
     }
 
-    /// Returns the revision of this cluster's newest backup that isn't after `not_beyond`.
+    /// Returns the revision of this cluster's newest backup at or before `not_beyond`.
     pub async fn newest_backup(&self, not_beyond: i64) -> Result<Option<i64>, ChunkStoreError> {
         let cluster_id = format!("{:x}", self.cluster_id);
         let mut listed = self.store.list(Some(&Path::from(layout::BACKUPS)));
@@ -179,7 +181,7 @@ impl ChunkStore {
         if !name.is_of(&Sha256::digest(&bytes).into()) {
             return Err(ChunkStoreError::Altered(*name));
         }
-        // Encrypted objects begin with age's header.
+        // Encrypted objects start with age's header.
         let encryption = if bytes.starts_with(b"age-encryption.org/") { Encryption::Age } else { Encryption::None };
         let mut opened = Vec::new();
         self.keys
@@ -188,8 +190,8 @@ impl ChunkStore {
         Chunk::open(opened.into()).map_err(|source| ChunkStoreError::Chunk { name: *name, source })
     }
 
-    /// Reads a chunk. Returns `None` if it can't be decrypted or is damaged. The recorder may lack the key to its own
-    /// chunks, and must continue after a damaged one.
+    /// Reads a chunk, or returns `None` if it is corrupt or can't be decrypted. The recorder may hold only the public
+    /// key, and a corrupt chunk must not stop it.
     pub async fn read_if_able(&self, name: &Name) -> Result<Option<Chunk>, ChunkStoreError> {
         match self.read(name).await {
             Ok(chunk) => Ok(Some(chunk)),
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_chunk_is_found_by_its_name() {
+    async fn stored_chunk_is_listed_only_for_its_cluster_and_branch() {
         let written = chunk(4, 9);
         let (chunk_store, name, bytes) = chunk_store(&written).await;
         let goal = Goal::Revision(9);
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_chunks_between_a_backup_and_the_goal_count() {
+    async fn listing_limit_counts_only_chunks_between_backup_and_target() {
         let (chunk_store, _, _) = chunk_store(&chunk(4, 9)).await;
         for (after, last) in [(9, 12), (12, 15), (15, 18)] {
             let (name, bytes) = chunk_store.seal(&chunk(after, last)).unwrap();
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_altered_chunk_is_refused_wherever_the_byte_is() {
+    async fn flipped_bit_at_any_offset_fails_chunk_checksum() {
         let (chunk_store, name, bytes) = chunk_store(&chunk(4, 9)).await;
         let path = Path::from(format!("{}/{name}", chunk_store.folder()));
         for at in 0..bytes.len() {
@@ -256,7 +258,7 @@ mod tests {
             chunk_store.store.put(&path, altered.into()).await.unwrap();
             assert!(matches!(chunk_store.read(&name).await, Err(ChunkStoreError::Altered(_))), "{at}");
         }
-        // `write` doesn't accept the altered object as its own, and doesn't overwrite it.
+        // `write` neither mistakes the corrupt object for an earlier successful write nor overwrites it.
         assert!(matches!(chunk_store.write(&name, bytes).await, Err(ChunkStoreError::Altered(_))));
         assert_eq!(chunk_store.read_if_able(&name).await.unwrap(), None);
     }

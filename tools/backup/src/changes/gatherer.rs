@@ -1,3 +1,5 @@
+//! Converts watch events to change log chunks.
+
 use std::collections::{BTreeSet, HashSet};
 use std::mem;
 
@@ -11,17 +13,18 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use super::chunk::{FORMAT, follows};
 use super::{CHUNK_BYTES, Chunk, Lease, Link, Moment, Row};
 
-/// Maximum number of leases to remember, at 8 bytes each. When it is reached, all are forgotten. Chunks may then
-/// contain a lease again, which does no harm.
+/// Capacity of the set of recorded lease IDs (8 bytes each). The set is cleared when full; recording a lease twice is
+/// harmless.
 const SEEN_LEASES_MAX: usize = 100_000;
 
-/// A clock that goes back by more than this was ahead and has been corrected.
+/// A backward clock jump larger than this is treated as the correction of a clock that was ahead.
 const CORRECTION_MS: i64 = 60_000;
 
 /// Maximum number of bytes that the encoding adds to a row.
 const ROW_BYTES: usize = 16;
 
-/// Makes chunks from the responses of a watch on all keys. The watch begins at a revision that is already recorded.
+/// Builds change log chunks from the responses of a watch on all keys. The watch starts at the last recorded revision,
+/// so that divergence can be detected.
 #[derive(Debug)]
 pub struct Gatherer {
     start: Option<Start>,
@@ -38,15 +41,15 @@ pub struct Gatherer {
     unknown_leases: BTreeSet<i64>,
 }
 
-/// The revision at which a watch begins. It is already recorded, so its last row is compared with the record.
+/// The start revision of a watch. It is already in the change log, so its last row is compared with the recorded one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
     pub revision: i64,
-    /// The last recorded row of this revision, if known.
+    /// Digest of this revision's last recorded row, if known.
     pub link: Option<Link>,
 }
 
-/// Reasons why a watch doesn't continue the record.
+/// Why a watch can't extend the change log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
     #[error(
@@ -67,14 +70,14 @@ pub enum Trouble {
 }
 
 impl Trouble {
-    /// Returns whether changes are lost, so that a new record must begin.
+    /// Returns whether changes were lost, so that recording must restart after a gap.
     pub fn is_gap(&self) -> bool {
         matches!(self, Self::Diverged(_) | Self::GoneBack { .. } | Self::Compacted { .. })
     }
 }
 
 impl Gatherer {
-    /// `last_moment_ms` is the time of the last recorded moment. New moments are later.
+    /// `last_moment_ms` is the time of the last stored watermark. New watermarks are later.
     pub fn new(cluster_id: u64, start: Start, last_moment_ms: i64) -> Self {
         let revision = start.revision;
         let chunk = Chunk { format: FORMAT, cluster_id, after: revision, last: revision, ..Chunk::default() };
@@ -92,8 +95,7 @@ impl Gatherer {
         }
     }
 
-    /// Prepares for a new watch after the last one ended, and returns the revision at which to begin it. Keeps what was
-    /// received.
+    /// Prepares to resume after a broken watch, and returns the new start revision. Complete revisions are kept.
     pub fn resume(&mut self) -> i64 {
         let revision = self.done();
         let is_beyond = |row: &Row| row.revision().is_ok_and(|at| at.main > revision);
@@ -103,7 +105,7 @@ impl Gatherer {
         self.chunk.last = revision;
         let link = self.chunk.rows.last().map(Row::link).or_else(|| self.chunk.link.clone());
         let link = link.filter(|link| RevisionKey::parse(&link.key).is_ok_and(|key| key.revision.main == revision));
-        // A start that is still set hasn't been compared yet, so it stays.
+        // Keep a pending start revision: it hasn't been verified yet.
         if self.start.is_none() {
             self.start = Some(Start { revision, link });
         }
@@ -113,8 +115,8 @@ impl Gatherer {
         revision
     }
 
-    /// Checks that the cluster hasn't gone back to an earlier revision. `now` is its revision, from a linearizable read
-    /// before the watch begins.
+    /// Checks that the cluster hasn't been rolled back. `now` is its revision, from a linearizable read before the
+    /// watch starts.
     pub fn check(&self, now: i64) -> Result<(), Trouble> {
         let recorded = self.done();
         if now < recorded { Err(Trouble::GoneBack { recorded, now }) } else { Ok(()) }
@@ -125,8 +127,8 @@ impl Gatherer {
         if self.is_unfinished() { self.before.main - 1 } else { self.before.main }
     }
 
-    /// Returns whether the record lacks rows of the last revision. It has all rows of the watch's first revision, even if the
-    /// watch has sent only some of them.
+    /// Returns whether the last revision is only partly recorded. The watch's start revision never is: it was recorded
+    /// earlier, however many of its events have been resent.
     fn is_unfinished(&self) -> bool {
         self.is_open && self.start.is_none()
     }
@@ -188,7 +190,7 @@ impl Gatherer {
             self.compare_start()?;
         }
         let (bytes, len) = RevisionKey { revision, tombstone }.to_bytes();
-        // etcd stores a deletion with its key only.
+        // etcd's tombstones contain only the key.
         let stored = match tombstone {
             true => KeyValue { key, ..KeyValue::default() },
             false => KeyValue { key, create_revision, mod_revision, version, value, lease },
@@ -208,14 +210,14 @@ impl Gatherer {
         Ok(())
     }
 
-    /// Compares the watch's first revision with the record. Must be called when that revision is complete.
+    /// Verifies the watch's start revision against the change log. Must be called once that revision is complete.
     fn compare_start(&mut self) -> Result<(), Trouble> {
         let Some(Start { revision, link: recorded }) = self.start.take() else { return Ok(()) };
         let found = self.last_link.take();
         let link = match (recorded, found) {
             (None, found) => found,
             (Some(recorded), found) if found.as_ref() == Some(&recorded) => found,
-            // A compaction at exactly this revision removes its deletions.
+            // A compaction at exactly this revision removes its tombstones.
             (Some(recorded), found)
                 if recorded.is_tombstone() && found.as_ref().is_none_or(|found| found.key < recorded.key) =>
             {
@@ -230,20 +232,20 @@ impl Gatherer {
         Ok(())
     }
 
-    /// Notes that everything up to `revision` had been received at `now_ms`. Each moment is later than the one before,
-    /// even if the clock goes back a little. After a correction, moments begin again at the right time. Otherwise all
-    /// later changes would have the wrong time until it has passed.
+    /// Adds a watermark: everything up to `revision` had been received at `now_ms`.
+    ///
+    /// Watermarks stay monotonic across small backward clock jumps. After a large jump they restart from the corrected
+    /// clock; otherwise all changes would carry wrong timestamps until the clock caught up.
     fn moment(&mut self, revision: i64, now_ms: i64) {
         if now_ms < self.last_moment_ms.saturating_sub(CORRECTION_MS) {
-            // The moments of a chunk must ascend.
+            // The watermarks of a chunk must ascend.
             self.chunk.moments.iter_mut().for_each(|moment| moment.unix_ms = moment.unix_ms.min(now_ms));
             self.last_moment_ms = now_ms;
         }
         let unix_ms = now_ms.max(self.last_moment_ms + 1);
         self.last_moment_ms = unix_ms;
         let moments = &mut self.chunk.moments;
-        // Keeps at most two moments per revision. The first is when the revision was received, the second is the last
-        // time at which nothing newer had been received.
+        // Keep at most two watermarks per revision: when it was received, and when it was last known to be the newest.
         if let [.., first, second] = moments.as_mut_slice()
             && first.revision == revision
             && second.revision == revision
@@ -259,7 +261,7 @@ impl Gatherer {
         self.unknown_leases.iter().copied().collect()
     }
 
-    /// Ends the chunk when no member can be asked for TTLs. The next chunk contains these leases again.
+    /// Cuts the chunk when no member is reachable to query lease TTLs. The next chunk repeats these leases.
     pub fn cut_without_ttls(&mut self) -> Option<Chunk> {
         let unknown = self.unknown_leases.clone();
         let chunk = self.cut(Vec::new());
@@ -271,15 +273,14 @@ impl Gatherer {
         self.last_moment_ms
     }
 
-    /// Ends the chunk and returns it, unless it is empty. `leases` has the TTLs of [`Self::unknown_leases`]. A lease
-    /// without a response gets TTL 0, and is looked up again when another row refers to it.
+    /// Cuts and returns the current chunk, unless it is empty. `leases` holds the TTLs of [`Self::unknown_leases`]. A
+    /// lease missing from it gets TTL 0, and is queried again when another row references it.
     pub fn cut(&mut self, mut leases: Vec<Lease>) -> Option<Chunk> {
         if self.chunk.moments.is_empty() && self.chunk.rows.is_empty() {
             return None;
         }
         if self.is_unfinished() {
-            // An incomplete revision gets the time at which its first rows were received, even though the others arrive
-            // later.
+            // A partial revision is timestamped with the arrival of its first rows, although the rest arrives later.
             self.moment(self.before.main, self.last_response_ms);
         }
         if self.seen_leases.len() + leases.len() > SEEN_LEASES_MAX {
@@ -287,7 +288,7 @@ impl Gatherer {
         }
         for Lease { id, ttl_s } in &leases {
             self.unknown_leases.remove(id);
-            // A lease with TTL 0 has ended. If it is granted again, its new TTL must be looked up.
+            // TTL 0 means that the lease is gone. If its ID is granted again, the new TTL must be queried.
             if *ttl_s > 0 {
                 self.seen_leases.insert(*id);
             }
@@ -345,7 +346,7 @@ mod tests {
         gatherer.last_link.unwrap()
     }
 
-    /// Returns a gatherer for a record that ends at revision 4.
+    /// Returns a builder for a change log that ends at revision 4.
     fn gatherer(link: Option<Link>) -> Gatherer {
         Gatherer::new(7, Start { revision: 4, link }, 0)
     }
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn events_become_the_rows_that_etcd_stores() {
+    fn watch_events_are_encoded_as_etcd_mvcc_rows() {
         let mut gatherer = gatherer(None);
         gatherer.take(response(4, vec![put(4, "a", 0)]), 100).unwrap();
         gatherer.take(response(6, vec![put(5, "a", 0), put(5, "b", 0), delete(6, "a"), delete(6, "b")]), 200).unwrap();
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_says_that_nothing_happened() {
+    fn progress_notification_advances_time_without_adding_rows() {
         let mut gatherer = gatherer(None);
         gatherer.take(response(4, vec![put(4, "a", 0)]), 100).unwrap();
         for now_ms in [200, 300, 400] {
@@ -384,13 +385,13 @@ mod tests {
         let chunk = open(gatherer.cut(Vec::new()));
         let moments: Vec<i64> = chunk.moments.iter().map(|moment| moment.unix_ms).collect();
         assert_eq!((chunk.after, chunk.last, moments), (4, 4, vec![200, 400]));
-        // The clock has gone back.
+        // The clock jumps backward, but watermarks stay monotonic.
         gatherer.take(response(5, vec![put(5, "a", 0)]), 50).unwrap();
         assert_eq!(open(gatherer.cut(Vec::new())).moments, [Moment { revision: 5, unix_ms: 401 }]);
     }
 
     #[test]
-    fn times_are_right_again_after_a_clock_that_was_ahead_is_corrected() {
+    fn timestamps_recover_after_large_backward_clock_jump() {
         const HOUR_MS: i64 = 3_600_000;
         let mut gatherer = gatherer(None);
         gatherer.take(response(4, vec![put(4, "a", 0)]), 100).unwrap();
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn another_row_than_the_recorded_one_is_a_gap() {
+    fn divergence_rollback_and_compaction_are_reported_as_gaps() {
         let begin = |recorded: Event, events: Vec<Event>| {
             let mut gatherer = gatherer(Some(link(recorded)));
             gatherer
@@ -417,7 +418,7 @@ mod tests {
         {
             assert_eq!(begin(same.clone(), events), Err(Trouble::Diverged(4)));
         }
-        // A compaction at revision 4 has removed the deletion.
+        // A compaction at revision 4 has removed the tombstone.
         assert_eq!(begin(delete(4, "a"), vec![put(5, "b", 0)]), Ok(()));
         let mut gatherer = gatherer(None);
         assert!(gatherer.check(3).unwrap_err().is_gap());
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_revision_is_noticed() {
+    fn revision_skipped_by_watch_is_detected() {
         let mut gatherer = gatherer(None);
         gatherer.take(response(4, vec![put(4, "a", 0)]), 100).unwrap();
         let trouble = gatherer.take(response(6, vec![put(6, "a", 0)]), 200).unwrap_err();
@@ -434,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_in_fragments_is_complete_with_its_last_fragment() {
+    fn fragmented_revision_completes_with_last_fragment() {
         let mut gatherer = gatherer(None);
         let fragment = |events| WatchResponse { fragment: true, ..response(5, events) };
         gatherer.take(response(4, vec![put(4, "a", 0)]), 100).unwrap();
@@ -450,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_watch_continues_where_the_chunk_ends() {
+    fn watch_resumes_at_last_complete_revision() {
         let mut gatherer = gatherer(None);
         gatherer.take(response(5, vec![put(4, "a", 0), put(5, "a", 0)]), 100).unwrap();
         gatherer.take(WatchResponse { fragment: true, ..response(6, vec![put(6, "a", 0)]) }, 200).unwrap();
@@ -468,14 +469,14 @@ mod tests {
     }
 
     #[test]
-    fn a_first_revision_in_fragments_is_not_recorded_again() {
+    fn fragmented_start_revision_is_not_recorded_twice() {
         let mut gatherer = gatherer(None);
         let fragment = |revision, events| WatchResponse { fragment: true, ..response(revision, events) };
         gatherer.take(fragment(4, vec![put(4, "a", 0)]), 100).unwrap();
         assert_eq!(gatherer.resume(), 4);
         gatherer.take(response(5, vec![put(4, "a", 0), put(4, "b", 0), put(5, "a", 0), put(5, "b", 0)]), 200).unwrap();
 
-        // The chunk ends while the next watch repeats its last revision.
+        // The chunk is cut while the resumed watch is resending the chunk's last revision.
         assert_eq!(gatherer.resume(), 5);
         gatherer.take(fragment(5, vec![put(5, "a", 0)]), 300).unwrap();
         let first = open(gatherer.cut(Vec::new()));
@@ -487,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_was_stored_without_its_ttl_is_in_the_next_chunk_too() {
+    fn lease_stored_without_ttl_is_repeated_in_next_chunk() {
         let mut gatherer = gatherer(None);
         gatherer.take(response(5, vec![put(4, "a", 0), put(5, "a", 9)]), 100).unwrap();
         assert_eq!(open(gatherer.cut_without_ttls()).leases, [Lease { id: 9, ttl_s: 0 }]);
@@ -495,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_recorded_once() {
+    fn lease_shared_by_several_keys_is_recorded_once() {
         let mut gatherer = gatherer(None);
         gatherer.take(response(6, vec![put(4, "a", 8), put(5, "a", 9), put(6, "b", 9)]), 100).unwrap();
         assert_eq!(gatherer.unknown_leases(), [9]);

@@ -1,10 +1,10 @@
-//! Changes that were written to a cluster after a backup. The recorder stores them in chunks. Restoring a time or
-//! revision applies them to the backup.
+//! The change log for point-in-time recovery (PITR). The recorder archives every write in chunks, and a restore replays
+//! them on top of a backup.
 //!
-//! - [`Gatherer`]: makes chunks from a watch's responses. [`Chunk`]: what an object contains before it is compressed
-//!   and encrypted. [`Name`]: the object's name.
-//! - [`ChunkStore`]: reads and writes chunks. [`Chain`]: selects the rows that a backup lacks, from chunks in the order of
-//!   their names.
+//! - [`Gatherer`] builds chunks from watch responses.
+//! - [`Chunk`] is an object's content before compression and encryption, and [`Name`] is its name.
+//! - [`ChunkStore`] reads and writes chunks.
+//! - [`Chain`] selects the rows to replay.
 
 mod chain;
 mod chunk;

@@ -1,17 +1,19 @@
+//! Object names of change log chunks.
+
 use std::fmt;
 
 use super::Chunk;
 
-/// Name of a chunk's object below `changes/CLUSTER/`: `AFTER-LAST-SHA256`.
+/// Name of a chunk's object under `changes/CLUSTER/`: `AFTER-LAST-SHA256`.
 ///
 /// If the chunk begins or ends within a revision, the first row's sub-revision follows, as in `AFTER-LAST-SHA256-SUB`.
 /// A final `+` means that more rows of `LAST` follow in another chunk.
 ///
-/// Names sort in the order in which chunks are read.
+/// Names sort in replay order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     pub after: i64,
-    /// Number of rows of the first revision that are in earlier chunks.
+    /// Sub-revision of the first row. It is nonzero if that revision started in an earlier chunk.
     pub first_sub: i64,
     pub last: i64,
     pub unfinished: bool,
@@ -36,19 +38,19 @@ impl Name {
         (parts.next().is_none() && after <= last).then_some(name)
     }
 
-    /// Returns the name for `chunk`. `sha256` is that of the object's contents.
+    /// Builds the name of `chunk`. `sha256` is the checksum of the stored object.
     pub fn of(chunk: &Chunk, sha256: &[u8; 32]) -> Self {
         let Chunk { after, last, unfinished, .. } = *chunk;
         let sha256 = sha256.first_chunk().copied().unwrap_or_default();
         Self { after, first_sub: chunk.first_sub(), last, unfinished, sha256 }
     }
 
-    /// Returns the last revision that is complete with this chunk and earlier ones.
+    /// Returns the last revision whose rows are all in this chunk or earlier ones.
     pub fn done(&self) -> i64 {
         if self.unfinished { self.last - 1 } else { self.last }
     }
 
-    /// Returns whether an object with this SHA-256 can have this name.
+    /// Returns whether `sha256` matches the checksum prefix in this name.
     pub fn is_of(&self, sha256: &[u8; 32]) -> bool {
         sha256.starts_with(&self.sha256)
     }
@@ -71,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_survive_encoding_and_decoding_and_match_the_layout() {
+    fn chunk_name_round_trips_and_matches_store_layout() {
         let plain = Name { after: 4, first_sub: 0, last: 9, unfinished: false, sha256: *b"\x01234567\xff" };
         let whole = crate::layout::changes("7", 4, 9, "01323334353637ff00");
         assert_eq!(whole, format!("changes/7/{plain}"));
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_refused() {
+    fn malformed_chunk_names_are_rejected() {
         let sha = "0132333435363738";
         for text in [
             "",

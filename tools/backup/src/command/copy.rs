@@ -1,3 +1,5 @@
+//! `quorate-backup copy`
+
 use jiff::Timestamp;
 use quorate_format::bbolt::Reader;
 use serde::Serialize;
@@ -5,11 +7,11 @@ use serde::Serialize;
 use crate::etcd::Members;
 use crate::restore::{Error, Folder, Made, Prepared, refuse_authentication, snapshot};
 
-/// Remaining TTL of all leases in the copy: one day. No lease may expire before the clients have moved to the copy and
-/// renew it there.
+/// Remaining TTL of all leases in the copy: one day. No lease may expire before the clients have migrated to the copy
+/// and renew it there.
 const REMAINING_TTL_S: i64 = 86_400;
 
-/// Makes a data directory from a running etcd cluster
+/// Creates a data directory from a running etcd cluster
 #[derive(Clone, Debug, clap::Args)]
 pub struct Copy {
     #[command(flatten)]
@@ -20,9 +22,9 @@ pub struct Copy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Copied {
-    /// Id of the source cluster, in hexadecimal.
+    /// ID of the source cluster, in hexadecimal.
     pub cluster_id: String,
-    /// Id of the copy, in hexadecimal.
+    /// ID of the copy, in hexadecimal.
     pub new_cluster_id: String,
     pub revision: i64,
     pub time: Timestamp,
@@ -31,7 +33,8 @@ pub struct Copied {
 }
 
 impl Copy {
-    /// Copies the snapshot of the first member that sends one. Returns `None` if the data directory already has a member.
+    /// Restores the snapshot of the first member that serves one. Returns `None` if the data directory is already
+    /// initialized.
     pub async fn run(self, source: &Members) -> Result<Option<Copied>, Error> {
         let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
         let mut last = Err(Error::Cut);

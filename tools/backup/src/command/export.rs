@@ -1,3 +1,5 @@
+//! `quorate-backup export`
+
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
@@ -86,7 +88,7 @@ fn publish(from: &Path, output: &Path) -> Result<(), Error> {
     let failed = |source| Error::Write { path: output.to_owned(), source };
     match renameat_with(CWD, from, CWD, output, RenameFlags::NOREPLACE) {
         Err(Errno::EXIST) => return Err(Error::Exists(output.to_owned())),
-        // NFS and some other file systems don't know the flag.
+        // NFS and some other file systems don't support `RENAME_NOREPLACE`.
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => match fs::symlink_metadata(output) {
             Ok(_) => return Err(Error::Exists(output.to_owned())),
             Err(_) => fs::rename(from, output).map_err(failed)?,
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_exported_file_is_a_snapshot_and_is_not_overwritten() {
+    async fn export_writes_valid_snapshot_and_never_overwrites_file() {
         let (store, keys, folder) = (InMemory::new(), Keys::default(), tempfile::tempdir().unwrap());
         let manifest = backup(&store).await;
         let export = Export { output: folder.path().join("a.db"), id: None, cluster_id: None };
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_backup_leaves_no_file() {
+    async fn export_of_corrupt_backup_leaves_no_file() {
         let (store, keys, folder) = (InMemory::new(), Keys::default(), tempfile::tempdir().unwrap());
         let manifest = backup(&store).await;
         let part = object_store::path::Path::from(layout::below("id", &manifest.parts[0].name));

@@ -14,10 +14,10 @@ use crate::report::{Failure, Reason};
 use crate::seal::{Keys, Seal};
 use crate::store::{self, IfMissing, StoreArguments};
 
-/// The same as etcdctl's.
+/// etcdctl's default endpoint.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 
-/// The members of a cluster, with the flags and variables of etcdctl.
+/// Cluster connection flags, with the same names and environment variables as in etcdctl.
 #[derive(Args)]
 pub struct MemberArguments {
     /// Client addresses of the members, as HOST:PORT or URLs, separated by commas; default: 127.0.0.1:2379
@@ -26,7 +26,7 @@ pub struct MemberArguments {
     /// CA certificates to verify the members with
     #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE", value_parser = path())]
     cacert: Option<PathBuf>,
-    /// Client certificate
+    /// Client certificate for mTLS
     #[arg(long, env = "ETCDCTL_CERT", value_name = "FILE", value_parser = path(), requires = "key")]
     cert: Option<PathBuf>,
     /// Private key of --cert
@@ -35,12 +35,12 @@ pub struct MemberArguments {
     /// User with the role root, if authentication is enabled
     #[arg(long, env = "ETCDCTL_USER", hide_env_values = true, value_name = "NAME[:PASSWORD]")]
     user: Option<String>,
-    /// Password of --user. Prefer the variable: other users of the machine can see flags
+    /// Password of --user. Prefer the environment variable: flags are visible in the process list
     #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true, allow_hyphen_values = true)]
     password: Option<String>,
 }
 
-/// Accepts an empty path too. It counts as not set, because templates write one.
+/// A path parser that accepts the empty string, which templates render for an unset value.
 fn path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
@@ -57,7 +57,7 @@ impl MemberArguments {
     }
 
     fn user(&self) -> Result<Option<User>, Failure> {
-        // A Secret that was made from a file often ends with a line break.
+        // A Kubernetes Secret created from a file often ends with a newline.
         let [user, password] =
             [&self.user, &self.password].map(|text| text.as_deref().unwrap_or_default().trim_end_matches(['\r', '\n']));
         if user.is_empty() {
@@ -72,7 +72,7 @@ impl MemberArguments {
     }
 }
 
-/// A store, and the keys to decrypt what it contains.
+/// Flags for the object store and the keys that decrypt its backups.
 #[derive(Args)]
 pub struct At {
     #[command(flatten)]
@@ -98,7 +98,7 @@ impl At {
     }
 }
 
-/// A cluster, and the store to which its data is written.
+/// Flags for the cluster to back up and the object store to write to.
 #[derive(Args)]
 pub struct Target {
     #[command(flatten)]
@@ -108,10 +108,11 @@ pub struct Target {
     create_store: bool,
     #[command(flatten)]
     pub members: MemberArguments,
-    /// ID of the cluster in hexadecimal; members of another cluster are refused. Default: that of the members
+    /// Expected cluster ID in hexadecimal; members of another cluster are rejected. Default: the ID that the members
+    /// report
     #[arg(long, value_name = "HEX", value_parser = etcd::parse_id)]
     pub cluster_id: Option<u64>,
-    /// Name for a copy of a cluster that has the original's ID. Their backups and changes are kept apart
+    /// Name for a clone that has the same cluster ID as its original; keeps their backups and change logs separate
     #[arg(long, value_name = "NAME", value_parser = layout::parse_branch)]
     pub branch: Option<String>,
     /// age public key to encrypt with; can be repeated. Without it, nothing is encrypted
@@ -120,7 +121,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// Opens the store. The operator's directory is always created, because Kubernetes has mounted its volume.
+    /// Opens the store. Under the operator, a missing directory is always created, because Kubernetes guarantees that
+    /// the PVC is mounted.
     pub fn open(&self, is_operator: bool) -> Result<Arc<dyn ObjectStore>, Failure> {
         self.at.open_or_create(self.create_store || is_operator)
     }
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_path_counts_as_not_set() {
+    fn empty_path_flag_is_treated_as_unset() {
         let target = parse(&["--cacert=", "--cert=", "--key=", "--identity-file="]);
         let members = target.members.members().unwrap();
         assert!(members.authorities.is_none() && members.pair.is_none());
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_read_as_by_etcdctl_and_is_not_shown() {
+    fn password_is_parsed_like_etcdctl_and_hidden_in_debug_output() {
         let members = |flags: &[&str]| parse(flags).members.members();
         for flags in [&["--user=root:hush:1"][..], &["--user=root", "--password=hush:1\n"]] {
             let members = members(flags).unwrap();

@@ -1,3 +1,5 @@
+//! `quorate-backup mirror`
+
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -5,7 +7,7 @@ use std::path::PathBuf;
 use crate::etcd::Members;
 use crate::mirror;
 
-/// Copies all changes of an etcd cluster to a copy of it, until the cut-over
+/// Replicates all writes of an etcd cluster to a copy of it, until the cut-over
 #[derive(Clone, Debug, clap::Args)]
 pub struct Mirror {
     /// Client URLs of the source's members, separated by commas
@@ -37,7 +39,7 @@ pub struct Mirror {
     /// Address for /livez, /readyz, /metrics, /status and /cut-over, over plain HTTP
     #[arg(long, value_name = "ADDRESS")]
     pub listen: SocketAddr,
-    /// File with the bearer token that a request to /cut-over must have
+    /// File with the bearer token that /cut-over requires
     #[arg(long, value_name = "FILE")]
     pub token_file: PathBuf,
 }
@@ -51,8 +53,8 @@ pub enum Error {
 }
 
 impl Mirror {
-    /// Runs until the future is dropped, which is safe at any time: the next run continues at the target's revision.
-    /// Returns only errors that retrying can't solve.
+    /// Runs until the future is dropped, which is always safe: the next run resumes at the target's revision. Returns
+    /// only on a fatal error.
     pub async fn run(self) -> Result<Infallible, Error> {
         let Self { from, from_cacert, from_cert, from_key, to, to_cacert, to_cert, to_key, listen, token_file } = self;
         let failed = |source| Error::Listen { address: listen, source };

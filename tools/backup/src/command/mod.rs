@@ -1,4 +1,4 @@
-//! The commands, and in [`flags`] the flags that several of them share.
+//! The subcommands of `quorate-backup`. [`flags`] holds their shared flags.
 
 pub mod copy;
 pub mod export;

@@ -9,8 +9,8 @@ use crate::report::Failure;
 use crate::retention::Retention;
 use crate::{etcd, layout};
 
-/// Maximum sizes of the list of deleted backups and of an error's text. The other fields of the report of `take` have up
-/// to 1,300 bytes, and JSON can double the size of a text.
+/// Size limits for the pruned IDs and the error message, so that the report fits in a termination message. The other
+/// fields of `take`'s report use up to 1,300 bytes, and JSON escaping can double a string's size.
 const IDS_BYTES_MAX: usize = 1600;
 pub(super) const TROUBLE_BYTES_MAX: usize = 500;
 
@@ -61,7 +61,7 @@ impl Delete {
     }
 }
 
-/// Returns the report's fields about pruning. `prunedIds` has only as many ids as fit; `pruned` counts all.
+/// Returns the report's fields about pruning. `prunedIds` has only as many IDs as fit; `pruned` counts all.
 pub(super) fn report(pruned: &Pruned) -> Value {
     let mut report = json!({"pruned": pruned.ids.len(), "pruneTrouble": null, "catalogue": pruned.left.summary()});
     let mut bytes = 0;
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_counts_all_deleted_backups_and_names_those_that_fit() {
+    fn prune_report_counts_all_backups_but_truncates_id_list() {
         assert!(report(&Pruned::default()).get("prunedIds").is_none());
         let ids = vec!["20261128T050000Z-4f3a9c1e".to_owned(); 1000];
         let report = report(&Pruned { ids, ..Pruned::default() });

@@ -1,3 +1,5 @@
+//! `quorate-backup record`
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use crate::report::{Failure, Reason};
 /// Longest interval between writes: one hour, as in the operator's `spec.recorder.intervalMs`.
 const INTERVAL_MS_MAX: u64 = 3_600_000;
 
-/// Records all changes of keys, so that any revision or time can be restored
+/// Continuously records all writes for point-in-time recovery (PITR)
 #[derive(clap::Args)]
 pub struct Record {
     #[command(flatten)]
@@ -38,7 +40,7 @@ struct ListenError {
 }
 
 impl Record {
-    /// Records until `stop` is cancelled, then writes the remaining changes.
+    /// Records until `stop` is cancelled, then flushes the buffered changes.
     pub async fn run(self, is_operator: bool, stop: CancellationToken) -> Result<Value, Failure> {
         let Self { target, interval_ms, listen } = self;
         let failed = |error: record::Error| Failure::new(error.reason(), &error);
@@ -48,7 +50,7 @@ impl Record {
         if let Some(address) = listen {
             let bound = listen::bind(address, false).map_err(|source| ListenError { address, source });
             let listener = bound.map_err(|error| Failure::new(Reason::InvalidArguments, &error))?;
-            // axum retries after errors, so this runs until the process ends.
+            // axum retries after errors, so this runs until the process exits.
             tokio::spawn(serve::serve(listener, board.clone()));
         }
         let cluster_id = match target.cluster_id {
@@ -79,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn every_interval_that_the_operator_allows_is_accepted() {
+    fn interval_flag_accepts_full_range_allowed_by_operator() {
         for interval_ms in [500, 60_001, 3_600_000] {
             let interval = format!("--interval-ms={interval_ms}");
             let cli = Cli::try_parse_from(["record", "--store=file:///a", &interval]).unwrap();

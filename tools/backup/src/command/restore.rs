@@ -1,3 +1,5 @@
+//! `quorate-backup restore`
+
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -14,33 +16,32 @@ use crate::store::Cause;
 
 /// Name of the snapshot's file in the spool directory.
 const SNAPSHOT: &str = "snapshot.db";
-/// A watch, from which changes are recorded, has only keys.
+/// The change log comes from a watch, which reports key changes but no auth changes.
 const USERS_WARNING: &str = "users, roles and passwords are those of the backup, because their changes are not \
     recorded: repeat later changes, such as the deletion of a user";
 
-/// Makes a data directory from a backup
+/// Creates a data directory from a backup
 #[derive(Clone, Debug, clap::Args)]
 pub struct Restore {
     #[command(flatten)]
     pub choice: Choice,
 
-    /// Instead of a backup, restore this file in the store, which `etcdctl snapshot save` has made
+    /// Restore this object in the store, a file from `etcdctl snapshot save`, instead of a backup
     #[arg(long, value_name = "OBJECT", conflicts_with_all = ["id", "at", "at_revision", "cluster_id"])]
     pub snapshot: Option<String>,
 
     #[command(flatten)]
     pub folder: Folder,
 
-    /// Add this number to the last revision, so that clients that have seen later revisions don't see it go back
+    /// Increase the latest revision by this amount, so that clients never see the revision decrease
     #[arg(long, value_name = "REVISIONS", requires = "mark_compacted")]
     pub bump_revision: Option<u64>,
 
-    /// Mark all revisions as compacted, so that clients notice the restore
+    /// Mark all revisions as compacted, which forces watchers to resync after the restore
     #[arg(long, requires = "bump_revision")]
     pub mark_compacted: bool,
 
-    /// Refuse a backup with authentication enabled. Members without TLS could not identify the operator by its
-    /// certificate
+    /// Reject a backup with authentication enabled: without mTLS, the new members could not authenticate the operator
     #[arg(long)]
     pub refuse_authentication: bool,
 }
@@ -51,12 +52,12 @@ pub struct Restore {
 pub struct Restored {
     /// Name of the backup or of the snapshot file.
     pub id: String,
-    /// `None` for a snapshot file, which doesn't contain the id.
+    /// `None` for a snapshot file, which doesn't contain the cluster ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// Id of the restored cluster, in hexadecimal.
+    /// ID of the restored cluster, in hexadecimal.
     pub new_cluster_id: String,
-    /// Last revision in the directory, before `bump_revision` was added.
+    /// Last restored revision, before `bump_revision` was added.
     pub revision: i64,
     /// Time when the last restored change was received. Without changes, the time when the backup was taken, or when
     /// the snapshot file was stored.
@@ -65,9 +66,9 @@ pub struct Restored {
     pub bumped_to: Option<i64>,
     pub keys: u64,
     pub database_bytes: u64,
-    /// Number of rows that came from recorded changes.
+    /// Number of MVCC rows replayed from the change log.
     pub changes: u64,
-    /// The recorded time that a restore with `--at` or `--at-revision` has reached.
+    /// The point in time reached by a restore with `--at` or `--at-revision`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached_time: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,10 +83,10 @@ impl Restore {
         }
     }
 
-    /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it with the
+    /// Restores the chosen backup. `fetch` writes the backup's database to the given path, and verifies it against the
     /// manifest.
     ///
-    /// Returns `None` if the data directory already has a member.
+    /// Returns `None` if the data directory is already initialized.
     pub async fn run(
         self,
         chosen: &Chosen,
@@ -134,7 +135,7 @@ impl Restore {
         }))
     }
 
-    /// Restores a snapshot file. Returns `None` if the data directory already has a member.
+    /// Restores a snapshot file. Returns `None` if the data directory is already initialized.
     pub async fn run_of_file(self, store: &dyn ObjectStore, name: &str) -> Result<Option<Restored>, Error> {
         let Some(prepared) = self.folder.prepare()? else { return Ok(None) };
         let failed = |error| Error::File { name: name.to_owned(), source: Cause(error) };

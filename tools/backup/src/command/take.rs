@@ -1,3 +1,5 @@
+//! `quorate-backup take`
+
 use std::path::PathBuf;
 
 use jiff::Timestamp;
@@ -13,7 +15,7 @@ use crate::report::Failure;
 use crate::retention::Retention;
 use crate::take::{self, Order, Origin, Taken};
 
-/// Unlike /tmp, this directory is rarely in memory.
+/// Unlike /tmp, /var/tmp is rarely a tmpfs.
 const DEFAULT_SPOOL: &str = "/var/tmp";
 
 /// Takes a backup, then deletes old backups that --keep-last and --keep-for don't keep

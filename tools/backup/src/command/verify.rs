@@ -1,3 +1,5 @@
+//! `quorate-backup verify`
+
 use serde_json::{Value, json};
 
 use super::flags::At;
@@ -7,7 +9,7 @@ use crate::manifest::Encryption;
 use crate::report::Failure;
 use crate::restore::{self, Base, Choice, Chosen};
 
-/// Reads a whole backup to check it, without writing anything
+/// Verifies a backup by reading all of it; writes nothing
 #[derive(clap::Args)]
 pub struct Verify {
     #[command(flatten)]
@@ -20,8 +22,8 @@ impl Verify {
     pub async fn run(self) -> Result<Value, Failure> {
         let (store, keys, goal) = (self.at.open()?, self.at.keys()?, self.choice.goal());
         let Chosen { manifest, warning } = restore::choose(&*store, &self.choice).await?;
-        // Without a key, only the checksums of the stored parts can be checked. That says nothing about the changes, so
-        // a goal needs the key.
+        // Without the private key, only the parts' checksums can be verified. Verifying a PITR target means decoding
+        // the change log, so it requires the key.
         let is_opened = manifest.encryption == Encryption::None || !keys.identities.is_empty() || goal.is_some();
         let read = match is_opened {
             true => carry::down(&*store, &manifest, &keys, std::io::sink()).await.map(drop),

@@ -1,3 +1,5 @@
+//! The write pipeline to the target cluster.
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
@@ -17,21 +19,21 @@ use super::request::{self, OWN_MAX, Proof, Step};
 use super::revision::Revision;
 use super::status::Board;
 
-/// Maximum number of operations in a transaction, by etcd's default.
+/// etcd's default for `--max-txn-ops`.
 const OPERATIONS_MAX: usize = 128;
-/// Maximum number of revisions taken from the feed. Their leases are looked up together.
+/// Maximum number of queued revisions. Their leases are looked up in one batch.
 const WAITING_MAX: usize = 128;
-/// Maximum number of puts, and of runs of deletions, that are compared in the first revision.
+/// Maximum number of puts, and of delete runs, that are spot-checked in the revision at which mirroring resumes.
 const COMPARED_MAX: usize = 16;
 
 /// Maximum number of transactions in flight, and of revisions in one transaction.
 const SENT_MAX: usize = 8;
 const STEPS_MAX: usize = 8;
-/// Maximum size of the keys and values in a transaction with several steps. It is low, because each revision is then
-/// sent in several transactions.
+/// Maximum size of the keys and values in a multi-revision transaction. It is low because pipelining resends each
+/// revision in several transactions.
 const STEPS_BYTES_MAX: usize = 24 << 10;
 
-/// Writes revisions to the target, in order.
+/// Applies source revisions to the target in order, with pipelined transactions.
 pub(super) struct Applier {
     pub(super) source: Member,
     pub(super) target: Member,
@@ -40,15 +42,15 @@ pub(super) struct Applier {
     revisions: mpsc::Receiver<Revision>,
     /// The target has all revisions up to this one.
     applied: i64,
-    /// Revisions for which no response has arrived yet, and later ones. The first one has the number `first`.
+    /// The queue of revisions, starting at the oldest unacknowledged one, whose number is `first`.
     waiting: VecDeque<Waiting>,
     first: i64,
     /// The target's revision after all transactions in flight, each of which applies one revision.
     sent: i64,
     answers: FuturesUnordered<BoxFuture<'static, Sent>>,
-    /// The newest revision that each transaction in flight can apply, with the number of such transactions. `sent` must
-    /// not exceed the smallest of these revisions. Otherwise, other transactions could apply that revision first, and
-    /// the last one to arrive could treat an older revision as the next.
+    /// Number of in-flight transactions, keyed by the newest revision that each can apply. `sent` must not exceed the
+    /// smallest key. Otherwise other transactions could apply that revision first, and the straggler could mistake an
+    /// older revision for the next one.
     newest: BTreeMap<i64, usize>,
     /// Whether a transaction has failed. It may still be applied later, for example after a timeout.
     has_failed: bool,
@@ -57,7 +59,7 @@ pub(super) struct Applier {
 
 struct Waiting {
     revision: Revision,
-    /// Comparisons that prove that the revision is applied, if there are any.
+    /// Txn compares that hold once this revision is applied, if such compares exist.
     proof: Option<Proof>,
     is_answered: bool,
 }
@@ -72,7 +74,7 @@ pub(super) struct Sent {
 /// An event for [`Applier::note`].
 pub(super) enum Event {
     Answer(Box<Sent>),
-    /// `None` if the feed has ended.
+    /// The next source revision, or `None` if the watch has closed.
     Revision(Option<Revision>),
 }
 
@@ -111,7 +113,7 @@ impl Applier {
         self.has_failed || !self.answers.is_empty()
     }
 
-    /// Returns the next event, or `None` after the deadline. Dropping the future loses nothing.
+    /// Returns the next event, or `None` after the deadline. Cancel safe.
     pub(super) async fn next(&mut self, deadline: Option<Instant>) -> Option<Event> {
         let may_wait = self.waiting.len() < WAITING_MAX;
         tokio::select! {
@@ -121,7 +123,7 @@ impl Applier {
         }
     }
 
-    /// Processes an event. The future must not be dropped before it is done.
+    /// Handles an event. Not cancel safe.
     pub(super) async fn note(&mut self, event: Option<Event>) -> Result<(), Error> {
         match event {
             Some(Event::Answer(answer)) => self.note_answer(*answer).await,
@@ -131,7 +133,7 @@ impl Applier {
         }
     }
 
-    /// Queues a revision. If the target already has it, compares it instead.
+    /// Queues a revision. If the target already has it, spot-checks its keys instead.
     async fn receive(&mut self, revision: Revision) -> Result<(), Error> {
         if revision.number > self.applied {
             self.waiting.push_back(Waiting { revision, proof: None, is_answered: false });
@@ -151,7 +153,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Sends transactions until a limit is reached.
+    /// Sends transactions until the pipeline is full or the queue is exhausted.
     pub(super) async fn send(&mut self) -> Result<(), Error> {
         while self.answers.len() < SENT_MAX
             && self.newest.first_key_value().is_none_or(|(newest, _)| self.sent < *newest)
@@ -186,12 +188,12 @@ impl Applier {
         usize::try_from(number - self.first).unwrap_or(usize::MAX)
     }
 
-    /// Chooses the revisions for the next transaction, beginning with the first that isn't applied. Returns for each
-    /// the proof that the previous one is applied.
+    /// Selects the revisions for the next transaction, starting at the first unapplied one. Returns a guard for each,
+    /// which holds once its predecessor is applied.
     fn befores(&mut self) -> Vec<Proof> {
         let low = self.index(self.applied + 1);
         let mut befores = Vec::new();
-        // The previous revision is known to be applied, so it needs no proof.
+        // The previous revision is known to be applied, so it needs no guard.
         let mut before = Proof::default();
         let (mut path, mut operations, mut bytes) = (0, OWN_MAX, 0);
         for waiting in self.waiting.iter_mut().skip(low).take(STEPS_MAX) {
@@ -201,8 +203,8 @@ impl Applier {
             bytes += revision.bytes;
             // Servers count the operations along the longest path through nested transactions.
             if operations + path > self.operations_max || bytes > STEPS_BYTES_MAX {
-                // A revision that exceeds the limits is sent alone. If its deletions must be combined into ranges, it
-                // is sent only when no transactions are in flight, because this needs the target's current keys.
+                // An oversized revision is sent alone. If its deletes must be coalesced into ranges, the pipeline has
+                // to drain first, because coalescing reads the target's current keys.
                 let is_plain = revision.operations() <= self.operations_max;
                 if befores.is_empty() && (is_plain || self.answers.is_empty()) {
                     befores.push(before);
@@ -218,7 +220,7 @@ impl Applier {
         befores
     }
 
-    /// Grants the leases that waiting revisions refer to and the target lacks.
+    /// Grants the leases that queued revisions reference and that the target lacks.
     async fn grant(&mut self) -> Result<(), Error> {
         let now = Instant::now();
         let puts = self.waiting.iter().flat_map(|waiting| waiting.revision.puts());
@@ -265,10 +267,10 @@ impl Applier {
         let steps = usize::try_from(last - first + 1).unwrap_or(0);
         let Some((depth, responses)) = request::done(&answer, steps) else {
             return match (first - 1..last).contains(&got) {
-                // The next revision was among the steps, but the target's keys differ from the source's.
+                // The transaction contained the next revision, but its compares failed: the target's keys differ from
+                // the source's.
                 true => Err(Divergence::Different { revision: got }.into()),
-                // Transactions from an earlier connection have arrived late. The next connection begins with a
-                // comparison.
+                // Delayed transactions from an earlier connection were applied. Reconnecting verifies the target again.
                 false => Err(Error::Moved),
             };
         };
@@ -291,7 +293,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Waits for all transactions in flight, and prepares to send the revisions again that were not applied.
+    /// Drains the pipeline and rewinds to the last applied revision, so that later ones are resent.
     async fn again(&mut self) -> Result<(), Error> {
         while let Some(sent) = self.answers.next().await {
             let is_refused = matches!(&sent.answer, Err(Error::Call { status, .. }) if has_too_many_operations(status));
@@ -304,10 +306,10 @@ impl Applier {
         Ok(())
     }
 
-    /// Lowers the limit, because the target has refused a transaction with too many operations.
+    /// Halves the operation limit after the target rejected a transaction for exceeding `--max-txn-ops`.
     fn allow_fewer(&mut self, number: i64) -> Result<(), Error> {
         let operations = self.waiting.front().map_or(0, |waiting| waiting.revision.operations());
-        // The deletions of this revision are already combined into ranges, so it can't get smaller.
+        // The deletions of this revision are already coalesced into ranges, so it can't get smaller.
         if operations > self.operations_max || self.operations_max <= 1 {
             return Err(Divergence::TooManyOperations { revision: number, operations }.into());
         }
@@ -323,7 +325,7 @@ async fn sleep_until(deadline: Option<Instant>) {
     }
 }
 
-/// Combines the deletions of a revision into ranges. All earlier revisions must be applied, because this counts the
+/// Coalesces the deletions of a revision into ranges. All earlier revisions must be applied, because this counts the
 /// target's current keys.
 async fn fold(target: &Member, revision: &Revision) -> Result<Vec<Vec<Deletion>>, Error> {
     let written: BTreeSet<_> = revision.puts().map(|pair| pair.key.clone()).collect();
@@ -351,8 +353,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_transaction_without_an_answer_leaves_the_target_uncertain() {
-        // Nothing is sent, so there is no connection.
+    async fn timed_out_txn_leaves_target_state_unknown() {
+        // The channel is lazy and never used, so it never connects.
         let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
         let member = |side| Member { side, channel: channel.clone(), endpoint: String::new(), cluster_id: 7 };
         let (_revisions, receiver) = mpsc::channel(1);

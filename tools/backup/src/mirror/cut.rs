@@ -1,4 +1,4 @@
-//! The cut-over: brings the target to the state of the source, compares both, and stops writing to the target.
+//! The cut-over: lets the target catch up, verifies that it equals the source, and stops mirroring.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -12,9 +12,9 @@ use super::lease::{mark_id, mark_ttl_s, marked_revision};
 use super::lease_keepalive::Keeper;
 use super::member::{FoundLease, Member};
 
-/// Time limit for the source to become quiet.
+/// Timeout for writes to the source to stop.
 const QUIET_LIMIT: Duration = Duration::from_secs(10);
-/// Time without writes after which the source counts as quiet. The mirror writes nothing meanwhile.
+/// The source counts as quiesced after this long without writes. The mirror writes nothing meanwhile.
 const QUIET: Duration = Duration::from_millis(300);
 
 /// Result of the cut-over. At this point, the target was equal to the source.
@@ -31,11 +31,11 @@ pub struct Cut {
     pub took_ms: u64,
 }
 
-/// Reasons why the cut-over is refused although nothing is wrong. Another attempt can succeed.
+/// A retryable reason for rejecting the cut-over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "the source is still being written, and is {lag} revisions ahead: stop all programs that write to it, then try \
+        "the source still receives writes, and is {lag} revisions ahead: stop all clients that write to it, then try \
          again"
     )]
     Busy { lag: i64 },
@@ -47,8 +47,8 @@ pub enum Refusal {
 }
 
 impl Applier {
-    /// Performs the cut-over. After it, the mirror writes nothing more to the target's keys. The source can't be made
-    /// to refuse writes, so this only checks that nothing is written to it, before and during the comparison.
+    /// Performs the cut-over, after which the mirror never writes to the target's keys. The source can't be fenced, so
+    /// this only checks that it receives no writes before and during the comparison.
     pub(super) async fn cut(&mut self) -> Result<Result<Cut, Refusal>, Error> {
         let begun = Instant::now();
         if let Err(busy) = self.catch_up(begun + QUIET_LIMIT).await? {
@@ -70,7 +70,7 @@ impl Applier {
         Ok(Ok(Cut { revision, hash: Some(hash), compact_revision, leases, took_ms }))
     }
 
-    /// Waits until the target has reached the source's revision, and the source is quiet.
+    /// Waits until the target has caught up and writes to the source have stopped.
     async fn catch_up(&mut self, deadline: Instant) -> Result<Result<(), Refusal>, Error> {
         loop {
             let wanted = self.source.revision().await?;
@@ -103,14 +103,14 @@ impl Applier {
         Ok(self.source.revision().await? == revision)
     }
 
-    /// Compares the hashes of both clusters. Returns the hash and the last compaction, which are the same in both.
+    /// Compares the `HashKV` of both clusters. Returns their common hash and compact revision.
     async fn compare(&self, revision: i64) -> Result<Result<(u32, i64), Refusal>, Error> {
         let source = self.source.hash(revision).await?;
         if source.compact_revision > 0 {
             self.target.compact(source.compact_revision).await?;
         }
-        // At exactly the revision of its last compaction, the target would return a hash from before the compaction.
-        // Instead, 0 requests a new hash at its latest revision, which is the same one.
+        // At exactly its compact revision, the target would return a cached hash from before the compaction. Revision 0
+        // forces a fresh hash at its latest revision, which is the same revision here.
         let asked = if source.compact_revision == revision { 0 } else { revision };
         let target = self.target.hash(asked).await?;
         if target.compact_revision > source.compact_revision {
@@ -126,7 +126,7 @@ impl Applier {
         }
     }
 
-    /// Gives the target the same leases as the source, and renews them. Returns their number.
+    /// Syncs the target's leases with the source's and renews them. Returns their count.
     async fn settle_leases(&self) -> Result<usize, Error> {
         self.compare_leases().await?;
         let mut ids = self.leases.ids();
@@ -151,7 +151,7 @@ impl Applier {
         }
         let there: HashSet<i64> = ids.into_iter().collect();
         for id in self.leases.ids().into_iter().filter(|id| !there.contains(id)) {
-            // A lease with keys was granted after the list was made.
+            // A lease that still has keys was granted after the source's leases were listed, so it must stay.
             if self.target.is_bare(id).await? {
                 self.target.revoke(id).await?;
                 self.leases.remove(id);
@@ -162,7 +162,7 @@ impl Applier {
     }
 }
 
-/// Returns what is known about a cut-over from before a restart. `mark` is the marker lease in the target.
+/// Reconstructs the result of a cut-over that preceded a restart, from the marker lease `mark` in the target.
 pub(super) async fn found(target: &Member, mark: FoundLease, leases: usize) -> Result<Cut, Error> {
     let revision = marked_revision(mark.granted_s);
     let hash = match target.hash(revision).await {

@@ -1,5 +1,6 @@
-/// Reasons why the target can't become equal to the source. After one of them, nothing more is written to the
-/// target.
+//! Fatal divergence between source and target.
+
+/// Why the target can no longer converge with the source. The mirror stops writing after any of these.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
     #[error(

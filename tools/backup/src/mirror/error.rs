@@ -1,3 +1,5 @@
+//! Errors of the mirror.
+
 use std::fmt;
 
 use quorate_format::etcd_error::EtcdError;
@@ -23,14 +25,14 @@ impl fmt::Display for Side {
     }
 }
 
-/// Reasons why nothing is mirrored, temporarily or permanently.
+/// A transient or fatal error that interrupts mirroring.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("can't connect to the {side}")]
     Connect { side: Side, source: etcd::Error },
     #[error("the {side} returned an error: {}{}", status.message(), advice(status))]
     Call { side: Side, status: Box<tonic::Status> },
-    #[error("the {0} does not answer")]
+    #[error("the {0} does not respond")]
     Silent(Side),
     #[error("the {0} has closed a stream")]
     Ended(Side),
@@ -40,7 +42,7 @@ pub enum Error {
     Moved,
     #[error("source and target are the same cluster")]
     Same,
-    #[error("the endpoints of the {0} now belong to another cluster than at first")]
+    #[error("the endpoints of the {0} now report a different cluster ID")]
     Other(Side),
     #[error("no endpoint of the {0} is given")]
     NoEndpoint(Side),
@@ -48,7 +50,7 @@ pub enum Error {
     Diverged(#[from] Divergence),
 }
 
-/// Returns advice for errors that don't go away by themselves.
+/// Returns a hint for errors that need manual intervention.
 fn advice(status: &tonic::Status) -> &'static str {
     match EtcdError::of(status.message()) {
         Some(EtcdError::NoSpace) => {

@@ -1,10 +1,12 @@
+//! Coalesces deletes into ranges, so that a large revision fits within `--max-txn-ops`.
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::revision::Run;
 
-/// Maximum number of ranges for a run. No server accepts a transaction with that many operations.
+/// Maximum number of ranges for one run of deletes. No server accepts a transaction with that many operations.
 pub(super) const RANGES_MAX: usize = 20_000;
 
 /// A delete request to the target, for one key or for a range of keys.
@@ -16,26 +18,25 @@ pub(super) struct Deletion {
     pub(super) count: usize,
 }
 
-/// Finds ranges in the target that contain exactly the keys of a run, by counting the keys in them. This preserves the
-/// order of the deletions, because a run has ascending keys, and a server deletes the keys of a range in ascending
-/// order.
+/// Coalesces a run of single-key deletes into range deletes, by bisecting until each range holds exactly the run's keys
+/// in the target. The event order is preserved: a run's keys ascend, and servers delete a range in ascending order.
 #[derive(Debug)]
 pub(super) struct Fold<'a> {
-    /// Parts of the run that are still to be handled. The last one is next.
+    /// Stack of key slices that remain to be coalesced.
     waiting: Vec<&'a [Bytes]>,
-    /// The run, if its keys aren't stored. Only its first and last key and their number are known then.
+    /// Set if the run's key list was dropped to save memory, leaving only its first key, last key and count.
     forgotten: Option<&'a Run>,
     /// Keys that the same transaction writes. Servers refuse to delete a key in a transaction that also writes it.
     written: &'a BTreeSet<Bytes>,
     found: Vec<Deletion>,
 }
 
-/// Reasons why the keys can't be deleted in ranges.
+/// Why the keys can't be deleted in ranges.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unfolded {
     /// The target lacks some of the keys.
     Missing,
-    /// The range also has keys that must stay. The run's keys aren't stored, so the range can't be divided.
+    /// The range includes keys that must stay, and can't be split because the run's key list was dropped.
     Forgotten,
     TooMany,
 }
@@ -47,7 +48,7 @@ impl<'a> Fold<'a> {
         Self { waiting, forgotten, written, found: Vec::new() }
     }
 
-    /// Returns the next range whose keys are to be counted, or `None` if all ranges are found.
+    /// Returns the next range whose keys the caller must count in the target, or `None` when done.
     pub(super) fn question(&mut self) -> Option<Deletion> {
         if let Some(run) = self.forgotten {
             return Some(range(&run.first, &run.last, run.count));
@@ -68,7 +69,7 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// Continues with the number of keys in the range that `question` returned.
+    /// Accepts the target's key count for the range that `question` returned.
     pub(super) fn answer(&mut self, asked: Deletion, count: usize) -> Result<(), Unfolded> {
         if count < asked.count {
             return Err(Unfolded::Missing);
@@ -118,7 +119,7 @@ mod tests {
         Run { first: keys[0].clone(), last: keys[keys.len() - 1].clone(), count: keys.len(), keys }
     }
 
-    /// Folds a run for a target that has the keys `target`.
+    /// Coalesces `run` against a cluster that holds the keys `target`.
     fn fold(run: &Run, target: &[&str], written: &[&'static str]) -> Result<Vec<(String, usize)>, Unfolded> {
         let written = written.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
         let mut fold = Fold::new(run, &written);
@@ -136,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn a_range_without_other_keys_is_one_deletion() {
+    fn contiguous_deletes_coalesce_into_one_range() {
         let target = ["a", "b", "c", "d", "e"];
         assert_eq!(fold(&run(&["b", "c", "d"]), &target, &[]), Ok(named(&[("b", 3)])));
         assert_eq!(fold(&run(&["b"]), &target, &[]), Ok(named(&[("b", 1)])));
     }
 
     #[test]
-    fn a_key_that_stays_divides_a_range() {
+    fn surviving_key_splits_delete_range() {
         let target = ["a", "b", "b1", "c", "d", "e"];
         assert_eq!(fold(&run(&["a", "b", "c", "d"]), &target, &[]), Ok(named(&[("a", 2), ("c", 2)])));
         let all = run(&["a", "b", "c", "d", "e"]);
@@ -151,18 +152,18 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_written_divides_a_range() {
+    fn key_put_in_same_txn_splits_delete_range() {
         let target = ["a", "b", "c", "d"];
         assert_eq!(fold(&run(&["a", "b", "c", "d"]), &target, &["b1"]), Ok(named(&[("a", 2), ("c", 2)])));
     }
 
     #[test]
-    fn a_missing_key_is_an_error() {
+    fn coalescing_fails_when_target_lacks_deleted_key() {
         assert_eq!(fold(&run(&["a", "b", "c"]), &["a", "c"], &[]), Err(Unfolded::Missing));
     }
 
     #[test]
-    fn keys_that_are_not_stored_must_be_a_whole_range() {
+    fn deletes_without_key_list_must_cover_whole_range() {
         let forgotten = Run { keys: Vec::new(), ..run(&["a", "b", "c"]) };
         assert_eq!(fold(&forgotten, &["a", "b", "c", "d"], &[]), Ok(named(&[("a", 3)])));
         assert_eq!(fold(&forgotten, &["a", "b", "c", "bb"], &[]), Err(Unfolded::Forgotten));

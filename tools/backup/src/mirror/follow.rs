@@ -1,3 +1,5 @@
+//! The mirror's main loop, with reconnects and endpoint failover.
+
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,7 @@ use super::watch::Feed;
 use crate::etcd::Members;
 use crate::report::sentence;
 
-/// Delays between attempts to connect.
+/// Exponential backoff between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// A connection that lasted this long resets the backoff.
 const GOOD: Duration = Duration::from_secs(30);
@@ -31,14 +33,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A request for the cut-over. The result is sent back through it.
 pub(super) type Request = oneshot::Sender<Result<Cut, Refusal>>;
 
-/// Copies every revision of the source to the target. Stores no state of its own: the target's revision says where to
-/// continue.
+/// Replicates every source revision to the target. It is stateless: it resumes from the target's revision.
 pub struct Mirror {
     source: Members,
     target: Members,
     board: Board,
     requests: mpsc::Receiver<Request>,
-    /// Numbers of the endpoints to try next. They wrap around.
+    /// Round-robin indexes of the next endpoints to try.
     source_number: usize,
     target_number: usize,
     source_id: Option<u64>,
@@ -62,7 +63,7 @@ impl Mirror {
         }
     }
 
-    /// Runs until an error that retrying can't solve. After that, nothing more is written to the target.
+    /// Runs until a fatal error, after which nothing more is written to the target.
     pub async fn run(mut self) -> Error {
         let mut backoff = BACKOFF;
         loop {
@@ -112,7 +113,7 @@ impl Mirror {
         Ok(self.look().await)
     }
 
-    /// Connects to one member of the source after another, until the cut-over.
+    /// Mirrors until the cut-over, failing over between the source's members.
     async fn with_sources(&mut self, target: &Member, leases: &Leases) -> Result<(), Error> {
         let mut backoff = BACKOFF;
         loop {
@@ -148,7 +149,7 @@ impl Mirror {
         let members = (source, target.clone());
         let mut applier = Applier::new(members, leases.clone(), self.board.clone(), revisions, revision);
         let ended = tokio::select! {
-            // The watch begins at a revision that the target already has, to compare it.
+            // The watch starts at the target's current revision, so that this revision can be compared on both sides.
             Err(error) = feed.run(revision) => Err(error),
             ended = follow(&mut applier, &mut self.requests) => ended,
         };
@@ -167,7 +168,7 @@ impl Mirror {
         Ok(revision)
     }
 
-    /// Reports what is written to the source after the cut-over.
+    /// Monitors the source after the cut-over, to report writes that the target will never get.
     async fn look(&mut self) -> Infallible {
         let mut source = None;
         let mut tick = tokio::time::interval(CHECK_INTERVAL);

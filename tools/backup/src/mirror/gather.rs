@@ -1,3 +1,5 @@
+//! Reassembles revisions from fragmented watch responses.
+
 use quorate_proto::etcdserverpb::WatchResponse;
 use quorate_proto::mvccpb::event::EventType;
 
@@ -11,11 +13,11 @@ pub(super) struct Gatherer {
     done: i64,
     /// An incomplete revision. Its other events come with the next response.
     open: Option<Revision>,
-    /// Whether the first revision may be missing. A compaction at a revision removes its deletions.
+    /// Whether the first revision may be missing. A compaction at a revision removes its tombstones.
     may_lack_first: bool,
 }
 
-/// Reasons why a watch can't continue.
+/// Why a watch can't continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Trouble {
     #[error(transparent)]
@@ -32,8 +34,8 @@ impl Gatherer {
         Self { done: first - 1, open: None, may_lack_first: true }
     }
 
-    /// Returns the revisions that are complete with this response. A revision stays incomplete only if the response is
-    /// a fragment, because etcd doesn't split revisions otherwise.
+    /// Returns the revisions that this response completes. etcd splits a revision only across responses marked as
+    /// fragments.
     pub(super) fn take(&mut self, response: WatchResponse) -> Result<Vec<Revision>, Trouble> {
         let WatchResponse { canceled, compact_revision, cancel_reason, fragment, events, .. } = response;
         if canceled {
@@ -99,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_is_complete_with_the_first_response_that_is_not_a_fragment() {
+    fn fragmented_revision_completes_with_last_fragment() {
         let mut gatherer = Gatherer::new(5);
         let taken = gatherer.take(response(false, &[(5, "a"), (6, "b"), (6, "c")])).unwrap();
         assert_eq!(numbers(&taken), [(5, 1), (6, 2)]);
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_revision_is_noticed() {
+    fn skipped_or_out_of_order_revision_is_detected() {
         let mut gatherer = Gatherer::new(5);
         assert_eq!(numbers(&gatherer.take(response(false, &[(6, "a")])).unwrap()), [(6, 1)]);
         let skipped = gatherer.take(response(false, &[(8, "a")])).unwrap_err();
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_of_the_next_revision_is_an_error() {
+    fn compaction_of_next_revision_is_reported_as_divergence() {
         let canceled = WatchResponse { canceled: true, compact_revision: 9, ..WatchResponse::default() };
         let trouble = Gatherer::new(5).take(canceled).unwrap_err();
         assert_eq!(trouble, Divergence::Compacted { revision: 5, compacted: 9 }.into());

@@ -1,5 +1,5 @@
-//! The target's leases, and when to renew them. No lease may expire in the target: its keys would be deleted there
-//! without the mirror, and the target would differ from the source.
+//! Tracks the target's leases and schedules their keepalives. No lease may expire in the target: that would delete keys
+//! behind the mirror's back, and the clusters would diverge.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use sha2::{Digest, Sha256};
 
 use super::member::FoundLease;
 
-/// TTL of a lease that the source no longer has, so that its granted TTL is unknown. The source has deleted the lease's
-/// keys, and the mirror repeats that, so a long TTL does no harm.
+/// Fallback TTL for a lease that is already gone from the source. A long TTL is harmless, because the mirror replays
+/// the source's deletion of the lease's keys.
 pub(super) const TTL_GONE_S: i64 = 86_400;
-/// Leases in a copy have a remaining TTL of one day. A renewal would shorten it to the granted TTL, so the first one
-/// happens only in the last hour.
+/// `quorate-backup copy` extends all leases to one day. A keepalive would reset them to their granted TTL, so the first
+/// one is sent only this long before they expire.
 const LAST_HOUR: Duration = Duration::from_secs(3600);
-/// Minimum remaining time of a lease to which a put may refer.
+/// Minimum remaining TTL for a lease to be attached to a put.
 const USABLE: Duration = Duration::from_millis(500);
 
 /// Minimum TTL of the marker lease: 115 days.
@@ -24,17 +24,17 @@ const MARK_TTL_S: i64 = 10_000_000;
 /// Longest TTL that etcd grants.
 const TTL_MAX_S: i64 = 9_000_000_000;
 
-/// Returns the id of the marker lease, which says that the cut-over was made. A lease has no revision and isn't part of
-/// the hash, so the target stays equal to the source. The id depends on the cluster's id, so the marker has no effect
-/// in a copy of the target.
+/// Returns the ID of the marker lease, which persists the fact that the cut-over is done. Leases affect neither
+/// revision nor KV hash, so the target stays equal to the source. The ID is derived from the cluster ID, so the marker
+/// has no effect in a copy of the target.
 pub(super) fn mark_id(target_cluster_id: u64) -> i64 {
     let digest =
         Sha256::new().chain_update(b"cut off by a mirror").chain_update(target_cluster_id.to_be_bytes()).finalize();
     digest.iter().take(8).fold(0, |id, byte| id << 8 | i64::from(*byte)) & i64::MAX
 }
 
-/// Returns the TTL of the marker lease. It encodes the revision of the cut-over, and is long enough for the lease to
-/// stay.
+/// Returns the TTL of the marker lease. It encodes the revision of the cut-over, and is long enough to need no
+/// keepalives.
 pub(super) fn mark_ttl_s(revision: i64) -> i64 {
     revision.saturating_add(MARK_TTL_S).min(TTL_MAX_S)
 }
@@ -73,7 +73,7 @@ impl Leases {
         self.0.lock().extend(found.iter().map(|found| (found.id, Lease::found(*found, now))));
     }
 
-    /// Notes that a lease was granted or renewed for `ttl_s`.
+    /// Records that a lease was granted or renewed for `ttl_s`.
     pub(super) fn renewed(&self, id: i64, ttl_s: i64, now: Instant) {
         self.0.lock().insert(id, Lease::renewed(ttl_s, now));
     }
@@ -95,7 +95,7 @@ impl Leases {
         self.0.lock().len()
     }
 
-    /// Returns the leases to renew. The first ones expire first.
+    /// Returns up to `max` leases that are due for renewal, earliest expiry first.
     pub(super) fn due(&self, now: Instant, max: usize) -> Vec<i64> {
         let mut due: Vec<(Instant, i64)> =
             self.0.lock().iter().filter(|(_, lease)| lease.due <= now).map(|(id, lease)| (lease.ends, *id)).collect();
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_renewed_after_a_third_of_its_time() {
+    fn lease_is_renewed_after_one_third_of_ttl() {
         let (leases, now) = (Leases::default(), Instant::now());
         leases.renewed(1, 30, now);
         leases.renewed(2, 60, now);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_lease_with_a_day_left_is_not_renewed_before_its_last_hour() {
+    fn lease_extended_by_copy_is_renewed_only_in_its_last_hour() {
         let (leases, now) = (Leases::default(), Instant::now());
         let day = FoundLease { id: 1, granted_s: 60, remaining_s: 86_400 };
         leases.add_found(&[day, FoundLease { id: 2, granted_s: 60, remaining_s: 20 }], now);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_contains_the_revision() {
+    fn marker_lease_ttl_encodes_cutover_revision() {
         assert_eq!(marked_revision(mark_ttl_s(1234)), 1234);
     }
 }

@@ -1,3 +1,5 @@
+//! Sends lease keepalives to the target.
+
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -29,8 +31,8 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    /// Opens a stream with a renewal of the lease `first`, because members don't answer the call before the first
-    /// request.
+    /// Opens the keepalive stream by renewing the lease `first`, because members send no response headers before the
+    /// first request.
     async fn begin(target: Member, leases: Leases, first: i64) -> Result<Self, Error> {
         let (requests, receiver) = mpsc::channel(SENT_MAX);
         // The channel is empty, so it has space for the request.

@@ -1,3 +1,5 @@
+//! The mirror's RPCs to a member of either cluster.
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,16 +18,16 @@ use super::error::{Error, Side};
 use super::fold::Deletion;
 use crate::etcd::Members;
 
-/// Time limit for a response. etcd itself gives up a request after 7 s.
+/// RPC timeout. etcd's own request timeout is 7 s.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit for the hash of all keys, and for a compaction.
+/// Timeout for `HashKV` and `Compact`.
 const HASH_LIMIT: Duration = Duration::from_secs(120);
-/// Maximum number of concurrent requests about leases.
+/// Maximum number of concurrent lease RPCs.
 const QUESTIONS_MAX: usize = 32;
 /// Maximum size of one response. A list of leases takes 11 bytes per lease.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// A connection to a member that has answered a linearizable read.
+/// A connection to a member that has served a linearizable read.
 #[derive(Clone)]
 pub(super) struct Member {
     pub(super) side: Side,
@@ -34,7 +36,7 @@ pub(super) struct Member {
     pub(super) cluster_id: u64,
 }
 
-/// An existing lease.
+/// The granted and remaining TTL of an existing lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FoundLease {
     pub(super) id: i64,
@@ -43,7 +45,7 @@ pub(super) struct FoundLease {
 }
 
 impl Member {
-    /// Connects to one of the members, which `number` selects. Also returns the cluster's revision.
+    /// Connects to the endpoint at `number`, modulo the endpoint count. Also returns the cluster's revision.
     pub(super) async fn connect(side: Side, members: &Members, number: usize) -> Result<(Self, i64), Error> {
         let endpoint = members.endpoints.get(number % members.endpoints.len().max(1)).ok_or(Error::NoEndpoint(side))?;
         let channel = members.connect(endpoint).await.map_err(|source| Error::Connect { side, source })?;
@@ -79,7 +81,7 @@ impl Member {
         Ok(self.range(question).await?.kvs.pop())
     }
 
-    /// Sends a transaction. If no response arrives, it may be applied already, or later, or never.
+    /// Sends a transaction. Without a response, its outcome is unknown, and it may still be applied later.
     pub(super) async fn txn(self, txn: TxnRequest) -> Result<TxnResponse, Error> {
         self.within(ANSWER_LIMIT, self.kv().txn(txn)).await
     }
@@ -134,13 +136,13 @@ impl Member {
         fine_if(EtcdError::LeaseNotFound, revoked)
     }
 
-    /// Compacts up to a revision. Succeeds if that, or more, was compacted before.
+    /// Compacts up to `revision`. Succeeds if that revision is already compacted.
     pub(super) async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = CompactionRequest { revision, physical: false };
         fine_if(EtcdError::Compacted, self.within(HASH_LIMIT, self.kv().compact(request)).await)
     }
 
-    /// Returns the hash of all keys up to a revision.
+    /// Returns the KV hash up to a revision.
     pub(super) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
         let mut client = MaintenanceClient::new(self.channel.clone());
         self.within(HASH_LIMIT, client.hash_kv(HashKvRequest { revision })).await
@@ -181,7 +183,7 @@ pub(super) fn has_too_many_operations(status: &Status) -> bool {
     status.code() == Code::InvalidArgument && EtcdError::of(status.message()) == Some(EtcdError::TooManyOps)
 }
 
-/// Returns whether the target, or gRPC on the way to it, refused a request because of its size.
+/// Returns whether a request exceeded the target's `--max-request-bytes` or gRPC's message size limit.
 pub(super) fn is_too_large(status: &Status) -> bool {
     let by_grpc =
         status.code() == Code::ResourceExhausted && status.message().contains("received message larger than max");

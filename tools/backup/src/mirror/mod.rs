@@ -1,13 +1,13 @@
-//! The mirror copies every revision of a source cluster to a target, until the cut-over. The target was made from a
-//! copy of the source.
+//! Live migration: replicates every revision of a source cluster to a target restored from its snapshot, until the
+//! cut-over.
 //!
-//! - [`Mirror`]: connects to both clusters, and continues at the target's revision. [`watch`]: a watch on the source.
-//!   [`gather`]: assembles revisions from the watch's responses.
-//! - [`apply`]: writes revisions to the target, several at a time. [`request`]: makes transactions that apply revisions
-//!   in the right order, even if they arrive in another. [`fold`]: combines large numbers of deletions into ranges.
-//! - [`lease`]: decides when to renew the target's leases. [`lease_keepalive`]: renews them.
-//! - [`cut`]: the cut-over. [`Divergence`]: reasons why the target can't become equal to the source. [`Status`]:
-//!   the progress. [`serve`]: publishes it over HTTP.
+//! - [`Mirror`] connects to both clusters and resumes at the target's revision.
+//! - [`watch`] streams the source's events, and [`gather`] assembles them into revisions.
+//! - [`apply`] pipelines revisions to the target. [`request`] builds transactions that tolerate reordering, and
+//!   [`fold`] coalesces mass deletes into ranges.
+//! - [`lease`] and [`lease_keepalive`] keep the target's leases alive.
+//! - [`cut`] performs the cut-over. [`Divergence`] describes why the clusters can't converge.
+//! - [`serve`] exposes the [`Status`] over HTTP.
 
 mod apply;
 mod cut;
@@ -38,7 +38,7 @@ pub use status::{Board, Phase, Status};
 
 use crate::etcd::Members;
 
-/// Maximum number of waiting requests for the cut-over.
+/// Maximum number of queued cut-over requests.
 const REQUESTS_MAX: usize = 4;
 
 /// Runs the mirror and serves its status. After a divergence, the mirror stops, but its status is still served.

@@ -1,6 +1,6 @@
-//! Makes transactions that apply revisions. Servers process calls concurrently, so transactions in flight can arrive in
-//! any order. Each transaction therefore contains all revisions that may be next when it arrives, the newest outermost,
-//! and applies the right one:
+//! Builds the transactions that apply revisions. Servers process calls concurrently, so transactions in flight can
+//! arrive in any order. Each transaction therefore contains all revisions that may be next when it arrives, the newest
+//! outermost, and applies the right one:
 //!
 //! ```text
 //! if 8 is applied { if the keys of 9 are unchanged { apply 9 } }
@@ -19,15 +19,15 @@ use quorate_proto::etcdserverpb::{
 use super::fold::{Deletion, single};
 use super::revision::{Part, Revision};
 
-/// Maximum number of puts, and of runs of deletions, whose keys are compared before a revision is applied. More
-/// comparisons would only take time.
+/// Maximum number of puts, and of delete runs, whose keys are compared before a revision is applied. More compares
+/// would only add latency.
 const COMPARES_MAX: usize = 8;
 /// Maximum number of comparisons of a revision's own keys, for puts and deletions together.
 pub(super) const OWN_MAX: usize = 2 * COMPARES_MAX;
-/// Maximum number of comparisons that prove the previous revision.
+/// Maximum number of compares in the guard on the previous revision.
 const PROOF_MAX: usize = 8;
 
-/// Comparisons that succeed if the target has applied a revision, and fail if it hasn't.
+/// A guard: txn compares that hold only if the target has applied a given revision.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Proof(Vec<Compare>);
 
@@ -36,15 +36,15 @@ impl Proof {
         self.0.len()
     }
 
-    /// Returns the proof for `revision`, or `None` if there is no short one. `before` is the proof for the previous
-    /// revision.
+    /// Builds the guard for `revision`, or returns `None` if no short one exists. `before` is the previous revision's
+    /// guard.
     pub(super) fn of(revision: &Revision, before: &Self) -> Option<Self> {
         if let Some(pair) = revision.puts().next_back() {
             let is_there = compare(&pair.key, CompareResult::Equal, TargetUnion::ModRevision(revision.number));
             return Some(Self(vec![is_there]));
         }
-        // If all earlier revisions are applied, a missing key proves that its deletion is applied, too. So the proof
-        // includes that of the previous revision.
+        // An absent key proves that its delete was applied only if all earlier revisions were, so this guard includes
+        // the previous one.
         let key = &revision.runs().next()?.first;
         let proof = &before.0;
         if proof.len() >= PROOF_MAX || proof.iter().any(|one| revision.touches(&one.key)) {
@@ -55,15 +55,15 @@ impl Proof {
     }
 }
 
-/// A revision that a transaction can apply, and the proof that the previous one is applied.
+/// One branch of the nested transaction: a revision, and the guard that its predecessor is applied.
 pub(super) struct Step<'a> {
     pub(super) before: &'a Proof,
     pub(super) revision: &'a Revision,
     pub(super) deletions: Vec<Vec<Deletion>>,
 }
 
-/// Returns a transaction that applies one of the steps, or nothing. Steps must be in the order of their revisions.
-/// Returns `None` if there are no steps.
+/// Builds a nested transaction that applies at most one of `steps`, which must be in revision order. Returns `None` if
+/// there are no steps.
 pub(super) fn txn(steps: Vec<Step<'_>>) -> Option<TxnRequest> {
     steps.into_iter().fold(None, |lower, step| {
         let turn = TxnRequest {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_keep_their_order_and_leases() {
+    fn txn_preserves_operation_order_and_leases() {
         let mut revision = Revision::new(7);
         put(&mut revision, "b", 3, 12);
         revision.delete("a".into());
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_proves_its_revision_by_itself() {
+    fn guard_for_put_compares_mod_revision() {
         let mut revision = Revision::new(7);
         put(&mut revision, "b", 3, 0);
         let proof = Proof::of(&revision, &Proof::default()).unwrap();
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_proves_its_revision_only_together_with_the_previous_proof() {
+    fn guard_for_delete_includes_guard_of_previous_revision() {
         let (mut first, mut second, mut third) = (Revision::new(7), Revision::new(8), Revision::new(9));
         put(&mut first, "b", 3, 0);
         second.delete("a".into());
@@ -219,14 +219,13 @@ mod tests {
         let first = Proof::of(&first, &Proof::default()).unwrap();
         let both = Proof::of(&second, &first).unwrap();
         assert_eq!(keys(&both), [b"b", b"a"]);
-        // Revision 9 deletes the key that proves revision 7. After that, a deleted key doesn't prove that 7 was
-        // applied.
+        // Revision 9 deletes the key that the guard on revision 7 compares, so that guard can't be extended to 9.
         assert_eq!(Proof::of(&third, &both), None);
         assert_eq!(keys(&Proof::of(&third, &Proof::default()).unwrap()), [b"b"]);
     }
 
     #[test]
-    fn a_transaction_executes_the_newest_revision_that_is_due() {
+    fn nested_txn_applies_newest_revision_whose_guard_holds() {
         let revisions: Vec<Revision> = (7..10)
             .map(|number| {
                 let mut revision = Revision::new(number);

@@ -1,20 +1,22 @@
+//! The in-memory representation of one source revision.
+
 use bytes::Bytes;
 use quorate_proto::mvccpb::KeyValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Maximum size of a revision whose deleted keys are stored. In a larger one, runs of deletions keep only their first
-/// and last key.
+/// Memory limit for one revision. Beyond it, each run of deletes drops its key list and keeps only its first and last
+/// key.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
 /// A complete revision of the source.
 #[derive(Debug, Default)]
 pub(super) struct Revision {
     pub(super) number: i64,
-    /// In the source's order, which affects the hash that is compared.
+    /// The puts and deletes in the source's order, which affects the KV hash.
     pub(super) parts: Vec<Part>,
     /// Size of the keys and values, including overhead.
     pub(super) bytes: usize,
-    /// The revision's share of the memory for waiting revisions. Dropping it releases the memory.
+    /// Backpressure permit for this revision's share of the queue's memory. Released on drop.
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -24,7 +26,7 @@ pub(super) enum Part {
     Delete(Run),
 }
 
-/// Successive deletions of ascending keys.
+/// A run of consecutive deletes with ascending keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) first: Bytes,
@@ -79,7 +81,7 @@ impl Revision {
         }
     }
 
-    /// Returns the number of operations, if deletions aren't combined into ranges.
+    /// Returns the number of operations, if deletions aren't coalesced into ranges.
     pub(super) fn operations(&self) -> usize {
         let operations = |part: &Part| match part {
             Part::Put(_) => 1,
@@ -102,8 +104,8 @@ impl Revision {
         })
     }
 
-    /// Returns whether the revision writes or deletes this key. If a run's keys aren't stored, returns true for every key in
-    /// its range.
+    /// Returns whether the revision writes or deletes this key. If a run's keys aren't stored, returns true for every
+    /// key in its range.
     pub(super) fn touches(&self, key: &Bytes) -> bool {
         self.puts().any(|pair| pair.key == *key) || self.runs().any(|run| run.touches(key))
     }
@@ -117,7 +119,7 @@ impl Run {
         }
     }
 
-    /// Returns whether the run has more keys than are stored.
+    /// Returns whether the key list was dropped to save memory.
     pub(super) fn is_forgotten(&self) -> bool {
         self.keys.len() < self.count
     }
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deletions_of_ascending_keys_are_a_run() {
+    fn deletes_of_ascending_keys_are_grouped() {
         let mut revision = Revision::new(5);
         for key in ["a", "b", "d", "c"] {
             revision.delete(Bytes::from_static(key.as_bytes()));
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_is_too_large_forgets_its_keys() {
+    fn oversized_revision_drops_list_of_deleted_keys() {
         let mut revision = Revision::new(5);
         let many = BYTES_MAX / 100;
         for number in 0..many {

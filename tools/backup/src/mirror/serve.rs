@@ -21,7 +21,7 @@ use super::{Board, Phase, Status};
 pub(super) struct Front {
     pub(super) board: Board,
     pub(super) requests: mpsc::Sender<Request>,
-    /// File with the token that a request for the cut-over must have.
+    /// File with the bearer token that `/cut-over` requires.
     pub(super) token_file: PathBuf,
 }
 
@@ -29,7 +29,7 @@ impl Front {
     /// Serves until the future is dropped.
     pub(super) async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
         let router = Router::new()
-            // The process ends when any of its tasks ends, so a response proves that all are running.
+            // The process exits when any of its tasks ends, so a response proves that all are running.
             .route("/livez", get(|| async { "ok" }))
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))
@@ -44,7 +44,7 @@ impl Front {
         let wanted = wanted.trim_ascii();
         let said = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes()).unwrap_or_default();
         let said = said.strip_prefix(b"Bearer ").unwrap_or_default();
-        // Compares hashes, because the time to compare the tokens themselves would reveal how much of a guess is right.
+        // Compare digests instead of the tokens, to prevent timing attacks.
         Ok(!wanted.is_empty() && Sha256::digest(said) == Sha256::digest(wanted))
     }
 }
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_caller_with_the_token_may_cut_over() {
+    async fn cutover_requires_bearer_token() {
         let folder = tempfile::tempdir().unwrap();
         let token_file = folder.path().join("token");
         let (requests, _receiver) = mpsc::channel(1);

@@ -1,3 +1,5 @@
+//! The mirror's status and Prometheus metrics.
+
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -27,7 +29,7 @@ pub enum Phase {
     Diverged,
 }
 
-/// Progress of the mirror, in a form for programs.
+/// The mirror's progress, served as JSON at `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -116,7 +118,7 @@ impl Board {
         self.change(|status| status.source_revision = status.source_revision.max(revision));
     }
 
-    /// Notes that both clusters are connected, and the target's revision.
+    /// Records that both clusters are connected, with the target at `target_revision`.
     pub(super) fn begun(&self, target_revision: i64) {
         self.change(|status| {
             status.target_revision = target_revision;
@@ -198,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_that_was_at_the_sources_revision_follows() {
+    fn phase_becomes_following_once_target_catches_up() {
         let board = Board::default();
         assert!(!board.is_ready());
         board.source_at(20);
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_after_the_cut_are_reported() {
+    fn status_reports_source_writes_after_cutover() {
         let board = Board::default();
         board.source_at(20);
         board.begun(20);

@@ -1,3 +1,5 @@
+//! The watch on the source cluster, with backpressure.
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,18 +19,18 @@ use super::member::{Member, RESPONSE_BYTES_MAX};
 use super::revision::Revision;
 use super::status::Board;
 
-/// Time limit for starting the watch.
+/// Timeout for starting the watch.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// Interval between reads of the source's revision.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for a watch that sends nothing although the source has new revisions. It is long because etcd can take a
+/// Timeout for a watch that sends nothing although the source has new revisions. It is long because etcd can take a
 /// minute to split a revision with very many events into fragments, and sends nothing meanwhile.
 const SILENCE_LIMIT: Duration = Duration::from_secs(180);
-/// Maximum number of waiting revisions, and their maximum total size in KiB. A larger revision waits alone.
+/// Backpressure limits: the number of queued revisions and their total size in KiB. A larger revision is queued alone.
 pub(super) const WAITING_MAX: usize = 1024;
 const WAITING_KIB_MAX: u32 = 16 << 10;
 
-/// Sends the source's revisions in order. They come from a watch on all keys.
+/// Watches all keys of the source and sends complete revisions, in order, to a channel.
 pub(super) struct Feed {
     source: Member,
     board: Board,
@@ -60,8 +62,8 @@ impl Feed {
             return Err(ended);
         }
         let mut request = Request::new(ReceiverStream::new(receiver));
-        // With `hasleader`, a member that loses its leader ends the watch. Otherwise it would stay silent, as if
-        // nothing were written.
+        // With `hasleader`, a member that loses its leader cancels the watch. Otherwise a partitioned member would look
+        // like an idle cluster.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let mut client = WatchClient::new(self.source.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let mut responses = self.source.within(ANSWER_LIMIT, client.watch(request)).await?;
@@ -80,7 +82,7 @@ impl Feed {
                         received = revision.number;
                         self.hand_over(revision).await?;
                     }
-                    // Set after sending the revisions, because the receiver may be slow.
+                    // Reset after enqueueing, so that backpressure isn't mistaken for a stalled watch.
                     last_response = Instant::now();
                 }
                 _ = look.tick() => {

@@ -1,37 +1,37 @@
-//! Decides where to continue the record: after the newest chunk that isn't later than the cluster's revision, or else
-//! at the newest backup.
+//! Chooses where recording resumes: after the newest chunk at or before the cluster's revision, or else at the newest
+//! backup.
 
 use crate::changes::{Chunk, Name, Start};
 
-/// What the store has at which the record can continue. Keeps no list of the chunks, because there can be millions.
+/// A running summary of the stored chunks and backups. It keeps no list of chunks, because there can be millions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorded {
     /// The cluster's revision.
     now: i64,
-    /// Revision of the cluster's newest backup that isn't later than `now`.
+    /// Revision of the cluster's newest backup at or before `now`.
     pub(super) backup: Option<i64>,
     /// Number of chunks.
     pub(super) chunks: usize,
-    /// The newest chunk that isn't later than `now`.
+    /// The newest chunk that ends at or before `now`.
     newest: Option<Name>,
     /// The last recorded revision.
     recorded: Option<i64>,
 }
 
-/// The revision at which to continue, and what to report about it.
+/// The revision at which recording resumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Begin {
     pub(super) revision: i64,
     /// The chunk that ends at `revision`. If the recorder can read it, it compares the chunk's last row with the
     /// cluster's.
     pub(super) chunk: Option<Name>,
-    /// The last recorded revision, if the cluster has gone back to an earlier one.
+    /// The last recorded revision, if the cluster has been rolled back to an earlier one.
     pub(super) gone_back_from: Option<i64>,
     pub(super) has_backup: bool,
 }
 
 impl Recorded {
-    /// Begins without chunks and without a backup. `now` is the cluster's revision.
+    /// Creates an empty summary for a cluster at revision `now`.
     pub(super) fn at(now: i64) -> Self {
         Self { now, ..Self::default() }
     }
@@ -46,7 +46,6 @@ impl Recorded {
         }
     }
 
-    /// Decides where to continue.
     pub(super) fn begin(&self) -> Begin {
         let Self { now, backup, chunks: _, newest: chunk, recorded } = *self;
         let gone_back_from = recorded.filter(|done| *done > now);
@@ -55,7 +54,7 @@ impl Recorded {
     }
 }
 
-/// Returns the start of a watch at `revision`, with the last row of that revision if the chunk contains it.
+/// Returns the start of a watch at `revision`, with the digest of that revision's last row if the chunk contains it.
 pub(super) fn start(revision: i64, chunk: Option<&Chunk>) -> Start {
     let link = chunk.and_then(|chunk| {
         let mut rows = chunk.rows.iter().rev();
@@ -81,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_continues_at_its_end_at_a_backup_or_at_the_current_revision() {
+    fn recording_resumes_at_last_chunk_else_backup_else_current_revision() {
         assert_eq!(begin(&[name(5, 9), name(1, 5)], Some(12), 20).revision, 9);
         assert_eq!(begin(&[], Some(12), 20).revision, 12);
         let begin = begin(&[], None, 20);
@@ -89,12 +88,12 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_revision_is_recorded_again() {
+    fn partly_stored_revision_is_recorded_again() {
         assert_eq!(begin(&[name(1, 5), Name { unfinished: true, ..name(5, 9) }], None, 20).revision, 8);
     }
 
     #[test]
-    fn after_a_cluster_went_back_the_record_continues_at_an_older_chunk() {
+    fn recording_resumes_at_older_chunk_after_cluster_rollback() {
         let begin = begin(&[name(1, 5), name(5, 9)], None, 7);
         assert_eq!((begin.revision, begin.gone_back_from), (5, Some(9)));
     }

@@ -1,21 +1,23 @@
+//! Errors of the recorder.
+
 use crate::changes::{ChunkStoreError, Trouble};
 use crate::etcd;
 use crate::report::Reason;
 
-/// Reasons why nothing is recorded, temporarily or permanently.
+/// A transient or fatal error that interrupts recording.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Connect(#[from] etcd::Error),
     #[error("the member returned an error: {}", etcd::explain(.0))]
     Call(tonic::Status),
-    #[error("the member does not answer")]
+    #[error("the member does not respond")]
     Silent,
-    #[error("the member has ended the watch")]
+    #[error("the member closed the watch")]
     Ended,
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
-    #[error("the recorder has ended before it could store the changes after revision {stored}")]
+    #[error("the recorder stopped before it could store the changes after revision {stored}")]
     Unstored { stored: i64, source: Option<ChunkStoreError> },
     #[error(transparent)]
     Watch(#[from] Trouble),

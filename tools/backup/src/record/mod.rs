@@ -1,9 +1,9 @@
-//! The recorder watches a cluster, and stores everything that is written to it as [`crate::changes`].
+//! The recorder: watches a cluster and archives every write in the change log ([`crate::changes`]) for point-in-time
+//! recovery.
 //!
-//! - [`Recorder`]: receives changes and stores them every few seconds. [`watch`]: a watch on one member. [`outbox`]:
-//!   chunks that wait for the store.
-//! - [`begin`]: finds the revision at which to continue after a start. [`Status`]: the progress. [`serve`]: publishes
-//!   it over HTTP.
+//! - [`Recorder`] cuts a chunk every few seconds from the events of a [`watch`], and [`outbox`] uploads it.
+//! - [`begin`] finds the revision at which to resume after a restart.
+//! - [`serve`] exposes the [`Status`] over HTTP.
 
 mod begin;
 mod error;
@@ -21,5 +21,5 @@ pub use recorder::{Recorder, Settings};
 pub use status::{Board, Gap, RecordedTo, Status};
 pub use watch::cluster_id;
 
-/// Delays after the cluster or the store has failed.
+/// Exponential backoff after a cluster or object store error.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));

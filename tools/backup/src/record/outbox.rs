@@ -1,3 +1,5 @@
+//! The recorder's upload queue.
+
 use std::collections::VecDeque;
 use std::future;
 use std::pin::Pin;
@@ -11,20 +13,20 @@ use super::BACKOFF;
 use super::status::RecordedTo;
 use crate::changes::{ChunkStore, ChunkStoreError, Name};
 
-/// Maximum size of the chunks that wait for the store. Beyond it, the recorder pauses its watch.
+/// Backpressure limit: the recorder pauses its watch while more bytes than this await upload.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
-/// Time limit for writing the last chunks. It is shorter than the grace period that a pod gets by default (30 s).
+/// Timeout for the final flush. It is shorter than a pod's default termination grace period (30 s).
 pub(super) const LAST_LIMIT: Duration = Duration::from_secs(20);
 
-/// A chunk that waits to be written.
+/// An encoded chunk that awaits upload.
 pub(super) struct Letter {
     pub(super) name: Name,
     pub(super) bytes: Bytes,
     pub(super) recorded: RecordedTo,
 }
 
-/// Writes chunks to the store one after another, so that the record has no gaps. Retries without a limit.
+/// Uploads chunks one at a time and in order, so that the change log has no gaps. Retries forever.
 pub(super) struct Outbox {
     chunk_store: ChunkStore,
     letters: VecDeque<Letter>,
@@ -54,8 +56,7 @@ impl Outbox {
         self.letters.is_empty()
     }
 
-    /// Continues writing, and returns after each attempt. Never returns while there is nothing to write. Dropping the
-    /// future loses nothing.
+    /// Drives the current upload and returns after each attempt. Stays pending while the queue is empty. Cancel safe.
     pub(super) async fn step(&mut self) -> Result<Letter, ChunkStoreError> {
         let Some(letter) = self.letters.front() else { return future::pending().await };
         if let Some(retry_at) = self.retry_at {

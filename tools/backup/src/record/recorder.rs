@@ -1,3 +1,5 @@
+//! The recorder's main loop, with endpoint failover and graceful shutdown.
+
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -14,14 +16,14 @@ use crate::changes::{Chunk, ChunkStore, ChunkStoreError, Gatherer, Start, Troubl
 use crate::etcd::Members;
 use crate::report::sentence;
 
-/// After this time or this many intervals without changes, the recorder writes a chunk that says so.
+/// After this long or this many intervals without writes, the recorder stores an empty chunk as a heartbeat.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 const IDLE_INTERVALS: u32 = 10;
-/// Time for which storing the received changes takes precedence over connecting again.
+/// How long to flush buffered changes before reconnecting.
 const FLUSH_LIMIT: Duration = Duration::from_secs(5);
-/// Time limit for a member that sends nothing although it is asked at every interval. It is long because etcd can take
-/// a minute to split a revision with very many events into fragments, and sends nothing meanwhile. Keep-alive pings
-/// detect a dead connection sooner.
+/// Timeout for a watch that stays unresponsive despite a progress request at every interval. It is long because etcd
+/// can take a minute to fragment a very large revision, and sends nothing meanwhile. Keepalive pings detect a dead
+/// connection sooner.
 const SILENCE_LIMIT: Duration = Duration::from_secs(180);
 const NO_BACKUP: &str = "there is no backup yet, and without one the recorded changes can't be restored";
 
@@ -29,12 +31,12 @@ const NO_BACKUP: &str = "there is no backup yet, and without one the recorded ch
 pub struct Settings {
     pub members: Members,
     pub cluster_id: u64,
-    /// Time between chunks, and between progress requests to the member.
+    /// Interval between chunks and between watch progress requests. It determines the RPO.
     pub interval: Duration,
 }
 
-/// Records changes until it is stopped. Uses memory for 16 MiB of chunks that wait for the store, the current chunk and
-/// one response.
+/// Records changes until it is stopped. Memory use is bounded by the 16 MiB upload queue, the current chunk and one
+/// watch response.
 pub struct Recorder {
     settings: Settings,
     chunk_store: ChunkStore,
@@ -42,18 +44,19 @@ pub struct Recorder {
     stop: CancellationToken,
     outbox: Outbox,
     gatherer: Option<Gatherer>,
-    /// Number of the endpoint to try next. It wraps around.
+    /// Round-robin index of the next endpoint to try.
     endpoint: usize,
-    /// `None` before the first chunk, which is written even without changes: it shows that a recorder runs.
+    /// When the last chunk was cut. The first chunk is written even without changes, to show that a recorder is
+    /// running.
     last_cut: Option<Instant>,
     /// When to check again for a backup. Set only while the store has no backup.
     look_for_backup_at: Option<Instant>,
 }
 
-/// Reasons why a watch ends without an error.
+/// Why a watch ends without an error.
 enum End {
     Stopped,
-    /// The store accepts less than the cluster writes.
+    /// The upload queue is full: the cluster writes faster than the object store accepts.
     Full,
 }
 
@@ -73,7 +76,7 @@ impl Recorder {
     }
 
     /// Records until it is stopped. Returns an error if the endpoints belong to another cluster, or if received changes
-    /// could not be stored before the end.
+    /// could not be flushed at shutdown.
     pub async fn run(mut self) -> Result<(), Error> {
         let mut backoff = BACKOFF;
         loop {
@@ -87,11 +90,11 @@ impl Recorder {
                 Err(error @ Error::WrongCluster { .. }) => return self.finish(LAST_LIMIT).await.and(Err(error)),
                 Err(error) => {
                     let words = sentence(&error);
-                    tracing::warn!(error = words, "recording is interrupted, and will be tried again");
+                    tracing::warn!(error = words, "recording is interrupted, retrying");
                     self.board.watch_failed();
                     self.board.trouble(Source::Cluster, Some(words));
                     self.endpoint += 1;
-                    // The cluster may be lost, and then only the recorder has these changes.
+                    // Flush first: if the cluster is lost, the recorder holds the only copy of these changes.
                     self.push_without_ttls();
                     self.write_until(Outbox::is_empty, Some(Instant::now() + FLUSH_LIMIT)).await;
                 }
@@ -107,7 +110,7 @@ impl Recorder {
         self.finish(LAST_LIMIT).await
     }
 
-    /// Runs one watch.
+    /// Records from a single watch until it fails, the upload queue fills up or the recorder is stopped.
     async fn record(&mut self) -> Result<End, Error> {
         let stop = self.stop.clone();
         let mut watch = tokio::select! {
@@ -121,7 +124,7 @@ impl Recorder {
         loop {
             tokio::select! {
                 () = stop.cancelled() => {
-                    // If asking about leases fails, `finish` writes the chunk without their TTLs.
+                    // If querying the leases fails, `finish` writes the chunk without their TTLs.
                     if let Err(error) = self.cut(&mut watch).await {
                         tracing::warn!(error = sentence(&error), "storing the last changes without TTLs of leases");
                     }
@@ -165,7 +168,7 @@ impl Recorder {
             || self.last_cut.is_none_or(|last_cut| last_cut.elapsed() >= idle_limit)
     }
 
-    /// Starts a watch at the end of the record.
+    /// Starts a watch at the end of the change log.
     async fn begin(&mut self) -> Result<Watch, Error> {
         let Settings { members, cluster_id, .. } = &self.settings;
         let endpoint =
@@ -187,7 +190,7 @@ impl Recorder {
         member.watch(revision).await
     }
 
-    /// Finds the end of the record in the store. `now` is the cluster's revision.
+    /// Finds the end of the change log in the store. `now` is the cluster's revision.
     async fn find(&mut self, now: i64) -> Result<Gatherer, Error> {
         let mut found = Recorded::at(now);
         self.chunk_store.each(|name, _| found.add(name)).await?;
@@ -218,12 +221,12 @@ impl Recorder {
             chunks = found.chunks,
             compares = is_compared,
             checks_last_change = is_compared,
-            "continuing the record"
+            "resuming the change log"
         );
         Ok(Gatherer::new(self.settings.cluster_id, start, last_ms.unwrap_or(0)))
     }
 
-    /// If `trouble` means that changes are lost, reports the gap and begins a new record after it.
+    /// If `trouble` means that changes were lost, reports the gap and restarts recording after it.
     fn lose(&mut self, trouble: &Trouble, now: i64) {
         let resumed_at = match trouble {
             Trouble::Compacted { compacted, .. } => *compacted,
@@ -239,7 +242,7 @@ impl Recorder {
         self.gatherer = Some(Gatherer::new(self.settings.cluster_id, start, gatherer.last_moment_ms()));
     }
 
-    /// Ends the chunk, after asking the member for the TTLs of its leases.
+    /// Queries the TTLs of new leases, then cuts the chunk and queues it for upload.
     async fn cut(&mut self, watch: &mut Watch) -> Result<(), Error> {
         let unknown = self.gatherer.as_ref().map(Gatherer::unknown_leases).unwrap_or_default();
         let leases = watch.leases(&unknown).await?;
@@ -261,8 +264,8 @@ impl Recorder {
         match self.chunk_store.seal(&chunk) {
             Ok((name, bytes)) => self.outbox.push(Letter { name, bytes, recorded }),
             Err(error) => {
-                // Sealing isn't expected to fail. Without a gatherer, the next watch begins where the store's record
-                // ends, so the changes are received again.
+                // Encoding isn't expected to fail. Dropping the builder makes the next watch resume from the stored
+                // change log, so these changes are received again.
                 self.board.trouble(Source::Store, Some(error.to_string()));
                 self.gatherer = None;
             }
@@ -342,9 +345,9 @@ mod tests {
     use crate::report::Reason;
 
     #[tokio::test]
-    async fn a_recorder_that_ends_with_unstored_changes_fails() {
+    async fn shutdown_fails_when_changes_cannot_be_flushed() {
         let folder = tempfile::tempdir().unwrap();
-        // A file is in the place of the directory for changes.
+        // A regular file at the change log's path makes every upload fail.
         std::fs::write(folder.path().join(crate::layout::CHANGES), "").unwrap();
         let chunk_store = ChunkStore::new(Arc::new(LocalFileSystem::new_with_prefix(&folder).unwrap()), 7);
         let settings = Settings { members: Members::default(), cluster_id: 7, interval: Duration::from_secs(3) };

@@ -12,7 +12,7 @@ use super::{Board, Status};
 /// Serves until the future is dropped.
 pub async fn serve(listener: TcpListener, board: Board) -> std::io::Result<()> {
     let router = Router::new()
-        // The process ends when the recorder ends, so a response proves that it is running.
+        // The process exits when the recorder ends, so a response proves that it is running.
         .route("/livez", get(|| async { "ok" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
@@ -26,7 +26,7 @@ async fn ready(State(board): State<Board>) -> (StatusCode, String) {
         return (StatusCode::OK, "ok".into());
     }
     let trouble = board.status().trouble;
-    (StatusCode::SERVICE_UNAVAILABLE, trouble.unwrap_or_else(|| "reading the existing record".into()))
+    (StatusCode::SERVICE_UNAVAILABLE, trouble.unwrap_or_else(|| "reading the existing change log".into()))
 }
 
 async fn status(State(board): State<Board>) -> Json<Status> {

@@ -1,3 +1,5 @@
+//! The recorder's status and Prometheus metrics.
+
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -8,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
-/// Progress of the recorder, in a form for programs.
+/// The recorder's progress, served as JSON at `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -21,11 +23,11 @@ pub struct Status {
     pub trouble: Option<String>,
 }
 
-/// End of the record in the store. After the last gap, the record is complete up to here.
+/// The end of the stored change log, which is contiguous from the last gap up to here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct RecordedTo {
     pub revision: i64,
-    /// Time until which no later revision had been received. `None` if no chunk says so yet.
+    /// Latest time at which `revision` was still the newest revision received. `None` until a stored chunk provides it.
     pub time: Option<Timestamp>,
 }
 
@@ -38,7 +40,7 @@ pub struct Gap {
     pub why: String,
 }
 
-/// Current problems. Each is cleared when it is solved.
+/// The current error of each component, cleared on recovery.
 #[derive(Clone, Debug, Default)]
 struct Troubles {
     cluster: Option<String>,
@@ -46,12 +48,12 @@ struct Troubles {
     backup: Option<String>,
 }
 
-/// The part that has a problem.
+/// The component that an error belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Cluster,
     Store,
-    /// The record itself is good, but there is no backup to which its changes could be applied.
+    /// Recording works, but there is no base backup to replay the changes on.
     Backup,
 }
 
@@ -125,7 +127,7 @@ impl Board {
         self.change(|status| status.revision = status.revision.max(revision));
     }
 
-    /// Sets the status after a start, when no chunk has been written yet.
+    /// Initializes the status at startup, before the first chunk is written.
     pub(super) fn begun(&self, now: i64, recorded: RecordedTo) {
         self.change(|status| {
             status.revision = now;
@@ -192,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_says_how_far_the_record_is() {
+    fn status_reports_recorded_revision_lag_gap_and_errors() {
         let board = Board::default();
         let status = |board: &Board| serde_json::to_string(&board.status()).unwrap();
         assert_eq!(status(&board), r#"{"revision":0,"recordedTo":null,"lagRevisions":0,"gap":null,"trouble":null}"#);

@@ -1,3 +1,5 @@
+//! The recorder's watch and lease RPCs.
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,18 +17,18 @@ use super::Error;
 use crate::changes::Lease;
 use crate::etcd::{self, Members, Session};
 
-/// Time limit for every response except those of the watch.
+/// Timeout for unary RPCs and for opening the watch.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Maximum size of one response. A fragment has about 2 MiB, unless a single value is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// Maximum number of concurrent requests about leases.
+/// Maximum number of concurrent lease RPCs.
 const QUESTIONS_MAX: usize = 16;
 
-/// A connection to a member that has answered a linearizable read.
+/// A connection to a member that has served a linearizable read.
 pub(super) struct Member {
     session: Session,
     pub(super) cluster_id: u64,
-    /// The cluster's revision when the connection was made.
+    /// The cluster's revision at connection time.
     pub(super) revision: i64,
 }
 
@@ -35,11 +37,11 @@ pub(super) struct Watch {
     responses: Streaming<WatchResponse>,
     requests: mpsc::Sender<WatchRequest>,
     session: Session,
-    /// The cluster's revision when the connection was made.
+    /// The cluster's revision at connection time.
     pub(super) revision: i64,
 }
 
-/// Returns the id of the cluster, from the first member that answers.
+/// Returns the ID of the cluster, from the first member that responds.
 pub async fn cluster_id(members: &Members) -> Result<u64, Error> {
     let mut last = Error::Silent;
     for endpoint in &members.endpoints {
@@ -54,7 +56,7 @@ pub async fn cluster_id(members: &Members) -> Result<u64, Error> {
 impl Member {
     pub(super) async fn connect(members: &Members, endpoint: &str) -> Result<Self, Error> {
         let session = members.session(endpoint).await?;
-        // A linearizable read: a member that lags answers only after it has caught up.
+        // The read is linearizable, so a lagging member responds only after it has caught up.
         let question = RangeRequest { key: Bytes::from_static(b"\0"), count_only: true, ..RangeRequest::default() };
         let answer = within(KvClient::new(session.transport()).range(question)).await?.into_inner();
         let header = answer.header.unwrap_or_default();
@@ -75,8 +77,8 @@ impl Member {
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         requests.send(create).await.map_err(|_| Error::Ended)?;
         let mut request = Request::new(ReceiverStream::new(receiver));
-        // With `hasleader`, a member that loses its leader ends the watch. Otherwise it would stay silent, as if
-        // nothing were written.
+        // With `hasleader`, a member that loses its leader cancels the watch. Otherwise a partitioned member would look
+        // like an idle cluster.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let mut client = WatchClient::new(self.session.transport()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let responses = within(client.watch(request)).await?.into_inner();
@@ -85,22 +87,21 @@ impl Member {
 }
 
 impl Watch {
-    /// Returns the next response. Dropping the future loses nothing.
+    /// Returns the next response. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<WatchResponse, Error> {
         self.responses.message().await.map_err(Error::Call)?.ok_or(Error::Ended)
     }
 
-    /// Asks the member for the revision up to which it has sent all events. Does nothing if earlier requests are still
-    /// waiting.
+    /// Requests a progress notification. Does nothing if the request channel is full.
     pub(super) fn ask_progress(&self) {
         let ask = WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };
-        // Errors are ignored, because the recorder notices a member that sends nothing.
+        // A failed send needs no handling: the recorder times out a stalled watch.
         let _ = self.requests.try_send(ask);
     }
 
     pub(super) async fn leases(&mut self, ids: &[i64]) -> Result<Vec<Lease>, Error> {
         match self.ask_leases(ids).await {
-            // The watch outlives its token.
+            // A watch can outlive its auth token, so authenticate again.
             Err(Error::Call(status)) if etcd::is_token_stale(&status) => {
                 self.session.log_in().await?;
                 self.ask_leases(ids).await

@@ -12,10 +12,10 @@ use crate::manifest::Manifest;
 use crate::progress::size;
 use crate::report::{Failure, MESSAGE_CHARS_MAX, Reason};
 
-/// The backup, and the time or revision, that a user wants to restore.
+/// Flags that select a backup and, optionally, a point-in-time recovery target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct Choice {
-    /// Name of the backup; default: the newest one that the other flags allow
+    /// Name of the backup; default: the newest that matches the other flags
     #[arg(long, value_name = "ID", value_parser = crate::layout::parse_id)]
     pub id: Option<String>,
 
@@ -23,11 +23,11 @@ pub struct Choice {
     #[arg(long, value_name = "HEX", value_parser = crate::etcd::plain_id)]
     pub cluster_id: Option<String>,
 
-    /// Use the recorded changes up to this time, such as 2026-11-28T05:00:00Z or `now`
+    /// Point-in-time recovery: replay recorded changes up to this time, such as 2026-11-28T05:00:00Z or `now`
     #[arg(long, value_name = "TIME")]
     pub at: Option<When>,
 
-    /// Use the recorded changes up to this revision
+    /// Point-in-time recovery: replay recorded changes up to this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "at")]
     pub at_revision: Option<i64>,
 }
@@ -36,7 +36,7 @@ pub struct Choice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct When {
     pub time: Timestamp,
-    /// Whether it was written as `now`, which is another time in each run.
+    /// Whether the value was `now`, which resolves differently on each invocation.
     pub is_now: bool,
 }
 
@@ -68,11 +68,11 @@ impl Choice {
 /// Result of [`choose`].
 pub struct Chosen {
     pub manifest: Manifest,
-    /// Says that unreadable backups were left out.
+    /// Set if unreadable backups were skipped.
     pub warning: Option<String>,
 }
 
-/// Returns the newest backup that `choice` allows. Fails if it allows backups of several clusters or branches.
+/// Returns the newest backup that matches `choice`. Fails if backups of several clusters or branches match.
 pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, Failure> {
     if let Some(id) = &choice.id {
         let manifest = catalogue::read(store, id).await?;
@@ -81,8 +81,7 @@ pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, 
         }
         let Manifest { taken, revision, .. } = manifest;
         let message = format!(
-            "backup {id} can't be used: it was taken at {taken} at revision {revision}, which is after the wanted \
-             time or revision, or it belongs to another cluster"
+            "backup {id} can't be used: it was taken at {taken} at revision {revision}, which is after the requested time or revision, or it belongs to another cluster"
         );
         return Err(Failure { error: Reason::BackupMissing, message });
     }
@@ -98,11 +97,11 @@ pub async fn choose(store: &dyn ObjectStore, choice: &Choice) -> Result<Chosen, 
     Ok(Chosen { manifest: catalogue::read(store, id).await?, warning })
 }
 
-/// Returns the newest allowed backup of each cluster and branch.
+/// Returns the newest matching backup of each cluster and branch.
 ///
-/// A time after `now` comes from a machine whose clock was ahead. Such a backup is ignored if another one has later
-/// revisions of the same cluster. Otherwise revisions don't count: a cluster that was restored can have the same id, and
-/// continues from an earlier revision.
+/// A timestamp after `now` indicates clock skew; such a backup is ignored if another backup of the cluster has a higher
+/// revision. Otherwise revisions aren't compared, because a restored cluster can keep its ID and continue from an
+/// earlier revision.
 fn candidates<'a>(choice: &Choice, newest_first: &'a [Entry], now: Timestamp) -> Vec<&'a Entry> {
     let allowed = || newest_first.iter().filter(|entry| choice.allows(&entry.manifest));
     let is_outdated = |manifest: &Manifest| {
@@ -118,7 +117,7 @@ fn candidates<'a>(choice: &Choice, newest_first: &'a [Entry], now: Timestamp) ->
 fn missing(choice: &Choice, oldest: Option<&Entry>) -> Failure {
     let message = match (oldest.map(|oldest| &oldest.manifest), &choice.cluster_id) {
         (Some(Manifest { id, taken, revision, .. }), _) => format!(
-            "every backup is newer than the wanted time or revision; the oldest, {id}, was taken at {taken} at \
+            "every backup is newer than the requested time or revision; the oldest, {id}, was taken at {taken} at \
              revision {revision}"
         ),
         (None, Some(id)) => {
@@ -129,7 +128,8 @@ fn missing(choice: &Choice, oldest: Option<&Entry>) -> Failure {
     Failure { error: Reason::BackupMissing, message }
 }
 
-/// Lists as many candidates as fit into a message. The operator shows it too, so it also names the operator's field.
+/// Builds the error for an ambiguous selection, listing as many candidates as fit. The operator shows this message too,
+/// so it also names the CRD field.
 fn ambiguous(candidates: &[&Entry]) -> Failure {
     const MORE: &str = "; `quorate-backup list` shows more";
     let mut message = format!(
@@ -167,14 +167,14 @@ mod tests {
         Entry { manifest, stored_bytes: 0, is_complete: true, time: taken }
     }
 
-    /// Returns the ids of the candidates at the second 50.
+    /// Returns the candidates' IDs, with the clock at Unix time 50 s.
     fn ids(choice: &Choice, newest_first: &[Entry]) -> String {
         let found = candidates(choice, newest_first, Timestamp::from_second(50).unwrap());
         found.iter().map(|entry| &*entry.manifest.id).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn the_newest_backup_of_each_cluster_before_the_goal_is_a_candidate() {
+    fn selects_newest_backup_per_cluster_before_recovery_target() {
         let entries = [entry(30, 300, "a"), entry(25, 50, "b"), entry(20, 200, "a"), entry(10, 100, "a")];
         let any = Choice::default;
         let of_a = || Choice { cluster_id: Some("a".into()), ..any() };
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_by_a_machine_whose_clock_was_ahead_is_not_the_newest() {
+    fn future_dated_backup_loses_to_backup_with_higher_revision() {
         let newest = |other| ids(&Choice::default(), &[entry(99, 100, "a"), other]);
         assert_eq!(newest(entry(20, 200, "a")), "20");
         assert_eq!(newest(entry(20, 90, "a")), "99");
@@ -204,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_backup_of_a_cluster_that_was_restored_with_the_same_id_has_an_earlier_revision() {
+    fn newest_backup_wins_despite_lower_revision_after_restore() {
         assert_eq!(ids(&Choice::default(), &[entry(30, 150, "a"), entry(20, 200, "a")]), "30");
     }
 
     #[test]
-    fn the_list_of_choices_fits_into_a_report() {
+    fn ambiguous_backup_error_fits_message_limit() {
         let entries: Vec<Entry> = (0..100).map(|number| entry(number, 7, &format!("{number:x}"))).collect();
         let message = ambiguous(&entries.iter().collect::<Vec<_>>()).message;
         assert!(message.contains(": 0 (cluster 0, 1970-01-01T00:00:00Z, revision 7, 4 KiB); 1 ("), "{message}");

@@ -1,3 +1,5 @@
+//! Errors of a restore.
+
 use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
@@ -7,7 +9,7 @@ use crate::report::{Failure, Reason};
 use crate::store::{self, Cause};
 use crate::{carry, etcd};
 
-/// Reasons why no data directory was made.
+/// An error from restoring a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{} can't be used", path.display())]
@@ -21,8 +23,7 @@ pub enum Error {
     )]
     MemberExists(PathBuf),
     #[error(
-        "--at now would give each member other data: run `quorate-backup verify --at now`, and give the revision that \
-         it has reached to all members with --at-revision"
+        "--at now would restore different data on each member: run `quorate-backup verify --at now`, and pass the revision that it reports to all members with --at-revision"
     )]
     Now,
     #[error("the snapshot can't be read")]
@@ -46,13 +47,13 @@ pub enum Error {
     #[error("no complete snapshot was received")]
     Cut,
     #[error(
-        "the snapshot's checksum is wrong or missing: the snapshot is damaged, or it is a copy of a member's database \
+        "the snapshot's checksum is wrong or missing: the snapshot is corrupt, or it is a copy of a member's database \
          file instead of a file from `etcdctl snapshot save`"
     )]
     Checksum,
     #[error(transparent)]
     Carry(#[from] carry::Error),
-    #[error("an internal task ended unexpectedly")]
+    #[error("an internal task failed unexpectedly")]
     GivenUp,
 }
 

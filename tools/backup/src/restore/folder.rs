@@ -1,3 +1,5 @@
+//! Locks, writes and atomically publishes a restored data directory.
+
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -10,14 +12,14 @@ use quorate_restore::{Cluster, Folders, Format, Staging};
 use super::{Error, Replay, space};
 use crate::changes::Reached;
 
-/// Directory for the snapshot. It is in the data directory, because no other path is certain to be on the same volume. It is
-/// removed at the end, and by the next run if this one is killed.
+/// Spool directory for the downloaded snapshot. It is inside the data directory, the only path guaranteed to be on the
+/// same file system. It is removed afterwards, or by the next run after a crash.
 const SPOOL: &str = "quorate-restore.spool";
 
-/// The data directory of one new member. The flags are those of etcd.
+/// Flags for the new member and its data directory, named as in etcd.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Folder {
-    /// Data directory of the new member; it must not have a member yet
+    /// Data directory of the new member; it must not be initialized yet
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
 
@@ -29,7 +31,7 @@ pub struct Folder {
     #[arg(long, value_name = "LIST")]
     pub initial_cluster: String,
 
-    /// Token from which the IDs of the new cluster and its members are made
+    /// Token from which the IDs of the new cluster and its members are derived
     #[arg(long, value_name = "TOKEN")]
     pub initial_cluster_token: String,
 
@@ -37,12 +39,12 @@ pub struct Folder {
     #[arg(long, value_name = "LIST")]
     pub initial_advertise_peer_urls: String,
 
-    /// Succeed without changing anything if the data directory already has a member
+    /// Succeed without changing anything if the data directory is already initialized
     #[arg(long)]
     pub idempotent: bool,
 
-    /// `existing` if the member has served before. If its directory is empty then, its data is lost, and older data must
-    /// not take its place. The operator sets this
+    /// Set by the operator: `existing` if the member has run before. An empty data directory then means data loss, and
+    /// stale data must not be restored into it
     #[arg(long, env = "QUORATE_MEMBER_STATE", hide = true, value_name = "STATE")]
     pub member_state: Option<String>,
 }
@@ -51,20 +53,20 @@ pub struct Folder {
 pub struct Prepared {
     data_dir: PathBuf,
     cluster: Cluster,
-    /// An empty directory on the data directory's volume.
+    /// An empty temporary directory on the same file system as the data directory.
     pub spool: PathBuf,
-    /// Locks the data directory until it is dropped or the process ends.
+    /// Holds the lock on the data directory until it is dropped or the process exits.
     folders: Folders,
 }
 
-/// Result of making a data directory.
+/// Result of writing a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Made {
     pub written: Written,
-    /// Id of the new cluster.
+    /// ID of the new cluster.
     pub cluster_id: u64,
     pub database_bytes: u64,
-    /// The last change applied. `None` if no time or revision was asked for.
+    /// The point that the replay reached. `None` without a recovery target.
     pub reached: Option<Reached>,
 }
 
@@ -75,8 +77,9 @@ impl Folder {
         fs::symlink_metadata(&member).is_ok().then_some(member)
     }
 
-    /// Returns whether the directory must stay as it is, because it has a member or its member has served before.
-    /// That is an error, unless the caller expects it: the operator's init container runs again with each pod.
+    /// Returns whether the restore must be skipped, because the directory is initialized or the member has run before.
+    /// An initialized directory is an error unless the caller expects it: the operator's init container reruns in every
+    /// pod.
     pub fn is_taken(&self) -> Result<bool, Error> {
         match self.member() {
             Some(_) if self.idempotent || self.member_state.is_some() => Ok(true),
@@ -85,8 +88,8 @@ impl Folder {
         }
     }
 
-    /// Checks the flags, locks the data directory, and removes what a killed run has left. Returns `None` if the directory
-    /// must stay as it is.
+    /// Validates the flags, locks the data directory, and removes leftovers of a killed restore. Returns `None` if the
+    /// restore must be skipped.
     pub fn prepare(&self) -> Result<Option<Prepared>, Error> {
         let Self { data_dir, name, initial_cluster, initial_cluster_token, initial_advertise_peer_urls, .. } = self;
         let cluster = Cluster::from_flags(initial_cluster, initial_cluster_token, initial_advertise_peer_urls, name)?;
@@ -96,7 +99,7 @@ impl Folder {
         let unusable = |source| Error::Folder { path: data_dir.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
         let folders = Folders::lock(data_dir, None)?;
-        // The process that held the lock before may have made the member.
+        // Check again: the previous lock holder may have completed the restore.
         if self.is_taken()? {
             return Ok(None);
         }
@@ -117,7 +120,7 @@ impl Prepared {
         space::check(&self.data_dir, space::wanted_bytes(database_bytes, changes_bytes))
     }
 
-    /// Makes the data directory, on a thread for blocking work.
+    /// Writes the data directory on a blocking thread.
     pub async fn make(
         self,
         snapshot: Reader,
@@ -137,7 +140,7 @@ impl Prepared {
         remaining_ttl_s: Option<i64>,
         mut replay: Option<Replay>,
     ) -> Result<Made, Error> {
-        // The new members may run etcd.
+        // Use etcd's format, because the new members may run etcd instead of Quorate.
         let staging = Staging::create(&self.folders, Format::Etcd, |path, error| {
             tracing::warn!(path = %path.display(), %error, "can't delete the incomplete data directory");
         })?;
@@ -147,7 +150,8 @@ impl Prepared {
         let reached = replay.map(Replay::finish).transpose().map_err(Error::Missing)?;
         staging.write_log(&self.cluster)?;
         let unusable = |source| Error::Folder { path: self.data_dir.clone(), source };
-        // If this run is killed after the last step, the next one changes nothing.
+        // Remove the spool before publishing. Once the member directory exists, later runs skip the restore and would
+        // never clean up.
         remove_spool(&self.spool).map_err(unusable)?;
         staging.publish()?;
         let database_bytes = fs::metadata(self.data_dir.join("member/snap/db")).map_err(unusable)?.len();
@@ -170,8 +174,8 @@ fn remove_spool(spool: &Path) -> io::Result<()> {
     }
 }
 
-/// Refuses a snapshot that has authentication enabled. The new members would refuse the operator, unless they know it
-/// by its client certificate. `cure` tells the user what to do.
+/// Rejects a snapshot with authentication enabled, which would lock out an operator that has no client certificate.
+/// `cure` tells the user how to proceed.
 pub fn refuse_authentication(snapshot: &Reader, cure: &'static str) -> Result<(), Error> {
     let Some(bucket) = snapshot.bucket(b"auth")? else { return Ok(()) };
     match bucket.get(b"authEnabled")? {
@@ -267,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_has_the_rows_of_the_backup_and_of_the_changes() {
+    async fn restored_data_dir_contains_backup_and_replayed_changes() {
         let home = tempfile::tempdir().unwrap();
         let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);
         for (after, last) in [(4, 6), (6, 9), (9, 12)] {
@@ -288,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn missing_changes_leave_no_folder_and_say_how_far_they_reach() {
+    async fn change_log_gap_aborts_restore_and_reports_last_reachable_point() {
         let home = tempfile::tempdir().unwrap();
         let chunk_store = ChunkStore::new(Arc::new(InMemory::new()), 7);
         keep(&chunk_store, 4, 6).await;
@@ -304,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_of_a_killed_restore_are_removed_and_two_restores_exclude_each_other() {
+    async fn restore_removes_leftovers_and_locks_out_concurrent_restore() {
         let home = tempfile::tempdir().unwrap();
         let folder = folder(home.path().join("data"));
         for left in ["member.restoring/snap", "quorate-restore.spool"] {
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_is_killed_when_the_member_is_complete_leaves_nothing_else() {
+    fn kill_after_completed_restore_leaves_no_temp_files() {
         let home = tempfile::tempdir().unwrap();
         let folder = folder(home.path().join("data"));
         let prepared = folder.prepare().unwrap().unwrap();
@@ -333,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_served_gets_no_older_data_on_an_empty_volume() {
+    fn existing_member_with_empty_data_dir_is_not_restored() {
         let home = tempfile::tempdir().unwrap();
         let state = |state: &str| Folder { member_state: Some(state.to_owned()), ..folder(home.path().join("data")) };
         assert!(state("existing").prepare().unwrap().is_none());
@@ -344,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn data_with_authentication_is_refused_if_it_would_lock_the_operator_out() {
+    fn snapshot_with_auth_enabled_is_rejected_to_avoid_operator_lockout() {
         let of = |enabled: Option<&[u8]>| {
             let mut writer = Writer::create(tempfile::tempfile().unwrap()).unwrap();
             let mut auth = writer.bucket("auth").unwrap();

@@ -1,7 +1,8 @@
-//! Makes data directories for new members, from a backup and the changes after it, or from a running cluster.
+//! Restores data directories for new members, from a backup and its change log or from a running cluster.
 //!
-//! - [`choose`]: selects the backup for a time or revision. [`Replay`]: reads the changes after it, chunk by chunk.
-//! - [`Folder`]: the flags for a data directory, and the steps that make it. [`snapshot`]: downloads a snapshot.
+//! - [`choose()`] selects the backup, and [`Replay`] streams the changes after it.
+//! - [`Folder`] holds the new member's flags and writes its data directory.
+//! - [`snapshot`] downloads a snapshot.
 
 mod choose;
 mod error;

@@ -1,3 +1,5 @@
+//! Replays the change log on top of a snapshot, for point-in-time recovery.
+
 use std::collections::VecDeque;
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -12,20 +14,20 @@ use tokio::sync::mpsc;
 use super::Error;
 use crate::changes::{Chain, Chunk, ChunkStore, ChunkStoreError, Goal, Lease, Link, Name, Reached, Wanted};
 
-/// Maximum number of chunks that are fetched concurrently, and that wait to be applied. A chunk has at most 4 MiB,
-/// unless a single response was larger.
+/// Maximum numbers of concurrent chunk downloads and of chunks queued for replay. A chunk holds at most 4 MiB, unless a
+/// single watch response was larger.
 const FETCHES_MAX: usize = 3;
 const WAITING_MAX: usize = 1;
 
-/// TTL of a lease that had ended before the recorder could ask for its TTL. Its keys are deleted when it expires.
+/// Fallback TTL for a lease that was gone before the recorder could query it. Its keys are deleted when it expires.
 const LOST_LEASE_TTL_S: i64 = 60;
 
-/// A recorder whose last stored moment is older than this counts as stopped. While nothing is written to the cluster, a
-/// recorder stores a chunk at least once a minute.
+/// The recorder is considered stopped if its last watermark is older than this. Even for an idle cluster, it stores a
+/// chunk at least once a minute.
 const RECORDER_SILENCE_MS: i64 = 75_000;
 const RECORDER_POLL: Duration = Duration::from_secs(1);
 
-/// The end of a snapshot, after which changes are applied.
+/// The last revision of a snapshot, after which replay starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Base {
     pub revision: i64,
@@ -33,13 +35,13 @@ pub struct Base {
 }
 
 impl Base {
-    /// Returns the end of a backup whose snapshot isn't available. Without its last row, changes of another history
-    /// can't be recognized.
+    /// Creates a base without reading the snapshot. It lacks the last row's digest, so a divergent history can't be
+    /// detected.
     pub fn at(revision: i64) -> Self {
         Self { revision, link: None }
     }
 
-    /// Returns the end of a snapshot. If a compaction removed the last rows, it is later than the last row.
+    /// Reads the base from a snapshot. If compaction removed the newest rows, the base is the compact revision.
     pub fn of(snapshot: &Reader) -> Result<Self, bbolt::Error> {
         let last = match snapshot.bucket(b"key")? {
             Some(keys) => keys.last()?,
@@ -56,7 +58,7 @@ impl Base {
         }
         Ok(match last {
             Some((revision, row)) if revision >= compacted => {
-                // At exactly the compacted revision, the snapshot lacks deletions, so its last row can't be compared.
+                // At exactly the compacted revision, the snapshot lacks tombstones, so its last row can't be compared.
                 let link = (revision > compacted).then(|| Link::new(row.key.clone(), &row.value));
                 Self { revision, link }
             }
@@ -66,7 +68,7 @@ impl Base {
     }
 }
 
-/// The changes after a snapshot, up to a revision or time. They are fetched while earlier ones are written.
+/// Streams the changes between a snapshot and a recovery target, prefetching chunks in the background.
 pub struct Replay {
     chain: Chain,
     chunks: mpsc::Receiver<Result<(Name, Chunk), ChunkStoreError>>,
@@ -95,14 +97,14 @@ impl Replay {
         Self { chain: Chain::new(cluster_id, revision, link, goal), chunks, ready: VecDeque::new(), has_ended: false }
     }
 
-    /// Returns how far the changes lead, as an error if that isn't the goal. Must be called after the last change.
+    /// Returns the point reached, as an error if it falls short of the target. Must be called after the last change.
     pub fn finish(self) -> Result<Reached, Reached> {
         let reached = self.chain.reached();
         if self.chain.is_complete() { Ok(reached) } else { Err(reached) }
     }
 }
 
-/// Reads all changes between a backup and `goal`, to check that they are complete. Writes nothing.
+/// Dry-runs the replay from a backup to `goal`, to verify that the change log has no gap.
 pub async fn reach(chunk_store: ChunkStore, base: &Base, goal: Goal) -> Result<Reached, Error> {
     let objects = chunk_store.objects(base.revision, goal).await?;
     let (names, cluster_id) = (objects.into_iter().map(|(name, _)| name).collect(), chunk_store.cluster_id());
@@ -114,8 +116,8 @@ pub async fn reach(chunk_store: ChunkStore, base: &Base, goal: Goal) -> Result<R
     read.await.unwrap_or(Err(Error::GivenUp))
 }
 
-/// If `goal` is a time that has only just passed, waits until a running recorder has stored the changes up to it.
-/// `revision` is that of the backup. Errors are left to the caller, which reads the same changes.
+/// If `goal` is a very recent time, waits until a running recorder has flushed the changes up to it. `revision` is the
+/// backup's revision. Errors are ignored, because the caller reads the same chunks and reports them.
 pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, goal: Goal) {
     let Goal::UnixMs(goal_ms) = goal else { return };
     let age_ms = |unix_ms: i64| Timestamp::now().as_millisecond().saturating_sub(unix_ms);
@@ -133,7 +135,7 @@ pub async fn await_recorder(chunk_store: &ChunkStore, mut revision: i64, goal: G
     }
 }
 
-/// Must be called on a thread for blocking work.
+/// Blocks, so it must not be called on an async worker thread.
 impl Changes for Replay {
     fn next(&mut self) -> Result<Option<Change>, Box<dyn StdError + Send + Sync>> {
         while self.ready.is_empty() && !self.has_ended && !self.chain.is_complete() {

@@ -22,11 +22,11 @@ use crate::store::Cause;
 
 const CHECKSUM_BYTES: usize = 32;
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit between two pieces of a snapshot. It is long because a member copies a large database before it sends the
-/// first piece.
+/// Timeout between two messages of the snapshot stream. It is long because a member copies a large database before it
+/// sends the first message.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 
-/// Part of a member's status.
+/// The fields of a member's `Status` response that `copy` needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct About {
     pub cluster_id: u64,
@@ -46,8 +46,8 @@ pub async fn about(member: &Session) -> Result<About, Error> {
     Ok(About { cluster_id: header.cluster_id, member_id: header.member_id, database_bytes })
 }
 
-/// Downloads a member's snapshot, checks its checksum, and writes the database without it. Doesn't sync the file, which
-/// is only temporary.
+/// Downloads a member's snapshot, verifies and strips the trailing checksum, and writes the database to `path`. The
+/// file is temporary, so it isn't fsynced.
 pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
     let mut client = MaintenanceClient::new(member.transport());
     let pieces =
@@ -57,19 +57,19 @@ pub async fn fetch(member: &Session, path: &Path) -> Result<(), Error> {
     write(pieces.timeout(SILENCE_LIMIT).map(|piece| piece.map_err(|_| Error::Cut)?), None, path).await
 }
 
-/// Downloads a snapshot file from a store, and writes its database. Reads it in ranges, because the time limit of a
-/// request includes its body.
+/// Downloads a snapshot file from the object store and writes its database to `path`. Uses range requests, because the
+/// request timeout includes the body.
 pub async fn carry(store: &dyn ObjectStore, name: &str, path: &Path) -> Result<(), Error> {
     let failed = |error| Error::File { name: name.to_owned(), source: Cause(error) };
     let location = &Location::from(name);
     let found = &store.head(location).await.map_err(failed)?;
     let pieces = stream::iter((0..found.size).step_by(PART_BYTES)).then(|start| async move {
         let range = start..found.size.min(start + PART_BYTES as u64);
-        // The file may be replaced during the download.
+        // `If-Match` detects an object that is replaced during the download.
         let options = GetOptions::new().with_range(Some(range)).with_if_match(found.e_tag.clone());
         store.get_opts(location, options).await.map_err(failed)?.bytes().await.map_err(failed)
     });
-    // A file in the store isn't complete later, unlike an interrupted answer of a member.
+    // A truncated object is corrupt. Unlike with an interrupted stream from a member, retrying can't help.
     let whole = |error| if matches!(error, Error::Cut) { Error::Checksum } else { error };
     write(pieces, Some(found.size), path).await.map_err(whole)
 }
@@ -84,7 +84,7 @@ async fn write<P: AsRef<[u8]>>(
     let file = private_file::create(path).map_err(|source| Error::Folder { path: path.to_owned(), source })?;
     let written = write_to(File::from_std(file), pieces, path).await;
     if written.is_err() {
-        // The next attempt needs the name and the space. If this fails, that attempt says so.
+        // Free the path and the disk space for the next attempt, which reports the problem if this fails.
         let _ = tokio::fs::remove_file(path).await;
     }
     written
@@ -98,7 +98,7 @@ async fn write_to<P: AsRef<[u8]>>(
     let unusable = |source| Error::Folder { path: path.to_owned(), source };
     let mut pieces = pin!(pieces);
     let mut checksum = Sha256::new();
-    // The last bytes received. They may belong to the checksum, so they are written only when others follow.
+    // Hold back the last 32 bytes until more arrive: they may be the checksum.
     let mut held = Vec::new();
     loop {
         let Some(piece) = pieces.next().await else { break };
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_without_its_checksum_or_with_another_is_refused() {
+    async fn snapshot_with_missing_or_wrong_checksum_is_rejected() {
         let (store, folder) = (InMemory::new(), tempfile::tempdir().unwrap());
         let database = vec![7_u8; PART_BYTES - 10];
         let checksum = Sha256::digest(&database);

@@ -1,13 +1,14 @@
+//! The free disk space check before a restore.
+
 use std::path::Path;
 
 use super::Error;
 
-/// Space by which the new database can exceed the old one, and for the log of the first start, for which etcd allocates
-/// 64 MB twice.
+/// Headroom for database growth and for the WAL, of which etcd preallocates two 64 MB segments at its first start.
 const RESERVE_BYTES: u64 = 160 << 20;
 
-/// Returns the space needed. The snapshot and the new database exist at the same time. Stored changes are compressed,
-/// so they count several times.
+/// Estimates the disk space needed. The snapshot and the new database coexist, and the change log expands when
+/// decompressed.
 pub(super) fn wanted_bytes(database_bytes: u64, changes_bytes: u64) -> u64 {
     const UNPACKED: u64 = 4;
     database_bytes

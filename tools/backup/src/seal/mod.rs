@@ -1,5 +1,5 @@
-//! Compresses and encrypts data, and splits it into parts, each of which becomes an object. Uses memory for a few
-//! parts.
+//! Streaming compression (zstd) and encryption (age). The output is split into parts, one per object, and only a few
+//! parts are in memory at a time.
 
 mod parts;
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn encrypted_data_is_decrypted_to_the_original() {
+    fn compression_and_encryption_round_trip() {
         let identity = Identity::generate();
         let text: Vec<u8> = (0..3 * CHUNK_BYTES + 7).map(|at| (at / 100) as u8).collect();
         for compression in [Compression::None, Compression::Zstd] {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_keys_may_come_from_powershell() {
+    fn identity_file_accepts_utf16_with_bom_and_crlf() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let key = Identity::generate().to_string();
         let text = format!("\u{feff}# created: today\r\n{}\r\n", key.expose_secret());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_decrypted_only_with_its_key() {
+    fn decryption_requires_matching_private_key() {
         let seal = Seal { compression: Compression::Zstd, recipients: vec![Identity::generate().to_public()] };
         let bytes = sealed(&seal, b"secret");
         let open = |keys: Keys| keys.open(Compression::Zstd, Encryption::Age, bytes.as_slice(), &mut Vec::new());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_or_altered_data_is_refused() {
+    fn decoding_rejects_truncated_or_modified_data() {
         let identity = Identity::generate();
         for recipients in [Vec::new(), vec![identity.to_public()]] {
             let seal = Seal { compression: Compression::Zstd, recipients };

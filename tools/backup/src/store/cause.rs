@@ -1,12 +1,14 @@
+//! Concise messages for object store errors.
+
 use std::error::Error;
 use std::fmt;
 
-/// An error of the object store's client, with a short text. The client's own texts repeat their causes and include
-/// whole responses.
+/// Gives an `object_store` error a concise message. The crate's own messages repeat their causes and include whole
+/// response bodies.
 #[derive(Debug)]
 pub struct Cause(pub object_store::Error);
 
-/// Maximum length of a text from the store. Some services respond with an HTML page.
+/// Maximum length of an error message from the store. Some services respond with an HTML page.
 const CHARS_MAX: usize = 300;
 
 impl From<object_store::Error> for Cause {
@@ -50,7 +52,7 @@ impl fmt::Display for Cause {
     }
 }
 
-/// Has no `source`, because the text already includes the causes.
+/// Has no `source`, because the message already includes the causes.
 impl Error for Cause {}
 
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_a_service_are_reported_with_status_code_and_message() {
+    fn s3_error_is_shortened_to_status_code_and_message() {
         let said = "Server returned non-2xx status code: 404 Not Found: <?xml version=\"1.0\"?>\n<Error>\
             <Code>NoSuchBucket</Code><Message>The specified bucket does not exist.</Message><HostId>x</HostId></Error>";
         let cause = Cause(object_store::Error::Generic { store: "S3", source: said.into() });
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn other_errors_are_reported_in_one_line() {
+    fn other_store_errors_are_truncated_to_one_line() {
         let said = format!("Connection refused\n{}", "x".repeat(1000));
         let words = Cause(object_store::Error::Generic { store: "S3", source: said.into() }).to_string();
         assert!(words.starts_with("Connection refused x") && words.chars().count() == CHARS_MAX);

@@ -1,4 +1,4 @@
-//! Opens the object store or directory that a URL names, and reads and writes its objects.
+//! Object store access: S3, Google Cloud Storage, Azure Blob Storage or a local directory, selected by URL.
 
 mod cause;
 
@@ -22,10 +22,10 @@ use crate::report::{Reason, sentence};
 
 pub use cause::Cause;
 
-/// Time limit for one attempt at a request.
+/// Timeout for a single attempt of a request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(60);
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit for all attempts at a request. After it, the caller retries or reports the error.
+/// Total retry timeout for a request. After it, the caller retries or reports the error.
 const RETRY_LIMIT: Duration = Duration::from_secs(120);
 const TRIES: usize = 8;
 /// Maximum number of attempts at a write. The client itself doesn't retry writes, because the first may have succeeded.
@@ -64,7 +64,7 @@ pub enum Error {
     #[error("{url} can't be used")]
     Options { url: String, source: Cause },
     #[error(
-        "the directory {} doesn't exist: mount its volume or correct --store; `take --create-store` makes a new store",
+        "the directory {} doesn't exist: mount its volume or correct --store; `take --create-store` creates a new store",
         .0.display()
     )]
     Missing(PathBuf),
@@ -72,13 +72,13 @@ pub enum Error {
     Folder { url: String, source: std::io::Error },
     #[error(
         "the store doesn't support conditional writes (If-None-Match), so writing {name} could overwrite an object: if \
-         no other program writes to this store, set --store-option aws_conditional_put=disabled, and each write checks \
+         no other process writes to this store, set --store-option aws_conditional_put=disabled, and each write checks \
          first whether the object exists"
     )]
     Unconditional { name: String, source: Cause },
     #[error("{name} can't be deleted, because an object lock or a retention rule of the store protects it")]
     Retained { name: String, source: Cause },
-    #[error("{name} was changed or damaged in the store: it has {bytes} bytes, and at most {bytes_max} are possible")]
+    #[error("{name} was modified or corrupted in the store: it has {bytes} bytes, and at most {bytes_max} are possible")]
     TooLarge { name: String, bytes: u64, bytes_max: u64 },
     #[error("can't access {name} in the store")]
     Object { name: String, source: Cause },
@@ -99,7 +99,7 @@ impl Error {
     }
 }
 
-/// Returns the reason to report for an error of the store's client.
+/// Maps an `object_store` error to the failure reason in the report.
 pub fn reason(error: &object_store::Error) -> Reason {
     use object_store::Error as Client;
     let words = sentence(error);
@@ -131,7 +131,7 @@ const DENIED: &[&str] = &[
 /// What to do if the directory of a `file://` store doesn't exist. Buckets are never created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
-    /// The directory may belong to a volume that isn't mounted.
+    /// Fail, because the directory may be on a file system that isn't mounted.
     Fail,
     Create,
 }
@@ -142,7 +142,7 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
     let bad = |why: String| Error::Url { url: url.clone(), why };
     let mut parsed: url::Url =
         url.parse().map_err(|_| bad("it isn't a URL, such as s3://BUCKET/PREFIX or file:///DIR".to_owned()))?;
-    // Scripts that join parts of a URL often double a slash.
+    // Collapse double slashes, which scripts often produce when they concatenate URLs.
     let segments: Vec<&str> = parsed.path().split('/').filter(|segment| !segment.is_empty()).collect();
     let plain = format!("/{}", segments.join("/"));
     parsed.set_path(&plain);
@@ -186,7 +186,7 @@ pub fn open(arguments: &StoreArguments, if_missing: IfMissing) -> Result<Arc<dyn
     Ok(if path.as_ref().is_empty() { store } else { Arc::new(PrefixStore::new(store, path)) })
 }
 
-/// Returns the environment variables that begin with `prefix`, with their names in lower case.
+/// Returns the environment variables that start with `prefix`, with their names in lower case.
 fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(move |(name, value)| {
         let name = name.to_str().filter(|name| name.starts_with(prefix))?;
@@ -194,7 +194,8 @@ fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// Adds a checksum to each upload. Amazon requires one if the bucket locks its objects by default. Other services may not support it.
+/// Enables upload checksums on AWS, which requires them for buckets with default Object Lock retention. Other
+/// S3-compatible services may not support them.
 fn checked(builder: AmazonS3Builder) -> AmazonS3Builder {
     use AmazonS3ConfigKey::{Checksum as Algorithm, Endpoint, S3Endpoint};
     let endpoint = builder.get_config_value(&S3Endpoint).or_else(|| builder.get_config_value(&Endpoint));
@@ -203,10 +204,10 @@ fn checked(builder: AmazonS3Builder) -> AmazonS3Builder {
     if is_amazon && !is_told { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder }
 }
 
-/// Domains of Amazon's services in regions that are separate from all others. The client knows only `amazonaws.com`.
+/// Region prefixes and domains of other AWS partitions. `object_store` knows only `amazonaws.com`.
 const PARTITIONS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
 
-/// Adds the addresses of the services in a separate region, unless they are given.
+/// Sets the S3 and STS endpoints for a region in another AWS partition, unless the user has set them.
 fn in_partition(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
     use AmazonS3ConfigKey::{Endpoint, Region, S3Endpoint, StsEndpoint, VirtualHostedStyleRequest};
     let region = builder.get_config_value(&Region).unwrap_or_default();
@@ -225,7 +226,8 @@ fn in_partition(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
     })
 }
 
-/// Removes the slash at the end of the identity service's address. Azure adds it to the variable in pods, and the client adds another.
+/// Strips the trailing slash from `AZURE_AUTHORITY_HOST`. Azure injects the variable into pods with a slash, and the
+/// client appends another.
 fn with_plain_authority(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder {
     match builder.get_config_value(&AzureConfigKey::AuthorityHost) {
         Some(host) => builder.with_config(AzureConfigKey::AuthorityHost, host.trim_end_matches('/')),
@@ -233,7 +235,7 @@ fn with_plain_authority(builder: MicrosoftAzureBuilder) -> MicrosoftAzureBuilder
     }
 }
 
-/// Opens a directory as a store. It syncs each write before it returns.
+/// Opens a local directory as a store. Every write is fsynced.
 fn folder(url: &str, parsed: &url::Url, if_missing: IfMissing) -> Result<Arc<dyn ObjectStore>, Error> {
     let unusable = |source| Error::Folder { url: url.to_owned(), source };
     let path = parsed.to_file_path().map_err(|()| Error::Url {
@@ -281,12 +283,12 @@ pub async fn put_new(store: &dyn ObjectStore, name: &str, bytes: Bytes) -> Resul
     Ok(())
 }
 
-/// Does the same as [`put_new`], but in one attempt.
+/// Like [`put_new`], but without retries.
 pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> object_store::Result<()> {
     let create = || store.put_opts(path, bytes.clone().into(), PutMode::Create.into());
     match create().await {
         Err(error @ object_store::Error::AlreadyExists { .. }) => same_or(error, store, path, bytes).await,
-        // The check below is safe only if no other program writes these objects.
+        // This check-then-write fallback is safe only without concurrent writers.
         Err(error) if lacks_exclusive_create(&error) => match store.head(path).await {
             Ok(_) => {
                 let source = "another object with this name exists".into();
@@ -300,7 +302,8 @@ pub async fn put_once(store: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> ob
     }
 }
 
-/// Returns whether `aws_conditional_put=disabled` is set, or the directory's file system has no hard links, such as SMB.
+/// Returns whether `aws_conditional_put=disabled` is set, or the directory's file system has no hard links, such as
+/// SMB.
 fn lacks_exclusive_create(error: &object_store::Error) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn std::error::Error), |cause| cause.source());
     let code = causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error());
@@ -328,8 +331,8 @@ fn is_unconditional(error: &object_store::Error) -> bool {
     ["501 Not Implemented", "<Code>NotImplemented</Code>"].iter().any(|said| words.contains(said))
 }
 
-/// Returns whether a lock or retention rule protects the object. Services have no common error code for this: S3 returns
-/// AccessDenied.
+/// Returns whether a lock or retention rule protects the object. Services have no common error code for this: S3
+/// returns AccessDenied.
 fn is_retained(error: &object_store::Error) -> bool {
     let words = sentence(error).to_ascii_lowercase();
     let said = ["object lock", "objectlock", "worm protected", "retention", "immutab", "legal hold", "legalhold"];
@@ -365,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_url_is_reported_with_the_valid_forms() {
+    fn invalid_store_url_or_option_is_rejected_with_explanation() {
         for (url, options, words) in [
             ("bucket", &[][..], "it isn't a URL"),
             ("ftp://host/x", &[], "invalid --store ftp://host/x"),
@@ -378,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn amazon_gets_a_checksum_with_each_upload_and_other_services_only_if_it_is_asked_for() {
+    fn upload_checksum_is_default_only_on_aws() {
         let algorithm = |options: &[(AmazonS3ConfigKey, &str)]| {
             let new = AmazonS3Builder::new();
             let builder = options.iter().fold(new, |builder, (key, value)| builder.with_config(*key, *value));
@@ -392,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn separate_regions_of_amazon_have_their_own_addresses() {
+    fn aws_china_and_sovereign_regions_use_partition_endpoints() {
         let endpoints = |options: &[(AmazonS3ConfigKey, &str)]| {
             let new = AmazonS3Builder::new();
             let builder = options.iter().fold(new, |builder, (key, value)| builder.with_config(*key, *value));
@@ -411,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_object_in_a_folder_is_not_overwritten() {
+    async fn local_store_never_overwrites_object() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("file://{}/a//b/", folder.path().display());
         assert_eq!(open(&arguments(&url, &[]), IfMissing::Fail).unwrap_err().reason(), Reason::StoreMissing);
@@ -427,7 +430,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn repeating_a_write_succeeds_if_the_object_has_the_same_bytes() {
+    async fn put_is_idempotent_for_identical_content() {
         let store = object_store::memory::InMemory::new();
         let bytes = Bytes::from_static(b"1");
         put_new(&store, "x", bytes.clone()).await.unwrap();
@@ -436,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_the_store_get_reasons() {
+    fn store_errors_map_to_failure_reasons() {
         let generic = |said: &str| object_store::Error::Generic { store: "S3", source: said.to_owned().into() };
         for (said, expected) in [
             ("404 Not Found: <Error><Code>NoSuchBucket</Code></Error>", Reason::StoreMissing),

@@ -1,10 +1,12 @@
+//! Errors of a backup run.
+
 use std::io;
 use std::path::PathBuf;
 
 use crate::report::Reason;
 use crate::{carry, catalogue, contents, etcd, restore, store};
 
-/// Reasons why no backup was taken.
+/// An error from taking a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("can't get a snapshot from any member: {0}")]
@@ -19,7 +21,7 @@ pub enum Error {
     #[error("the endpoints belong to cluster {found:x}, not to {wanted:x}")]
     WrongCluster { wanted: u64, found: u64 },
     #[error(
-        "the snapshot of {endpoint} has hash {own} at revision {revision}, and the member says {said}: one of them is damaged"
+        "the snapshot of {endpoint} has hash {own} at revision {revision}, but the member reports {said}: one of them is corrupt"
     )]
     Mismatch { endpoint: String, revision: i64, own: u32, said: u32 },
     #[error(
@@ -32,7 +34,7 @@ pub enum Error {
          {revision}, and more was written since: try again"
     )]
     Moved { endpoint: String, revision: i64 },
-    #[error("{endpoint} can't return the hash of its keys: {}", etcd::explain(status))]
+    #[error("{endpoint} can't return its KV hash: {}", etcd::explain(status))]
     Hash { endpoint: String, status: Box<tonic::Status> },
     #[error("{} can't be used for the snapshot: choose another directory with --spool", path.display())]
     Spool { path: PathBuf, source: io::Error },
@@ -57,7 +59,7 @@ pub enum Error {
     Catalogue(#[from] catalogue::Error),
     #[error(transparent)]
     Store(#[from] store::Error),
-    #[error("an internal task ended unexpectedly")]
+    #[error("an internal task failed unexpectedly")]
     GivenUp,
 }
 

@@ -23,18 +23,18 @@ use crate::{carry, catalogue, layout, store};
 
 pub use error::Error;
 
-/// Time limit for deleting the parts of a failed attempt. Pruning deletes what remains.
+/// Timeout for deleting the parts of a failed attempt. Pruning removes any leftovers later.
 const CLEARING: Duration = Duration::from_secs(10);
 
-/// The cluster to back up, and how to do it.
+/// Parameters of one backup.
 pub struct Order<'a> {
     pub members: &'a Members,
-    /// Members of another cluster are refused.
+    /// The expected cluster ID. Members of another cluster are rejected.
     pub cluster_id: Option<u64>,
     pub id: &'a str,
     pub series: Option<&'a str>,
     pub branch: Option<&'a str>,
-    /// Whether an existing backup with this id counts as success.
+    /// Whether an existing backup with this ID counts as success.
     pub is_idempotent: bool,
     pub allows_no_quorum: bool,
     pub spool: &'a Path,
@@ -54,14 +54,13 @@ pub struct Taken {
 pub enum Origin {
     Member,
     MemberWithoutLeader,
-    /// Another run with the same id has taken it.
+    /// Another process had already completed a backup with this ID.
     OtherRun,
 }
 
-/// Takes a backup. If it fails or `stop` is cancelled, deletes the parts that it has written, unless the manifest may
-/// have been written.
+/// Takes a backup. On failure or cancellation, deletes the uploaded parts, unless the manifest may have been written.
 ///
-/// Two runs with the same id write to separate directories. The manifest that is written first counts.
+/// Concurrent runs with the same ID upload to separate prefixes, and the first manifest wins.
 pub async fn take(store: &dyn ObjectStore, order: &Order<'_>, stop: &CancellationToken) -> Result<Taken, Error> {
     match catalogue::read(store, order.id).await {
         Ok(manifest) => return existing(manifest, order, order.cluster_id),
@@ -69,7 +68,7 @@ pub async fn take(store: &dyn ObjectStore, order: &Order<'_>, stop: &Cancellatio
         Err(error) => return Err(error.into()),
     }
     let attempt = Alphanumeric.sample_string(&mut rand::rng(), 8);
-    // Other runs may use the same directory.
+    // The file name is unique because concurrent runs may share the spool directory.
     let file = order.spool.join(format!("quorate-backup-{attempt}.db"));
     let is_declared = Cell::new(false);
     let done = tokio::select! {
@@ -92,7 +91,8 @@ pub async fn take(store: &dyn ObjectStore, order: &Order<'_>, stop: &Cancellatio
     done
 }
 
-/// Accepts a backup that has the order's id, if the order repeats an earlier one whose result was lost.
+/// Handles an existing backup with the requested ID: succeeds for an idempotent retry on the same cluster and branch,
+/// and fails otherwise.
 fn existing(manifest: Manifest, order: &Order<'_>, cluster_id: Option<u64>) -> Result<Taken, Error> {
     let is_same = cluster_id.is_none_or(|id| format!("{id:x}") == manifest.cluster_id)
         && manifest.branch.as_deref() == order.branch;
@@ -134,7 +134,7 @@ async fn make(
         branch: order.branch.map(str::to_owned),
         parts: arrived.parts,
     };
-    // Compares what the store returns with what was uploaded.
+    // Read the upload back to verify it.
     if order.seal.recipients.is_empty() || !order.keys.identities.is_empty() {
         carry::down(store, &manifest, &order.keys, io::sink()).await?;
     } else {
@@ -152,7 +152,7 @@ async fn make(
     }
 }
 
-/// Writes the manifest, which completes the backup. If the store already has another one with this id, returns that.
+/// Commits the backup by writing its manifest. If another attempt won the race, returns that attempt's manifest.
 async fn declare(store: &dyn ObjectStore, manifest: &Manifest) -> Result<Option<Manifest>, Error> {
     let text = manifest.clone().write().map_err(Error::Manifest)?;
     match store::put_new(store, &layout::manifest(&manifest.id), Bytes::from(text)).await {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn if_two_attempts_have_one_id_the_first_manifest_counts_for_both() {
+    async fn first_manifest_wins_when_two_attempts_share_backup_id() {
         let store = InMemory::new();
         let (slow, quick) = (arrive(&store, "slow").await, arrive(&store, "quick").await);
         assert_eq!(declare(&store, &quick).await.unwrap(), None);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_existing_backup_counts_only_for_a_repeated_order() {
+    async fn existing_backup_id_succeeds_only_for_idempotent_retry() {
         let store = InMemory::new();
         let manifest = arrive(&store, "one").await;
         declare(&store, &manifest).await.unwrap();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_that_is_stopped_or_finds_no_member_leaves_no_files() {
+    async fn cancelled_or_failed_backup_keeps_parts_of_other_attempts() {
         let store = InMemory::new();
         // Parts of another attempt, which may still be running.
         arrive(&store, "another").await;

@@ -21,16 +21,16 @@ use crate::restore::{self, snapshot};
 /// Maximum number of attempts with each member. A member can stop, or compact the revision that it has just sent.
 const TRIES: usize = 3;
 const QUESTION: Duration = Duration::from_secs(10);
-/// Time during which a new pod retries if no member can be reached. A NetworkPolicy may admit the pod only a moment
-/// after it has started. An election also ends within this time.
+/// How long to retry while no member is reachable or there is no leader. A NetworkPolicy may admit a new pod only after
+/// a short delay, and an election also completes within this time.
 const ADMISSION: Duration = Duration::from_secs(10);
 const ADMISSION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(1));
-/// Time limit for a hash. The member reads all its keys for it.
+/// Timeout for `HashKV`, which scans all keys.
 const HASHING: Duration = Duration::from_secs(600);
-/// A member that lags by more entries would provide an old snapshot.
+/// Maximum lag in Raft entries. A member that lags more would serve a stale snapshot.
 const LAG_MAX: u64 = 10_000;
 
-/// A snapshot in the spool directory, whose hash is the same as the member's.
+/// A downloaded snapshot whose KV hash matches the member's.
 pub(super) struct Snapshot {
     pub(super) cluster_id: u64,
     pub(super) has_leader: bool,
@@ -68,7 +68,8 @@ pub(super) async fn fetch(order: &Order<'_>, path: &Path) -> Result<Snapshot, Er
             let endpoint = candidate.endpoint.clone();
             match fetch_from(candidate, path).await {
                 Ok(snapshot) => return Ok(snapshot),
-                // Another member's snapshot may be good, but the damage to this one must be reported.
+                // Don't fail over: another member's snapshot may be fine, but this member's corruption must be
+                // reported.
                 Err(error @ (Error::Mismatch { .. } | Error::Spool { .. })) => return Err(error),
                 Err(error) if error.reason() == Reason::NoSpace => return Err(error),
                 Err(error) => {
@@ -90,10 +91,10 @@ async fn candidates(order: &Order<'_>) -> Result<Vec<Candidate>, Error> {
             Ok(Ok(candidate)) => found.push(candidate),
             Ok(Err(error)) if error.reason() == Reason::ClusterUnavailable => silent.push(sentence(&error)),
             Ok(Err(error)) => refusal = Some(error),
-            Err(_) => silent.push(format!("{endpoint} doesn't answer")),
+            Err(_) => silent.push(format!("{endpoint} doesn't respond")),
         }
     }
-    // The member that has applied most comes first.
+    // The most up-to-date member comes first.
     found.sort_by_key(|member| Reverse((member.header.revision, member.status.raft_applied_index)));
     let Some(first) = found.first() else {
         return Err(refusal.unwrap_or_else(|| Error::Unavailable(silent.join("; "))));
@@ -108,7 +109,7 @@ async fn candidates(order: &Order<'_>) -> Result<Vec<Candidate>, Error> {
     };
     if found.iter().any(is_current) {
         found.retain(is_current);
-        // Followers come first, because the leader has more work.
+        // Prefer followers, to keep load off the leader.
         found.sort_by_key(|member| (member.header.member_id == member.status.leader, member.status.is_learner));
     } else if !order.allows_no_quorum {
         return Err(Error::NoQuorum { survivor: first.endpoint.clone(), silent });
