@@ -1,4 +1,4 @@
-//! Log lines for tests.
+//! Log capture for tests.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
@@ -14,10 +14,11 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use super::{EtcdLayer, Handle};
 
-/// Gives this thread's lines to `layer`, until the result is dropped.
+/// Sends this thread's log events to `layer` until the guard is dropped.
 fn subscribe(layer: impl Layer<Registry> + Send + Sync) -> DefaultGuard {
-    // tracing decides once for each logging statement whether any subscriber wants it. If the process has only one subscriber, it asks that of
-    // the thread which reaches the statement first. The thread of another test has no subscriber, and would switch the statement off.
+    // tracing caches interest per callsite. With only one subscriber in the process, it consults the thread that hits
+    // the callsite first. Another test's thread has no subscriber and would disable the callsite, so register a second,
+    // dummy dispatcher.
     static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
     LazyLock::force(&SECOND);
     tracing::subscriber::set_default(Registry::default().with(layer))
@@ -58,8 +59,8 @@ pub fn lines(scene: impl FnOnce()) -> Vec<String> {
     capture.lines()
 }
 
-/// Runs `check` on another thread whenever `scene` writes a line, and only continues after that. So `check` fails if it needs a lock that
-/// `scene` holds. Returns the number of lines.
+/// Runs `check` on another thread for each line that `scene` logs, and blocks `scene` until it finishes. This detects
+/// logging while holding a lock that `check` needs. Returns the number of lines.
 pub fn during_lines(check: impl Fn() + Send + Sync + 'static, scene: impl FnOnce()) -> usize {
     let lines = Arc::new(AtomicUsize::new(0));
     let _subscriber = subscribe(During { check: Arc::new(check), lines: lines.clone() });
@@ -93,7 +94,7 @@ fn without(line: impl AsRef<str>, from: &str, to: &str) -> String {
 }
 
 #[test]
-fn a_line_is_captured_although_another_thread_reached_its_statement_first() {
+fn line_is_captured_when_another_thread_hit_callsite_first() {
     let log = || tracing::warn!("twice");
     let captured = lines(|| {
         std::thread::spawn(log).join().unwrap();

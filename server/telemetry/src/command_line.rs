@@ -1,15 +1,14 @@
-//! The command line of this process, for its log and for observers.
+//! The process's command line with secrets redacted, for the log and the debug endpoints.
 
 use std::ffi::OsString;
 
 use quorate_format::secret;
 
-/// Logs the arguments without their secrets. The first one is the program.
+/// Logs the arguments, including `argv[0]`, with secrets redacted.
 pub fn announce(arguments: impl IntoIterator<Item = OsString>) {
     tracing::info!(args = ?shown(arguments), "Running: ");
 }
 
-/// Returns the arguments without their secrets.
 pub fn shown(arguments: impl IntoIterator<Item = OsString>) -> Vec<String> {
     secret::arguments(arguments.into_iter().map(|argument| argument.to_string_lossy().into_owned()))
 }

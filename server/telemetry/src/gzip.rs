@@ -1,4 +1,4 @@
-//! Compression of data for other programs.
+//! gzip compression for metrics and profiles.
 
 use std::io::{self, Write};
 

@@ -10,7 +10,7 @@ use super::line::Line;
 pub(crate) const SOCKET: &str = "/run/systemd/journal/socket";
 
 pub(crate) struct Journal {
-    /// Not connected, so that it still works after journald was restarted.
+    /// Left unconnected, so that it survives a journald restart.
     socket: UnixDatagram,
     address: PathBuf,
     program: String,
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_its_priority_and_where_it_comes_from() {
+    fn journal_entry_has_priority_package_and_identifier() {
         let folder = tempfile::tempdir().unwrap();
         let address = folder.path().join("socket");
         let journald = UnixDatagram::bind(&address).unwrap();
@@ -93,14 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_several_lines_cannot_add_fields() {
+    fn multiline_message_cannot_inject_journal_fields() {
         let entry = entry(&line("info", "a\nPRIORITY=0\n"), "etcd");
         let expected = b"PRIORITY=6\nMESSAGE\n\x0c\0\0\0\0\0\0\0a\nPRIORITY=0\nPACKAGE=node\nSYSLOG_IDENTIFIER=etcd\n";
         assert_eq!(entry, expected);
     }
 
     #[test]
-    fn a_journal_that_comes_back_is_written_to_and_one_that_never_was_cannot_be_opened() {
+    fn journal_needs_journald_to_open_and_survives_its_restart() {
         let folder = tempfile::tempdir().unwrap();
         let address = folder.path().join("socket");
         assert!(Journal::open(&address).is_err());

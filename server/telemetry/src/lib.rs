@@ -2,17 +2,17 @@
 //!
 //! The log has etcd's format, so that collectors for etcd can read it. Write lines with `tracing`'s macros, whose fields appear as follows:
 //! - `message` becomes `msg`. Underscores in field names become dashes. Quoted names may contain dashes: `"member-id" = id`.
-//! - Numbers and booleans keep their type, and a `&str` is always text.
-//! - `%value` and `?value` are text, unless the text is a JSON array or object. For example, `?urls` prints a list of
+//! - Numbers and booleans keep their type, and a `&str` is always a string.
+//! - `%value` and `?value` are strings, unless they format as a JSON array or object. For example, `?urls` prints a list of
 //!   strings as a JSON array.
 //! - Each entry of a JSON object with the name `settings` becomes a field, because a line can have only 32 fields otherwise.
-//! - `fatal = true` on an error changes the level to `fatal`. The caller has to end the process.
+//! - `fatal = true` on an error changes the level to `fatal`. The caller must then exit.
 //!
-//! Lines have no passwords of URLs. Other secrets must not be logged: `quorate_format::secret` removes them from settings.
+//! Passwords in URLs are redacted. Other secrets must not be logged: `quorate_format::secret` removes them from settings.
 //!
-//! A message that repeats quickly is written less often ([`sampler`]).
+//! Rapidly repeating messages are sampled ([`sampler`]).
 //!
-//! Other crates write only warnings and errors. openraft writes only errors, unless the level is debug.
+//! Third-party crates write only warnings and errors. openraft writes only errors, unless the level is debug.
 
 #[doc(hidden)]
 #[allow(clippy::unwrap_used, clippy::panic, reason = "only tests call it, also those of other crates")]
@@ -42,10 +42,12 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 /// Prefix of the crates whose lines follow the configured level.
 const OWN_TARGETS: &str = "quorate";
 
-/// Prefix of openraft's lines. It warns at every heartbeat if a member doesn't respond, while `raft` logs this only once.
+/// openraft's target prefix. Its warnings are hidden, because it repeats one at every heartbeat to an unreachable
+/// member, which Quorate logs once.
 const REPEATING_TARGET: &str = "openraft";
 
-/// Modules in which openraft logs each call after its end, also during a normal stop. The callers get these errors too.
+/// Modules where openraft logs an error for every call made after it has stopped, even during a graceful shutdown. The
+/// callers get these errors too.
 const CALL_TARGETS: [&str; 2] = ["openraft::raft", "openraft::raft::raft_inner"];
 
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +56,7 @@ pub enum Error {
     Open { path: String, source: std::io::Error },
     #[error("can't find journal ({} of --log-outputs=systemd/journal)", journal::SOCKET)]
     Journal(#[source] std::io::Error),
-    #[error("a log is already open in this process")]
+    #[error("logging is already initialized")]
     Twice,
 }
 
@@ -64,7 +66,7 @@ pub struct Handle {
     level: Arc<AtomicU8>,
 }
 
-/// Opens the log of the process. Fails if an output can't be opened, or if a log is open already.
+/// Installs the global logger. Fails if an output can't be opened, or if a logger is already installed.
 pub fn init(log: &Log) -> Result<Handle, Error> {
     let layer = EtcdLayer::new(log)?;
     let handle = Handle { level: Arc::clone(&layer.level) };
@@ -115,7 +117,7 @@ impl EtcdLayer {
             1..=2 if metadata.target().starts_with(REPEATING_TARGET) => Level::ERROR,
             0..=2 => Level::WARN,
             3 => Level::ERROR,
-            // `Panic` and `Fatal`: only lines that end the process.
+            // `Panic` and `Fatal`: only fatal errors.
             _ => return *metadata.level() == Level::ERROR && metadata.fields().field("fatal").is_some(),
         };
         *metadata.level() <= least
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_etcds_json() {
+    fn json_log_lines_match_etcd_format() {
         let lines = lines_of(LogLevel::Info, LogFormat::Json, |_| {
             let urls = vec!["http://a:1".to_owned(), "http://b:2".to_owned()];
             tracing::info!(target: "quorate_server::x", count = 3, "peer-urls" = ?urls, ok = true, "added \"member\"");
@@ -216,13 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_repeats_quickly_is_written_less_often() {
+    fn rapidly_repeated_message_is_sampled() {
         let lines = capture::lines(|| (0..1000).for_each(|n| tracing::warn!(target: "quorate_server::x", n, "again")));
         assert!(lines.len() >= 100 && lines.len() < 1000, "{}", lines.len());
     }
 
     #[test]
-    fn a_call_after_the_end_of_raft_is_no_error_but_a_failure_of_raft_is() {
+    fn openraft_shutdown_noise_is_hidden_but_failures_are_logged() {
         let lines = lines_of(LogLevel::Info, LogFormat::Json, |_| {
             tracing::error!(target: "openraft::raft::raft_inner", "raft stopped");
             tracing::error!(target: "openraft::core::raft_core", "the disk failed");
@@ -231,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_fields_of_their_line() {
+    fn settings_object_is_flattened_into_log_fields() {
         let settings = serde_json::json!({ "cors": ["*"], "pre-vote": true, "wal-dir": "/wal" });
         let lines = capture::lines(|| tracing::info!(target: "quorate_server::x", %settings, n = 1, "starting"));
         assert_eq!(lines, [r#"{"level":"info","msg":"starting","cors":["*"],"pre-vote":true,"wal-dir":"/wal","n":1}"#]);
     }
 
     #[test]
-    fn console_lines_have_tabs_and_fields_at_the_end() {
+    fn console_format_is_tab_separated_with_trailing_fields() {
         let lines = lines_of(LogLevel::Info, LogFormat::Console, |_| {
             tracing::info!(target: "quorate_server::x", args = ?["a", "b"], n = 1, "Running: ");
             tracing::info!(target: "quorate_server::x", "ready");
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_changes_while_running_and_other_crates_are_quiet() {
+    fn log_level_changes_at_runtime_and_hides_dependency_info() {
         let lines = lines_of(LogLevel::Warn, LogFormat::Json, |handle| {
             let burst = || {
                 tracing::debug!(target: "quorate_server::x", "own debug");
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_users_and_roles_are_logged() {
+    fn user_and_role_changes_are_logged() {
         let role = || "reader".to_owned();
         let name = || "ann".to_owned();
         let read = Permission { perm_type: permission::Type::Read as i32, key: "a".into(), range_end: "b".into() };
@@ -361,9 +363,9 @@ mod tests {
         );
     }
 
-    /// The output of the log may be slow, so nothing may wait for a lock that the writer holds meanwhile.
+    /// Log output can be slow, so the store must not log while holding a lock.
     #[test]
-    fn the_store_can_be_read_while_a_refusal_is_logged() {
+    fn store_is_not_locked_while_logging_rejected_request() {
         let (store, mut writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
         let unknown = pb::AuthUserDeleteRequest { name: "ann".to_owned() };
         let request = pb::InternalRaftRequest { auth_user_delete: Some(unknown), ..Default::default() };
@@ -373,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn deprecated_flags_are_logged_with_the_text_of_etcd() {
+    fn deprecated_flag_warnings_match_etcd() {
         let renamed = |flag: &str, successor: &str| Notice::Renamed { flag: flag.into(), successor: successor.into() };
         let notices = [
             renamed("experimental-compact-hash-check-enabled", "feature-gates=CompactHashCheck"),
@@ -408,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_the_cluster_version_are_logged() {
+    fn cluster_version_changes_are_logged() {
         let set = |version: &str| pb::InternalRaftRequest {
             cluster_version_set: Some(ClusterVersionSetRequest { ver: version.to_owned() }),
             ..Default::default()

@@ -1,4 +1,4 @@
-//! Formats one event as one line of text.
+//! Formats a `tracing` event as a log line in etcd's JSON or console format.
 
 use std::fmt::{Debug, Write as _};
 
@@ -11,9 +11,9 @@ use tracing::{Event, Level};
 pub(crate) struct Line {
     /// etcd's name of the level.
     pub level: &'static str,
-    /// `folder/file:line`.
+    /// Source location, as `dir/file:line`.
     pub caller: String,
-    /// The whole line, including its line break. The URLs in it have no passwords.
+    /// The formatted line, including the newline, with URL passwords redacted.
     pub text: String,
 }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_is_a_file_in_its_folder() {
+    fn caller_path_is_shortened_to_dir_and_file() {
         for (path, short) in [
             ("server/src/node/mod.rs", "node/mod.rs"),
             ("server/config/src/notice.rs", "config/notice.rs"),

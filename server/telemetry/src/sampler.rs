@@ -1,4 +1,4 @@
-//! Limits lines that repeat quickly, by the rule of etcd's logger. Otherwise, each refused request of a busy client would write one.
+//! Log sampling, as in etcd's zap logger. Without it, a busy client would cause a log line for every rejected request.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 
-/// Number of lines with the same message that are written in a second. Of the others, one in [`RATE`] is written.
+/// Lines logged per callsite and second before sampling starts. After that, one in [`RATE`] is logged.
 const FIRST: u32 = 100;
 const RATE: u32 = 100;
 
-/// The latest second of each place in the code that writes lines.
+/// Tracks the current one-second window of each callsite.
 #[derive(Default)]
 pub(crate) struct Sampler(Mutex<HashMap<Identifier, Second>>);
 
@@ -20,7 +20,7 @@ struct Second {
 }
 
 impl Sampler {
-    /// Returns true if a line from this place may be written.
+    /// Returns true if a line from this callsite should be logged.
     pub(crate) fn admits(&self, place: Identifier) -> bool {
         let now = Instant::now();
         self.0.lock().entry(place).or_insert(Second { begun: now, lines: 0 }).admits(now)
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_and_some_other_lines_of_a_busy_second_are_written() {
+    fn sampler_logs_first_100_lines_per_second_then_every_100th() {
         let begun = Instant::now();
         let mut second = Second { begun, lines: 0 };
         let mut admitted = |now| (1..=350).filter(|_| second.admits(now)).collect::<Vec<_>>();

@@ -1,4 +1,4 @@
-//! Outputs of the log. A line that can't be written is dropped, because the log must not stop the server.
+//! Log sinks. A line that can't be written is dropped, because logging must never stall the server.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -19,9 +19,9 @@ use super::line::Line;
 
 /// Suffix of compressed log files.
 const COMPRESSED: &str = ".gz";
-/// Longest time to wait for the program that reads standard error or output.
+/// How long to wait for stderr or stdout to become writable.
 const PATIENCE_MS: i32 = 50;
-/// Size of a write that doesn't block if the output has room at all (`PIPE_BUF`).
+/// Largest write that can't block once a pipe is writable (`PIPE_BUF`).
 const PIECE_BYTES: usize = 4096;
 
 pub(crate) enum Sink {
@@ -52,7 +52,7 @@ impl Sink {
         let to_stderr = || write_in_time(&mut io::stderr().lock(), &STDERR_HANGS, text);
         let _ = match self {
             Self::Stderr => to_stderr(),
-            // If journald doesn't take the line, it goes to standard error, as in etcd.
+            // If journald doesn't accept the line, it goes to standard error, as in etcd.
             Self::Journal(journal) => journal.write(line).or_else(|_| to_stderr()),
             Self::Stdout => write_in_time(&mut io::stdout().lock(), &STDOUT_HANGS, text),
             Self::File(file) => file.lock().write(text),
@@ -60,15 +60,15 @@ impl Sink {
     }
 }
 
-/// Writes a line to an output that another program reads. If that program hangs and the output is full, fails after
-/// [`PATIENCE_MS`], because the caller may be a thread that answers heartbeats. As long as `hangs` is true, fails at once.
+/// Writes a line to a pipe or terminal. If the reader stalls, fails after [`PATIENCE_MS`], because the calling thread
+/// may also handle Raft heartbeats. While `hangs` is set, fails without waiting.
 fn write_in_time(output: &mut (impl Write + AsFd), hangs: &AtomicBool, text: &[u8]) -> io::Result<()> {
     for piece in text.chunks(PIECE_BYTES) {
         let patience_ms = if hangs.load(Ordering::Relaxed) { 0 } else { PATIENCE_MS };
         let mut room = libc::pollfd { fd: output.as_fd().as_raw_fd(), events: libc::POLLOUT, revents: 0 };
         // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
         unsafe { libc::poll(&raw mut room, 1, patience_ms) };
-        // Not the result of the call: if a signal interrupts it, the output can be full too.
+        // Check `revents` rather than the return value: after `EINTR`, the output may still be full.
         let is_full = room.revents == 0;
         hangs.store(is_full, Ordering::Relaxed);
         if is_full {
@@ -79,7 +79,7 @@ fn write_in_time(output: &mut (impl Write + AsFd), hangs: &AtomicBool, text: &[u
     output.flush()
 }
 
-/// Log file that is renamed when it's full.
+/// Log file with size-based rotation.
 pub(crate) struct RotatedFile {
     path: PathBuf,
     file: File,
@@ -115,7 +115,7 @@ impl RotatedFile {
         let time = jiff::Timestamp::now().to_zoned(zone).strftime("%Y-%m-%dT%H-%M-%S%.3f").to_string();
         let aside = self.path.with_file_name(format!("{stem}-{time}{extension}"));
         match std::fs::rename(&self.path, &aside) {
-            // Another program has moved the file, or an earlier rotation failed after this step.
+            // Another process has moved the file, or an earlier rotation failed after this step.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
@@ -164,7 +164,7 @@ impl RotatedFile {
     }
 }
 
-/// Replaces a file by its compressed form. If that fails, the file stays, so no lines are lost.
+/// Replaces a file with a gzipped copy. On failure the original stays, so no lines are lost.
 fn compress(path: &Path) {
     let named = |suffix: &str| {
         let mut name = path.as_os_str().to_owned();
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hanging_reader_of_the_log_delays_no_caller_and_gets_later_lines() {
+    fn stalled_log_reader_does_not_block_writer_and_can_resume() {
         let (mut reader, mut writer) = io::pipe().unwrap();
         let (hangs, line) = (AtomicBool::new(false), [b'x'; 1000]);
         let mut written = 0;
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_set_aside_and_only_so_many_are_kept() {
+    fn log_rotation_keeps_max_backups_and_unrelated_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("etcd.log");
         std::fs::write(folder.path().join("etcd-notes.log"), "not ours").unwrap();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_that_was_moved_away_loses_no_line() {
+    fn rotation_loses_no_line_when_log_file_was_moved() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("etcd.log");
         let rotation = LogRotation {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_file_is_compressed_whole() {
+    fn rotated_log_is_replaced_by_gzipped_copy() {
         let folder = tempfile::tempdir().unwrap();
         let old = folder.path().join("etcd-2026-01-02T03-04-05.678.log");
         std::fs::write(&old, "a line\n".repeat(1000)).unwrap();

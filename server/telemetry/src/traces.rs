@@ -1,4 +1,4 @@
-//! Spans of clients' calls, exported by OTLP.
+//! Distributed tracing of client RPCs, exported over OTLP.
 //!
 //! The span of a traced call is in the OpenTelemetry context that the call's future runs in. Spans never contain keys,
 //! values or user names, because people with access to the traces may have no access to the data.
@@ -20,7 +20,7 @@ use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span, Span
 use quorate_config::Tracing;
 use tonic::Code;
 
-/// Time limit for exporting the remaining spans when the process ends.
+/// Timeout for flushing the remaining spans at shutdown.
 const LAST_EXPORT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
@@ -30,14 +30,14 @@ pub struct Error {
     source: ExporterBuildError,
 }
 
-/// Source of the spans of calls. Cheap to clone.
+/// Creates RPC spans. Cheap to clone.
 #[derive(Clone)]
 pub struct Traces {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
 }
 
-/// Tracer in the context of a call, for spans within that call.
+/// Tracer stored in an RPC's context, for creating child spans.
 struct Within(SdkTracer);
 
 impl Traces {
@@ -76,8 +76,8 @@ impl Traces {
         Self { tracer: provider.tracer_with_scope(scope), provider }
     }
 
-    /// Starts the span of a call. `path` is its HTTP path, such as `/etcdserverpb.KV/Put`. If the headers name a span
-    /// of the caller, that is the parent.
+    /// Starts the span of an RPC. `path` is its HTTP path, such as `/etcdserverpb.KV/Put`. A `traceparent` header sets
+    /// the parent span.
     pub fn call(&self, path: &str, headers: &HeaderMap) -> Call {
         let method = path.trim_start_matches('/').to_owned();
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
@@ -96,7 +96,7 @@ impl Traces {
     }
 }
 
-/// Returns etcd's rule for sampling: the caller's decision is kept, and `rate_per_million` decides about all other calls.
+/// Returns etcd's parent-based sampler: it follows the caller's decision, and samples other RPCs at `rate_per_million`.
 fn sampler(rate_per_million: u32) -> Sampler {
     let own = match rate_per_million {
         0 => Sampler::AlwaysOff,
@@ -125,8 +125,7 @@ impl Call {
     }
 }
 
-/// Starts a span within the call that this thread serves. The span ends when it's dropped. Returns `None` unless the
-/// thread serves a traced call.
+/// Starts a child span of the current RPC, which ends when dropped. Returns `None` outside a traced RPC.
 pub fn within(name: &'static str, attributes: impl FnOnce() -> Vec<KeyValue>) -> Option<Span> {
     Context::map_current(|context| {
         let Within(tracer) = context.get()?;
@@ -137,7 +136,8 @@ pub fn within(name: &'static str, attributes: impl FnOnce() -> Vec<KeyValue>) ->
     })
 }
 
-/// Returns whether the status code is an error of the server. By OpenTelemetry's rule for servers, errors of the caller don't count.
+/// Returns whether the code is a server error. By OpenTelemetry's conventions, client errors don't mark a server span
+/// as failed.
 fn is_failure(code: Code) -> bool {
     use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
     matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)
@@ -177,7 +177,7 @@ impl Extractor for Headers<'_> {
     }
 }
 
-/// Exporter that logs only the first of several failures, and logs when the collector works again.
+/// Exporter that logs once when exports start failing, and once when they recover.
 #[derive(Debug)]
 struct Announced {
     exporter: opentelemetry_otlp::SpanExporter,
@@ -217,7 +217,7 @@ mod tests {
 
     use super::*;
 
-    /// Exporter that keeps all spans.
+    /// Exporter that collects spans in memory.
     #[derive(Debug, Clone, Default)]
     struct Kept(Arc<Mutex<Vec<SpanData>>>);
 
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_callers_decision_takes_precedence_over_the_sampling_rate() {
+    fn parent_sampling_decision_overrides_sampling_rate() {
         for (rate, flags, exported) in
             [(0, "", 0), (1_000_000, "", 1), (0, "01", 1), (1_000_000, "01", 1), (1_000_000, "00", 0), (0, "zz", 0)]
         {
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_a_part_of_its_callers_trace() {
+    fn rpc_span_joins_trace_from_traceparent_header() {
         let (traces, kept) = traces(0);
         traces.call(PATH, &headers("01")).end(Code::Ok);
         let spans = kept.0.lock();
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_failures_are_errors_and_the_callers_are_not() {
+    fn only_server_errors_mark_span_as_failed() {
         for (code, name, is_error) in
             [(Code::Ok, "OK", false), (Code::NotFound, "NOT_FOUND", false), (Code::Unavailable, "UNAVAILABLE", true)]
         {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn spans_belong_to_their_call_and_other_work_has_none() {
+    async fn child_spans_are_created_only_inside_rpc_context() {
         let (traces, kept) = traces(1_000_000);
         let call = traces.call(PATH, &headers(""));
         async {
@@ -297,7 +297,7 @@ mod tests {
         }
         .with_context(call.context())
         .await;
-        assert!(within("elsewhere", || unreachable!("nobody asks for attributes")).is_none());
+        assert!(within("elsewhere", || unreachable!("attributes must not be evaluated")).is_none());
         call.end(Code::Ok);
         let spans = kept.0.lock();
         assert_eq!(spans.iter().map(|span| span.name.as_ref()).collect::<Vec<_>>(), ["propose", "etcdserverpb.KV/Put"]);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_is_not_traced_has_no_spans_within() {
+    async fn unsampled_rpc_has_no_child_spans() {
         let (traces, kept) = traces(0);
         let call = traces.call(PATH, &headers(""));
         let inner = async { within("propose", Vec::new).is_none() }.with_context(call.context()).await;

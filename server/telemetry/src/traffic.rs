@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn both_directions_are_counted() {
+    async fn metered_stream_counts_sent_and_received_bytes() {
         let totals = Arc::new(Totals::default());
         let (near, mut far) = tokio::io::duplex(64);
         let mut near = Metered::new(near, totals.clone());

@@ -1,4 +1,4 @@
-//! Counters of calls by the version of the client library.
+//! Request counters by client API version.
 
 use std::collections::HashMap;
 
@@ -8,8 +8,7 @@ use prometheus_client::metrics::family::Family;
 
 use super::families::{Builder, Labels};
 
-/// Maximum number of versions with their own series. Clients may send any text as their version, and a series exists
-/// until the process ends.
+/// Cardinality limit for the version label. Clients may send any string, and series are never removed.
 const VERSIONS: usize = 64;
 /// Maximum length of a version. Longer ones are counted as `OTHER`.
 const VERSION_BYTES: usize = 64;
@@ -80,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_counted_by_version_and_kind() {
+    fn requests_are_counted_by_client_version_and_type() {
         let metrics = Metrics::new(false);
         metrics.server.client_versions.count(Some("3.7.3"), false);
         metrics.server.client_versions.count(Some("3.7.3"), true);
@@ -99,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_cannot_make_series_without_end() {
+    fn client_version_label_cardinality_is_bounded() {
         let metrics = Metrics::new(false);
         for number in 0..1000 {
             metrics.server.client_versions.count(Some(&format!("3.7.{number}")), false);

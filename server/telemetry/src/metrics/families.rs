@@ -1,4 +1,4 @@
-//! Names, help texts and buckets of the metrics. Names and buckets are etcd's, because dashboards rely on them.
+//! Names, help strings and buckets of the metrics. Names and buckets are etcd's, because dashboards rely on them.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::{Family, MetricConstructor};
@@ -96,7 +96,7 @@ pub(super) fn server(b: &mut Builder) -> Server {
         is_leader: b.gauge("etcd_server_is_leader", "1 when the member is the leader"),
         is_learner: b.gauge("etcd_server_is_learner", "1 when the member is a learner"),
         waiting_voters: b
-            .gauge("quorate_server_waiting_voters", "Members that were added as voters and have no vote yet"),
+            .gauge("quorate_server_waiting_voters", "Members added as voters that are still waiting for promotion"),
         leader_changes: b.counter("etcd_server_leader_changes_seen_total", "Leader changes seen"),
         proposals_committed: b.gauge("etcd_server_proposals_committed_total", "Index of the last committed proposal"),
         proposals_applied: b.gauge("etcd_server_proposals_applied_total", "Index of the last applied proposal"),
@@ -107,14 +107,14 @@ pub(super) fn server(b: &mut Builder) -> Server {
             .counter("etcd_server_heartbeat_send_failures_total", "Heartbeats the leader could not send in time"),
         slow_apply: b.counter("etcd_server_slow_apply_total", "Log entries that took too long to apply"),
         slow_read_indexes: b
-            .counter("etcd_server_slow_read_indexes_total", "Read barriers that did not finish in time"),
-        read_indexes_failed: b.counter("etcd_server_read_indexes_failed_total", "Read barriers that failed"),
+            .counter("etcd_server_slow_read_indexes_total", "Read index requests that did not finish in time"),
+        read_indexes_failed: b.counter("etcd_server_read_indexes_failed_total", "Read index requests that failed"),
         snapshot_apply_in_progress: b
             .gauge("etcd_server_snapshot_apply_in_progress_total", "1 while a received snapshot is applied"),
         learner_promote_successes: b
-            .counter("etcd_server_learner_promote_successes", "Learners promoted while this member led"),
+            .counter("etcd_server_learner_promote_successes", "Learners promoted while this member was the leader"),
         learner_promote_failures: b
-            .counters("etcd_server_learner_promote_failures", "Refused promotions while this member led"),
+            .counters("etcd_server_learner_promote_failures", "Refused promotions while this member was the leader"),
         health_success: b.counter("etcd_server_health_success", "Health checks that passed"),
         health_failures: b.counter("etcd_server_health_failures", "Health checks that failed"),
         alarms: b.gauges("etcd_debugging_server_alarms", "1 for each alarm that is raised, by member and type"),
@@ -141,7 +141,7 @@ pub(super) fn server(b: &mut Builder) -> Server {
         ),
         client_versions: ClientVersions::new(b),
         healthcheck: b.gauges("etcd_server_healthcheck", "Result of each health check: 1 is healthy"),
-        healthchecks: b.counters("etcd_server_healthchecks_total", "Health checks made, by result"),
+        healthchecks: b.counters("etcd_server_healthchecks_total", "Health checks run, by result"),
         version: b.gauges("etcd_server_version", "1 for the version of the running server"),
         id: b.gauges("etcd_server_id", "1 for this member's id in hexadecimal"),
         cluster_version: b.gauges("etcd_cluster_version", "1 for the cluster's version"),
@@ -186,17 +186,17 @@ pub(super) fn network(b: &mut Builder) -> Network {
 
 pub(super) fn disk(b: &mut Builder) -> Disk {
     Disk {
-        wal_fsync_duration: b.histogram("etcd_disk_wal_fsync_duration_seconds", "Time of a WAL sync", FROM_1_MS),
-        wal_write_duration: b.histogram("etcd_disk_wal_write_duration_seconds", "Time of a WAL write", FROM_1_MS),
+        wal_fsync_duration: b.histogram("etcd_disk_wal_fsync_duration_seconds", "WAL fsync latency", FROM_1_MS),
+        wal_write_duration: b.histogram("etcd_disk_wal_write_duration_seconds", "WAL write latency", FROM_1_MS),
         wal_write_bytes: b.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL"),
         backend_commit_duration: b.histogram(
             "etcd_disk_backend_commit_duration_seconds",
-            "Time of one commit of the store",
+            "Store commit latency",
             FROM_1_MS,
         ),
         backend_defrag_duration: b.histogram(
             "etcd_disk_backend_defrag_duration_seconds",
-            "Time of a defragmentation",
+            "Defragmentation duration",
             buckets(0.1, 13),
         ),
         backend_snapshot_duration: b.histogram(
@@ -207,7 +207,7 @@ pub(super) fn disk(b: &mut Builder) -> Disk {
         defrag_inflight: b.gauge("etcd_disk_defrag_inflight", "1 while a defragmentation runs"),
         snap_fsync_duration: b.histogram(
             "etcd_snap_fsync_duration_seconds",
-            "Time to sync a snapshot's metadata",
+            "Time to fsync a snapshot's metadata",
             FROM_1_MS,
         ),
         snap_db_save_duration: b.histogram(
@@ -217,7 +217,7 @@ pub(super) fn disk(b: &mut Builder) -> Disk {
         ),
         snap_db_fsync_duration: b.histogram(
             "etcd_snap_db_fsync_duration_seconds",
-            "Time to sync a received snapshot",
+            "Time to fsync a received snapshot",
             FROM_1_MS,
         ),
     }
@@ -252,12 +252,12 @@ pub(super) fn mvcc(b: &mut Builder) -> Mvcc {
         compaction_last: b.gauge("etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction"),
         compaction_pause_ms: b.histogram(
             "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-            "Time of one step of a compaction",
+            "Duration of a compaction batch",
             buckets(1.0, 13),
         ),
         compaction_total_ms: b.histogram(
             "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-            "Time of a compaction",
+            "Total duration of a compaction",
             buckets(100.0, 14),
         ),
         index_compaction_pause_ms: b.histogram(
@@ -270,15 +270,15 @@ pub(super) fn mvcc(b: &mut Builder) -> Mvcc {
 
 pub(super) fn proxy(b: &mut Builder) -> Proxy {
     Proxy {
-        cache_hits: b.gauge("etcd_grpc_proxy_cache_hits_total", "Reads answered from a cache"),
-        cache_misses: b.gauge("etcd_grpc_proxy_cache_misses_total", "Reads that no cache could answer"),
+        cache_hits: b.gauge("etcd_grpc_proxy_cache_hits_total", "Cache hits"),
+        cache_misses: b.gauge("etcd_grpc_proxy_cache_misses_total", "Cache misses"),
         cache_keys: b.gauge("etcd_grpc_proxy_cache_keys_total", "Keys in the cache"),
         events_coalescing: b.counter(
             "etcd_grpc_proxy_events_coalescing_total",
             "Events that clients got from a shared watch, without another message from a member",
         ),
         watchers_coalescing: b
-            .gauge("etcd_grpc_proxy_watchers_coalescing_total", "Watchers that need no watch of their own on a member"),
+            .gauge("etcd_grpc_proxy_watchers_coalescing_total", "Watchers coalesced into a shared watch"),
     }
 }
 
@@ -286,9 +286,9 @@ pub(super) fn lease(b: &mut Builder) -> Lease {
     Lease {
         granted: b.counter("etcd_debugging_lease_granted_total", "Leases granted"),
         revoked: b.counter("etcd_debugging_lease_revoked_total", "Leases revoked"),
-        renewed: b.counter("etcd_debugging_lease_renewed_total", "Leases renewed while this member led"),
+        renewed: b.counter("etcd_debugging_lease_renewed_total", "Leases renewed while this member was the leader"),
         expired: b.counter("etcd_debugging_server_lease_expired_total", "Leases that expired"),
         ttl: b.histogram("etcd_debugging_lease_ttl_total", "Time to live of granted leases", buckets(1.0, 24)),
-        auth_revision: b.gauge("etcd_debugging_auth_revision", "Revision of users and roles"),
+        auth_revision: b.gauge("etcd_debugging_auth_revision", "Revision of the auth store"),
     }
 }

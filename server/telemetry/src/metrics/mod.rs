@@ -70,7 +70,7 @@ pub struct Server {
     pub health_success: Counter,
     pub health_failures: Counter,
     pub alarms: Family<Labels<2>, Gauge>,
-    /// Time of writes through the log, and of reads.
+    /// End-to-end latency of reads and writes.
     pub request_duration: Operations<2>,
     pub apply_duration: Operations<3>,
     pub range_duration: Operations<1>,
@@ -146,7 +146,7 @@ pub struct Lease {
     pub auth_revision: Gauge,
 }
 
-/// `etcd_debugging_server_watch_send_loop_*`: seconds that a message waits until the client's connection takes it.
+/// `etcd_debugging_server_watch_send_loop_*`: seconds that a message waits until the client's connection accepts it.
 pub struct WatchSendLoop {
     pub events: Histogram,
     pub per_event: Histogram,
@@ -203,7 +203,7 @@ impl Metrics {
 }
 
 impl Server {
-    /// Reports the version that runs: its gauge is 1, and no other version has a gauge.
+    /// Sets `etcd_server_version` to 1 for the running version, and removes any other series.
     pub fn set_version(&self, version: &str) {
         only(&self.version, "server_version", version);
     }
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_exactly_etcds() {
+    fn metric_names_and_types_match_etcd() {
         let metrics = Metrics::new(false);
         metrics.server.has_leader.set(1);
         metrics.server.proposals_committed.set(7);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn histograms_have_etcds_bounds() {
+    fn histogram_buckets_match_etcd() {
         let metrics = Metrics::new(false);
         metrics.disk.wal_fsync_duration.observe(0.003);
         let found = lines(&metrics, "etcd_disk_wal_fsync_duration_seconds");
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_counted_by_method_and_code() {
+    fn rpcs_are_counted_by_method_and_code() {
         let metrics = Metrics::new(true);
         let rpc = metrics.rpcs.get("/etcdserverpb.KV/Range").unwrap();
         rpc.started.inc();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_is_measured() {
+    fn process_metrics_are_reported() {
         let metrics = Metrics::new(false);
         for name in
             ["process_resident_memory_bytes ", "process_open_fds ", "os_fd_limit ", "process_start_time_seconds "]
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_kept_elsewhere_never_go_down() {
+    fn set_counter_never_decreases_value() {
         let counter = Counter::default();
         set_counter(&counter, 5);
         set_counter(&counter, 3);

@@ -1,4 +1,4 @@
-//! Durations by operation and success. As in etcd, a series first appears when a request of its kind has ended.
+//! Latency histograms by operation and outcome. As in etcd, a series only appears after its first observation.
 
 use std::sync::OnceLock;
 use std::time::Duration;

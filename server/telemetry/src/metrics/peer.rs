@@ -1,4 +1,4 @@
-//! Metrics about one peer, labelled with its id in hexadecimal.
+//! Per-peer metrics, labelled with the peer's ID in hex.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

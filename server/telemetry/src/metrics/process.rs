@@ -1,4 +1,4 @@
-//! Metrics of the operating system about this process, read from `/proc` at scrape time.
+//! Process metrics (CPU, memory, file descriptors), read from `/proc` at scrape time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,11 +27,11 @@ impl Process {
             cpu_seconds: b.counter("process_cpu_seconds_total", "CPU time used, in seconds"),
             resident_bytes: b.gauge("process_resident_memory_bytes", "Resident memory in bytes"),
             virtual_bytes: b.gauge("process_virtual_memory_bytes", "Virtual memory in bytes"),
-            start_seconds: b.add("process_start_time_seconds", "Unix time of the start", Gauge::default()),
+            start_seconds: b.add("process_start_time_seconds", "Process start time in Unix seconds", Gauge::default()),
             open_fds: b.gauge("process_open_fds", "Open file descriptors"),
-            max_fds: b.gauge("process_max_fds", "Most file descriptors allowed"),
+            max_fds: b.gauge("process_max_fds", "File descriptor limit"),
             os_fd_used: b.gauge("os_fd_used", "Open file descriptors"),
-            os_fd_limit: b.gauge("os_fd_limit", "Most file descriptors allowed"),
+            os_fd_limit: b.gauge("os_fd_limit", "File descriptor limit"),
         }
     }
 
@@ -65,7 +65,7 @@ impl Process {
 
 fn open_fds() -> Option<i64> {
     let count = std::fs::read_dir("/proc/self/fd").ok()?.count();
-    // One of them belongs to the directory that is being read.
+    // Exclude the descriptor that `read_dir` itself opened.
     i64::try_from(count.saturating_sub(1)).ok()
 }
 

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::families::{Buckets, Builder, HistogramFamily, Labels};
 
-/// Kind of streaming that a method uses, with the names used in labels.
+/// Streaming type of a method, for the `grpc_type` label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Unary,
@@ -146,14 +146,14 @@ pub struct Rpcs {
 
 impl Rpcs {
     pub(super) fn new(b: &mut Builder, extensive: bool) -> Self {
-        let started: Family<Labels<3>, Counter> = b.counters("grpc_server_started_total", "Calls started");
-        let handled: Family<Labels<4>, Counter> = b.counters("grpc_server_handled_total", "Calls ended, by code");
+        let started: Family<Labels<3>, Counter> = b.counters("grpc_server_started_total", "RPCs started");
+        let handled: Family<Labels<4>, Counter> = b.counters("grpc_server_handled_total", "RPCs completed, by status code");
         let received: Family<Labels<3>, Counter> =
             b.counters("grpc_server_msg_received_total", "Messages received from clients");
         let sent: Family<Labels<3>, Counter> = b.counters("grpc_server_msg_sent_total", "Messages sent to clients");
         let seconds: Option<HistogramFamily<3>> = extensive.then(|| {
             // Prometheus' default buckets end at 10 s. These cover the same range in powers of two.
-            b.histograms("grpc_server_handling_seconds", "Time of a call", Buckets { start: 0.005, count: 12 })
+            b.histograms("grpc_server_handling_seconds", "RPC latency", Buckets { start: 0.005, count: 12 })
         });
         let mut by_path = HashMap::new();
         for (service, methods) in METHODS {

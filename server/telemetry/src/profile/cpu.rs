@@ -12,7 +12,7 @@ use super::{Error, TURN, nanos, zip};
 /// Sampling frequency, the same as Go's.
 const FREQUENCY_HZ: i32 = 100;
 const PERIOD_NANOS: i64 = 1_000_000_000 / FREQUENCY_HZ as i64;
-/// Number of frames above the interrupted function: the signal handler, and the kernel's code that returns from it.
+/// Number of frames above the interrupted function: the signal handler, and the signal trampoline.
 const HANDLER_FRAMES: usize = 2;
 
 struct Running {
@@ -80,7 +80,7 @@ mod tests {
 
     /// One test checks both, because a process can have only one profiler.
     #[tokio::test]
-    async fn a_profile_names_the_running_functions_and_one_is_taken_at_a_time() {
+    async fn cpu_profile_names_busy_function_and_rejects_concurrent_run() {
         let _alone = crate::profile::TEST.lock().await;
         let stop = Arc::new(AtomicBool::new(false));
         let spinning = stop.clone();
@@ -94,7 +94,7 @@ mod tests {
         let mut message = Vec::new();
         flate2::read::MultiGzDecoder::new(profile.as_slice()).read_to_end(&mut message).unwrap();
         let has = |text: &str| message.windows(text.len()).any(|part| part == text.as_bytes());
-        assert!(has("spins_until_told") && has("nanoseconds"));
+        assert!(has("spin_until_stopped") && has("nanoseconds"));
         assert!(!has("perf_signal_handler"), "the profiler is in its own profile");
     }
 }

@@ -23,13 +23,13 @@ const PERIOD_BYTES: usize = 64 << 10;
 /// Maximum number of frames recorded for a stack, starting with the innermost.
 const MOST_FRAMES: usize = 128;
 
-/// Allocator that can be profiled. `A` manages the memory.
+/// Wraps the allocator `A` with heap sampling.
 pub struct Profiled<A>(pub A);
 
 static IS_RUNNING: AtomicBool = AtomicBool::new(false);
 static SAMPLES: LazyLock<Mutex<HashMap<usize, Stack>>> = LazyLock::new(Mutex::default);
-/// Number of samples for each hash of an address. If it's 0 for freed memory, that memory has no sample, and `SAMPLES`
-/// needn't be locked.
+/// Counting filter over sampled addresses. A zero count proves that a freed address wasn't sampled, without locking
+/// `SAMPLES`.
 static SAMPLED: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
 
 thread_local! {
@@ -136,7 +136,8 @@ fn sampled(address: usize) -> &'static AtomicU8 {
     &SAMPLED[(address >> 3 ^ address >> 19) % SAMPLED.len()]
 }
 
-/// Runs `call`, unless this thread is already in such a call, or is ending.
+/// Reentrancy guard: runs `call` to update the unsampled byte count, unless this thread is already in the profiler or
+/// is exiting.
 fn once(call: impl FnOnce(usize) -> usize) {
     let unseen = UNSEEN.try_with(Cell::take).ok().flatten();
     if let Some(unseen) = unseen {
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_profile_has_kept_memory_and_no_freed_memory() {
+    async fn heap_profile_includes_only_live_allocations() {
         let _alone = crate::profile::TEST.lock().await;
         let work = async {
             tokio::task::yield_now().await;
@@ -244,12 +245,12 @@ mod tests {
         flate2::read::MultiGzDecoder::new(profile.unwrap().as_slice()).read_to_end(&mut message).unwrap();
         let has = |text: &str| message.windows(text.len()).any(|part| part == text.as_bytes());
         assert!(has("keeps_what_it_allocates") && has("inuse_space"));
-        assert!(!has("frees_what_it_allocates"), "what was freed is told as in use");
+        assert!(!has("frees_what_it_allocates"), "freed memory is reported as in use");
         assert!(samples().is_empty());
     }
 
     #[tokio::test]
-    async fn memory_allocated_at_the_end_of_a_profile_is_not_in_the_next_one() {
+    async fn heap_samples_do_not_leak_into_next_profile() {
         let _alone = crate::profile::TEST.lock().await;
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! Profiles with function names, in the format of `go tool pprof`: google/pprof's `profile.proto`.
+//! Builds symbolized profiles in pprof's `profile.proto` format.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -53,7 +53,7 @@ struct Sample {
     value: Vec<i64>,
 }
 
-/// The program's binary. Its flags tell the tool that the profile has all names, so the tool doesn't look for them itself.
+/// Memory mapping of the binary. Its flags tell pprof that the profile is already symbolized.
 #[derive(Clone, Copy, PartialEq, Message)]
 struct Mapping {
     #[prost(uint64, tag = "1")]
@@ -107,11 +107,11 @@ struct Function {
 
 const PROGRAM: u64 = 1;
 
-/// Builds a profile and looks up the names of all functions, which takes seconds for the first profile of a process. `kind`
-/// and `unit` describe the values. If `is_told` returns false for the innermost functions at an address, these are left out.
+/// Builds and symbolizes a profile, which takes seconds the first time. `kind` and `unit` describe the values. The
+/// innermost frames at an address are dropped as long as `is_told` returns false.
 pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), is_told: fn(&str, &str) -> bool) -> Profile {
     let mut named = Named::new(is_told);
-    // The format requires that the first text is empty.
+    // pprof requires the string table to start with the empty string.
     named.text("");
     let value_type = ValueType { kind: named.text(kind), unit: named.text(unit) };
     let program = std::env::current_exe().unwrap_or_default();
@@ -143,7 +143,7 @@ pub fn profile(stacks: Vec<Stack>, (kind, unit): (&str, &str), is_told: fn(&str,
     }
 }
 
-/// Texts, functions and locations of the profile, without duplicates.
+/// Deduplicated string, function and location tables of a profile.
 struct Named {
     is_told: fn(&str, &str) -> bool,
     texts: Vec<String>,

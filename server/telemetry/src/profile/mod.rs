@@ -15,8 +15,8 @@ use message::Profile;
 
 use crate::gzip::gzip;
 
-/// Permit to take a profile, of either kind. CPU and heap profiles both unwind stacks, and one that interrupts the other
-/// would wait for it. The CPU profiler refuses a second start too, but only after it has unwound the caller's stack.
+/// Allows one profile at a time, of either kind. Both kinds unwind stacks, and would deadlock if one interrupted the
+/// other. The CPU profiler also rejects a second start, but only after unwinding the caller's stack.
 static TURN: Semaphore = Semaphore::const_new(1);
 /// Lock for tests that take a profile, because tests run in parallel in one process.
 #[cfg(test)]
