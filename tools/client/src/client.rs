@@ -1,4 +1,4 @@
-//! Makes calls to a cluster. Tries its endpoints in turn, within the command's time limit.
+//! The etcd client: sends RPCs with retries and endpoint failover, within the command timeout.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use crate::globals::Globals;
 use crate::output::Json;
 use crate::{Call, CallMetadata, Credentials, Endpoint, Error, log};
 
-/// Pause before a retry, as in etcd's client.
+/// Delay before a retry, as in etcd's client.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// Maximum size of a request, unless `--max-request-bytes` is set.
 const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
-/// Maximum size of a reply, unless `--max-recv-bytes` is set.
+/// Maximum size of a response, unless `--max-recv-bytes` is set.
 const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
 
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
@@ -34,22 +34,21 @@ const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 /// A channel that adds [`CallMetadata`] to each call.
 pub type AuthorizedChannel = InterceptedService<Channel, CallMetadata>;
 
-/// A client of one cluster. It connects at the first call, and stays with an endpoint until that fails. Clones use the
-/// same connection.
+/// A client of one cluster. It connects lazily and sticks to an endpoint until it fails. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
     endpoints: Vec<Endpoint>,
-    /// Position in `endpoints`. `channel` is the connection to that endpoint.
+    /// Index into `endpoints`. `channel` is the connection to that endpoint.
     current: usize,
     channel: Option<Channel>,
     login: Option<Login>,
     token: Option<AsciiMetadataValue>,
-    /// Whether no stream has begun with the token yet.
+    /// Whether the auth token is fresh, so that the next stream can use it without authenticating again.
     token_is_new: bool,
     command_timeout: Duration,
     max_request_bytes: usize,
     max_recv_bytes: usize,
-    /// Whether failed attempts at calls aren't logged.
+    /// Whether to suppress the warnings about failed RPC attempts.
     is_silent: bool,
 }
 
@@ -98,21 +97,21 @@ impl Client {
         Ok(client)
     }
 
-    /// Stops logging failed attempts at calls. The caller reports the errors itself.
+    /// Suppresses the warnings about failed RPC attempts, for callers that report errors themselves.
     pub fn silent(self) -> Self {
         Self { is_silent: true, ..self }
     }
 
-    /// Returns a client of the same user for another endpoint. It connects at its first call.
+    /// Returns a client with the same credentials for another endpoint. It connects lazily.
     pub fn at(&self, endpoint: Endpoint) -> Self {
         Self { endpoints: vec![endpoint], current: 0, channel: None, ..self.clone() }
     }
 
-    /// Gets a token, if there is a user.
+    /// Fetches an auth token, if a user is configured.
     async fn log_in_until(&mut self, deadline: Instant) -> Result<(), Error> {
         let Some(Login { name, password }) = &self.login else { return Ok(()) };
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
-        // A request for a token must not contain an old one.
+        // `Authenticate` must not carry a stale token.
         self.token = None;
         match self.attempt_until(&request, deadline).await {
             Ok(reply) => self.token = Some(metadata::token(&reply.token)?),
@@ -133,13 +132,13 @@ impl Client {
         self.endpoints.iter().map(Endpoint::name).collect()
     }
 
-    /// Makes a call within the command's time limit.
+    /// Sends a unary RPC with the command timeout.
     pub async fn call<C: Call>(&mut self, request: C) -> Result<C::Reply, Error> {
         self.call_until(request, Instant::now() + self.command_timeout).await
     }
 
-    /// Makes a call. If a connection is refused, tries the next endpoint until the deadline. A request that may have
-    /// reached a server is repeated only if that is harmless.
+    /// Sends a unary RPC, failing over between endpoints until the deadline. A request that may have reached a server
+    /// is retried only if that is safe.
     pub async fn call_until<C: Call>(&mut self, request: C, deadline: Instant) -> Result<C::Reply, Error> {
         let bytes = request.encoded_len();
         if bytes > self.max_request_bytes {
@@ -174,12 +173,12 @@ impl Client {
         timeout_at(deadline, call).await.map_err(|_| Error::Deadline(None)).flatten()
     }
 
-    /// Returns whether the server refused the call because its token has expired, or is older than the last change of users and
-    /// roles. The call can be repeated with a new token. A token that the user has given can't be replaced.
+    /// Returns whether the RPC should be retried with a new auth token, because the token has expired or predates the
+    /// auth revision. A token from `--auth-jwt-token` can't be refreshed.
     fn needs_another_token(&self, error: &Error) -> bool {
         match error.message() {
             Some(NO_USER) => self.login.is_some(),
-            // A client that is identified by its certificate has no token, and only needs to repeat the call.
+            // A client authenticated by mTLS has no token and only needs to retry.
             Some(BAD_TOKEN | OLD_REVISION) => self.login.is_some() || self.token.is_none(),
             _ => false,
         }
@@ -198,7 +197,7 @@ impl Client {
         self.stream_channel_until(false, deadline).await
     }
 
-    /// Does the same as [`Client::channel_until`], for streams that the server must end when it loses its leader.
+    /// Like [`Client::channel_until`], but the server closes the stream when it loses its leader.
     pub async fn leader_channel_until(&mut self, deadline: Instant) -> Result<AuthorizedChannel, Error> {
         self.stream_channel_until(true, deadline).await
     }
@@ -232,8 +231,8 @@ impl Client {
         self.current = (self.current + 1) % self.endpoints.len();
     }
 
-    /// Returns the current connection, or connects to the first endpoint that accepts. If all endpoints refuse, waits
-    /// before it tries them again.
+    /// Returns the current connection, or connects to the first endpoint that accepts. If all endpoints refuse, retries
+    /// with backoff.
     async fn connection_until(
         &mut self,
         metadata: CallMetadata,
@@ -278,7 +277,7 @@ impl Client {
     }
 }
 
-/// Returns the maximum sizes of requests and replies, in bytes. A value that isn't positive is replaced with the
+/// Returns the maximum sizes of requests and responses, in bytes. A value that isn't positive is replaced with the
 /// default.
 fn limits(request: i64, recv: i64) -> Result<(usize, usize), Error> {
     let given = |flag| usize::try_from(flag).ok().filter(|bytes| *bytes > 0);
@@ -295,7 +294,7 @@ fn limits(request: i64, recv: i64) -> Result<(usize, usize), Error> {
 
 #[cfg(test)]
 impl Client {
-    /// Creates a client as without any flags.
+    /// Creates a client with the default flags.
     pub(crate) async fn usual(endpoints: &[String]) -> Self {
         Self::open_endpoints(&Globals::default(), endpoints).await.unwrap()
     }
@@ -326,14 +325,14 @@ mod tests {
         globals: Globals,
     }
 
-    /// Servers also close the connection if a client certificate is missing, or the TLS handshake.
+    /// Servers close the connection like this when the client omits its certificate or doesn't use TLS.
     #[tokio::test]
-    async fn a_closed_connection_is_handled_like_a_refused_one() {
+    async fn connection_closed_by_server_is_retried_like_refused_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             drop(listener.accept().await);
-            // The second attempt shows that the client has noticed the first one's end. Only then may the time run out.
+            // A second connection shows that the client saw the first one close. Only then let the deadline expire.
             let _second = listener.accept().await;
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(3600)).await;
@@ -345,7 +344,7 @@ mod tests {
         assert!(matches!(error, Error::Deadline(Some(_))), "{error:?}");
     }
 
-    /// Starts a server that refuses all calls with this text. Returns its address, and the number of its calls.
+    /// Starts a server that fails every RPC with this message. Returns its address and a request counter.
     async fn refuse(text: &'static str) -> (String, Arc<AtomicUsize>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
@@ -370,7 +369,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_cannot_answer_is_asked_once() {
+    async fn member_with_full_disk_or_lost_data_is_tried_only_once() {
         for text in [
             "etcdserver: no space left on the disk of this member",
             "etcdserver: this member waits until the others have replaced it, because it has lost data",

@@ -27,7 +27,8 @@ impl Credentials {
     }
 }
 
-/// Asks for the password if the user is given without one. Returns the user with the password.
+/// Prompts for the password if `user` comes without one, and returns `NAME:PASSWORD`. Otherwise returns `user`
+/// unchanged.
 pub fn complete_user(user: &str, password: &str, question: &str) -> Result<String, Error> {
     if user.is_empty() || !password.is_empty() || user.contains(':') {
         return Ok(user.to_owned());
@@ -35,8 +36,8 @@ pub fn complete_user(user: &str, password: &str, question: &str) -> Result<Strin
     Ok(format!("{user}:{}", ask_password(question).map_err(Error::Password)?))
 }
 
-/// Prints the question and reads a line of standard input, without echo on a terminal. Like etcdctl, prints the
-/// question even without a terminal.
+/// Prints a prompt and reads a line from stdin, with terminal echo disabled. Like etcd's etcdctl, prints the prompt
+/// even without a terminal.
 pub fn ask_password(question: &str) -> io::Result<String> {
     let stdin = io::stdin();
     let mut out = io::stdout();
@@ -52,7 +53,7 @@ pub fn ask_password(question: &str) -> io::Result<String> {
     Ok(typed_password(&line))
 }
 
-/// Returns the password in a line that was typed or piped. Like etcdctl, removes spaces around it, but says so.
+/// Extracts the password from an input line. Trims surrounding whitespace like etcd's etcdctl, but logs a warning.
 pub fn typed_password(line: &str) -> String {
     let line = line.trim_end_matches(['\r', '\n']);
     let password = line.trim();
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_typed_password_keeps_the_spaces_in_it() {
+    fn password_input_is_trimmed_but_keeps_inner_spaces() {
         for line in ["correct horse", "correct horse\n", "correct horse\r\n", "  correct horse \n"] {
             assert_eq!(typed_password(line), "correct horse", "{line:?}");
         }

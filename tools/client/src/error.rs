@@ -1,6 +1,6 @@
-//! Errors of calls, with the texts of etcd's client.
+//! RPC errors, with the same messages as etcd's Go client.
 
-// The text of a transport error alone doesn't say what happened.
+// A transport error's own message is uninformative without its causes.
 pub(crate) use quorate_format::short_error_chain as chain;
 use quorate_proto::go_status::{describe, too_large};
 use tonic::{Code, Status};
@@ -8,13 +8,13 @@ use tonic::{Code, Status};
 use crate::failure::{Exit, Failure};
 use crate::go;
 
-/// Reasons why a call has no reply.
+/// An error from configuring the client or sending an RPC.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The server refused the call or the connection broke.
     #[error("{}", status_text(.0))]
     Status(Status),
-    /// The time limit has passed. Contains the last connection error, if there was one.
+    /// The deadline expired. Contains the last connection error, if there was one.
     #[error("context deadline exceeded")]
     Deadline(Option<String>),
     #[error("rpc error: code = ResourceExhausted desc = trying to send message larger than max ({bytes} vs. {limit})")]
@@ -40,8 +40,8 @@ pub enum Error {
     Password(std::io::Error),
 }
 
-/// Converts a status. A status with a source doesn't come from a server: the connection broke, for which tonic has
-/// several codes.
+/// A status with a source is a local transport error, for which tonic uses several codes. These are normalized to
+/// `Unavailable`.
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         match std::error::Error::source(&status) {
@@ -52,7 +52,7 @@ impl From<Status> for Error {
 }
 
 impl Error {
-    /// Returns the error for a connection that broke before the reply.
+    /// Returns the error for a connection that broke before the response.
     pub(crate) fn transport(error: tonic::transport::Error) -> Self {
         Self::Status(Status::unavailable(chain(&error)))
     }
@@ -62,13 +62,14 @@ impl Error {
         matches!(self, Self::Status(status) if status.code() == Code::Unavailable)
     }
 
-    /// Returns whether a member can't answer because of its own data or disk. Until that is repaired, only other members can.
+    /// Returns whether the member can't serve requests because of its own data or disk, so that only another member can
+    /// help.
     pub(crate) fn is_of_unfit_member(&self) -> bool {
-        // Quorate's servers say this on a full disk, and while they wait for their replacement.
+        // Quorate's errors contain "this member" when its disk is full or it is waiting to be replaced.
         self.is_unavailable() && self.message().is_some_and(|text| text.contains("this member"))
     }
 
-    /// Returns the server's error text.
+    /// Returns the server's error message.
     pub fn message(&self) -> Option<&str> {
         match self {
             Self::Status(status) => Some(status.message()),
@@ -76,7 +77,7 @@ impl Error {
         }
     }
 
-    /// Returns the text for the log, with the status code, and with the connection error that caused a timeout.
+    /// Returns the message to log, with the status code, and with the connection error that caused a timeout.
     pub(crate) fn detail(&self) -> String {
         match self {
             Self::Status(status) => describe(status),
@@ -90,17 +91,17 @@ impl Error {
         }
     }
 
-    /// Returns a text that names the cause of a timeout. The usual text is that of etcd, which scripts know.
+    /// Returns a message that names the cause of a timeout. `Display` keeps etcd's message, which scripts rely on.
     pub fn explanation(&self) -> String {
         match self {
             Self::Deadline(Some(last)) => format!("could not connect in time: {last}"),
-            Self::Deadline(None) => "the server didn't answer in time".to_owned(),
+            Self::Deadline(None) => "the server didn't respond in time".to_owned(),
             Self::Login(error) => format!("could not log in: {}", error.explanation()),
             other => other.to_string(),
         }
     }
 
-    /// Returns whether a write may have happened, although there is no reply.
+    /// Returns whether a write may have been applied despite this error.
     pub fn is_uncertain(&self) -> bool {
         match self {
             Self::Deadline(last) => last.is_none(),
@@ -114,7 +115,7 @@ impl Error {
         }
     }
 
-    /// Converts the error to a command's failure. Errors of connections and flags have fixed exit codes, and all others
+    /// Converts the error to a command's failure. Connection and flag errors have fixed exit codes, and all others
     /// get `exit`.
     pub fn into_failure(self, exit: Exit) -> Failure {
         let exit = match &self {
@@ -127,7 +128,7 @@ impl Error {
     }
 }
 
-/// Most commands end with exit code 1 for all errors of the server.
+/// Most commands exit with code 1 on any server error.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         error.into_failure(Exit::Error)
@@ -158,13 +159,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_etcd_stand_alone() {
+    fn etcdserver_errors_are_printed_without_grpc_code() {
         let error = Error::from(Status::out_of_range("etcdserver: mvcc: required revision has been compacted"));
         assert_eq!(error.to_string(), "etcdserver: mvcc: required revision has been compacted");
     }
 
     #[test]
-    fn other_messages_have_their_code() {
+    fn other_errors_are_formatted_like_grpc_go() {
         let error = Error::from(Status::unknown("boom"));
         assert_eq!(error.to_string(), "rpc error: code = Unknown desc = boom");
         assert_eq!(Error::from(Status::cancelled("x")).to_string(), "context canceled");
@@ -176,18 +177,18 @@ mod tests {
     }
 
     #[test]
-    fn scripts_see_etcds_text_for_a_timeout_and_people_its_cause() {
+    fn timeout_displays_etcd_message_and_explanation_names_cause() {
         let refused = Error::Deadline(Some("Connection refused".to_owned()));
         assert_eq!(refused.to_string(), "context deadline exceeded");
         assert_eq!(refused.explanation(), "could not connect in time: Connection refused");
-        assert_eq!(Error::Deadline(None).explanation(), "the server didn't answer in time");
+        assert_eq!(Error::Deadline(None).explanation(), "the server didn't respond in time");
         let login = Error::Login(Box::new(refused));
         assert_eq!(login.explanation(), "could not log in: could not connect in time: Connection refused");
         assert_eq!(Error::NoEndpoint.explanation(), Error::NoEndpoint.to_string());
     }
 
     #[test]
-    fn only_a_write_that_was_sent_and_not_refused_is_uncertain() {
+    fn write_outcome_is_unknown_only_if_sent_and_not_rejected() {
         assert!(Error::Deadline(None).is_uncertain());
         assert!(Error::from(Status::unavailable("etcdserver: request timed out")).is_uncertain());
         assert!(!Error::Deadline(Some("Connection refused".to_owned())).is_uncertain());

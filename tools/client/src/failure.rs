@@ -1,4 +1,4 @@
-//! The failure of a command: its error text and exit code.
+//! The failure of a command: its error message and exit code.
 
 use std::{
     fmt::Display,
@@ -8,7 +8,7 @@ use std::{
 
 use quorate_format::secret;
 
-/// Exit codes of etcd's tools. Scripts tell causes apart by them.
+/// The exit codes of etcd's tools, which scripts rely on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// The request was refused or failed.
@@ -27,7 +27,7 @@ pub enum Exit {
     BadArgs = 128,
 }
 
-/// An error text for the user, and the exit code.
+/// An error message for the user, and the exit code.
 #[derive(Debug)]
 pub struct Failure {
     exit: Exit,
@@ -37,22 +37,22 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Returns a failure. Its text loses the passwords of URLs.
+    /// Creates a failure, redacting passwords in any URLs in the message.
     pub fn new(exit: Exit, text: impl Display) -> Self {
         Self { exit, code: exit as u8, text: secret::urls(&text.to_string()) }
     }
 
-    /// Returns the failure of a command that ends with the exit code of a program that it ran.
+    /// Creates a failure with an arbitrary exit code, such as that of a child process.
     pub fn of_program(code: u8, text: impl Display) -> Self {
         Self { code, ..Self::error(text) }
     }
 
-    /// Returns the failure for a wrong command line.
+    /// Creates a usage error (exit code 128).
     pub fn bad_args(text: impl Display) -> Self {
         Self::new(Exit::BadArgs, text)
     }
 
-    /// Returns the failure for a request that failed.
+    /// Creates a general error (exit code 1).
     pub fn error(text: impl Display) -> Self {
         Self::new(Exit::Error, text)
     }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_has_no_password_of_a_url() {
+    fn failure_message_redacts_url_passwords() {
         assert_eq!(Failure::error("http://me:hush@a:1 is away").text(), "http://***@a:1 is away");
     }
 }

@@ -1,4 +1,4 @@
-//! The flags of every etcdctl command.
+//! etcdctl's global flags.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{
     output::{Format, Output, Style},
 };
 
-/// Stands for "no limit". It is finite because it is added to the current time, which must not overflow.
+/// An effectively infinite timeout. It is finite so that adding it to an `Instant` can't overflow.
 pub const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The flags of every command.
@@ -28,19 +28,19 @@ pub struct Globals {
     )]
     pub endpoints: Vec<String>,
 
-    /// Time limit for connecting to one endpoint; 0 means no limit
+    /// Timeout for connecting to one endpoint; 0 means no limit
     #[arg(long, global = true, hide = true, default_value = "2s", value_name = "DURATION", value_parser = go::parse_duration)]
     pub dial_timeout: Duration,
 
-    /// Time limit for a short command
+    /// Timeout for short-running commands
     #[arg(long, global = true, hide = true, default_value = "5s", value_name = "DURATION", value_parser = go::parse_duration)]
     pub command_timeout: Duration,
 
-    /// Time without traffic after which a keep-alive ping is sent
+    /// Time without traffic after which a keepalive ping is sent
     #[arg(long, global = true, hide = true, default_value = "2s", value_name = "DURATION", value_parser = go::parse_duration)]
     pub keepalive_time: Duration,
 
-    /// Time to wait for the response to a keep-alive ping before the connection is closed
+    /// Time to wait for the response to a keepalive ping before the connection is closed
     #[arg(long, global = true, hide = true, default_value = "6s", value_name = "DURATION", value_parser = go::parse_duration)]
     pub keepalive_timeout: Duration,
 
@@ -58,7 +58,7 @@ pub struct Globals {
           require_equals = true, default_missing_value = "true", value_name = "BOOL", value_parser = go::parse_bool)]
     pub insecure_discovery: bool,
 
-    /// Client certificate
+    /// Client certificate for mTLS
     #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub cert: Option<String>,
 
@@ -70,7 +70,7 @@ pub struct Globals {
     #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub cacert: Option<String>,
 
-    /// User name, with an optional password; if it is missing, etcdctl asks for it
+    /// User name, with an optional password; etcdctl prompts for a missing password
     #[arg(long, global = true, hide = true, default_value = "", value_name = "NAME[:PASSWORD]")]
     pub user: String,
 
@@ -106,7 +106,7 @@ pub struct Globals {
     #[arg(long, global = true, hide = true, default_value = "0", value_name = "BYTES", value_parser = go::parse_flag_int)]
     pub max_request_bytes: i64,
 
-    /// Maximum size of a reply in bytes; 0 means 2 GiB
+    /// Maximum size of a response in bytes; 0 means 2 GiB
     #[arg(long, global = true, hide = true, default_value = "0", value_name = "BYTES", value_parser = go::parse_flag_int)]
     pub max_recv_bytes: i64,
 
@@ -116,7 +116,7 @@ pub struct Globals {
 }
 
 impl Default for Globals {
-    /// Returns the values of a command line without flags.
+    /// Returns the flags' default values.
     fn default() -> Self {
         #[derive(clap::Parser)]
         struct Flags {
@@ -129,13 +129,13 @@ impl Default for Globals {
 }
 
 impl Globals {
-    /// Returns the output that the flags describe.
+    /// Returns the printer selected by `--write-out` and `--hex`.
     pub fn output(&self) -> Result<Output, Failure> {
         let style = Style { hex: self.hex, value_only: false };
         Ok(Output { format: Format::parse(&self.write_out)?, style })
     }
 
-    /// Returns the time limit for connecting and logging in.
+    /// Returns the timeout for connecting and logging in.
     pub fn dial_limit(&self) -> Duration {
         if self.dial_timeout.is_zero() { UNLIMITED } else { self.dial_timeout }
     }

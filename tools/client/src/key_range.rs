@@ -1,4 +1,4 @@
-//! The keys that a command applies to.
+//! Key ranges, in etcd's `key` and `range_end` convention.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -28,7 +28,7 @@ pub fn next_key(key: &[u8]) -> Bytes {
 }
 
 impl KeyRange {
-    /// Makes a range from the arguments and flags of `get` and `del`.
+    /// Builds a range from the arguments and flags of `get` and `del`.
     pub fn from_args(key: &OsStr, end: Option<&OsStr>, prefix: bool, from_key: bool) -> Result<Self, Failure> {
         if prefix && from_key {
             return Err(Failure::bad_args("`--prefix` and `--from-key` cannot be set at the same time, choose one"));
@@ -90,14 +90,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_prefix_is_every_key() {
+    fn empty_prefix_selects_all_keys() {
         let all = KeyRange { key: ZERO, range_end: ZERO };
         assert_eq!(KeyRange::from_args("".as_ref(), None, true, false).unwrap(), all);
         assert_eq!(KeyRange::from_args("".as_ref(), None, false, true).unwrap(), all);
     }
 
     #[test]
-    fn a_range_includes_the_smaller_ones_in_it() {
+    fn range_includes_only_its_subranges() {
         let prefix = |prefix: &'static str| KeyRange::with_prefix(prefix.into());
         let key = KeyRange::single("/a/1".into());
         for (range, other, is_inside) in [

@@ -1,9 +1,9 @@
-//! The client of etcd's API that `etcdctl` and its console share.
+//! The etcd client shared by `etcdctl` and its console.
 //!
-//! - [`Client`] makes each [`call`] over a [`connection`], with the flags in [`globals`] and the user's [`Credentials`].
-//! - Streams that survive a broken connection: [`watch_stream`], and [`Renewals`] for leases.
-//! - [`output`], [`log`] and [`go`] print as etcd's tools do. [`key_range`]: the keys that a command applies to.
-//! - [`Error`]: why a call has failed. [`failure`]: the message and exit code of a command.
+//! - [`Client`] sends RPCs ([`call`]) over a [`connection`], configured by [`globals`] and [`Credentials`].
+//! - [`watch_stream`] and [`Renewals`]: watch and lease keepalive streams that reconnect.
+//! - [`output`], [`log`] and [`go`] format output like etcd's tools. [`key_range`]: key ranges.
+//! - [`Error`]: RPC errors. [`failure`]: a command's error message and exit code.
 //!
 //! This crate is internal to Quorate's binaries.
 

@@ -1,4 +1,4 @@
-//! Writes log lines like etcd's tools: to standard error, one JSON object per line. The URLs in it have no passwords.
+//! Writes log lines like etcd's tools: to standard error, one JSON object per line. Passwords in URLs are redacted.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! Renews leases.
+//! Lease keepalives with endpoint failover.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use tonic::{Status, Streaming};
 
 use super::{Client, Error};
 
-/// Pause before reconnecting, as in etcd's client.
+/// Delay before reconnecting, as in etcd's client.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// Shortest time for an endpoint to accept a connection and to respond, unless the lease ends before.
+/// Minimum time that an endpoint gets to connect or respond, unless the lease expires sooner.
 const LEAST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Renews the lease whenever a third of its TTL has passed, until the lease has ended or `renewed` returns an error.
-/// Asks the next endpoint if one fails or is silent, while the lease may still exist. `alive_until` is this time before the
-/// first reply.
+/// Renews the lease every third of its TTL, until it is gone or `renewed` returns an error. Fails over to the next
+/// endpoint on an error or timeout, for as long as the lease may still exist. `alive_until` is the assumed expiry
+/// before the first response.
 pub async fn keep_alive<E>(
     client: &mut Client,
     id: i64,
@@ -48,14 +48,14 @@ pub async fn keep_alive<E>(
     Ok(())
 }
 
-/// Returns until when to wait for an endpoint. It may hang, so there must be time left to ask others.
+/// Returns the deadline for one endpoint, leaving time to try others before the lease expires.
 fn patience(alive_until: Instant) -> Instant {
     let now = Instant::now();
     let left = alive_until.saturating_duration_since(now);
     now + (left / 3).max(LEAST_PATIENCE).min(left)
 }
 
-/// A keep-alive stream for one lease, with one request in flight.
+/// A keepalive stream for one lease, with one request in flight.
 pub struct Renewals {
     id: i64,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
@@ -105,7 +105,7 @@ mod tests {
 
     const TTL_S: i64 = 4;
 
-    /// A member that hangs after it has answered this number of renewals.
+    /// A mock member that hangs after it has served a given number of keepalives.
     struct Member {
         answers: usize,
     }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_hangs_ends_no_lease_while_another_one_answers() {
+    async fn keepalive_fails_over_from_hung_member_before_lease_expires() {
         let endpoints = [start(Member { answers: 1 }).await, start(Member { answers: usize::MAX }).await];
         let mut client = Client::usual(&endpoints).await;
         let alive_until = Instant::now() + Duration::from_secs(TTL_S.unsigned_abs());

@@ -1,5 +1,4 @@
-//! Watches that share one stream. When the connection breaks, they are started again after the last event that each has
-//! received.
+//! Multiplexes watches over one gRPC stream. After a reconnect, each watch resumes after its last received event.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
@@ -15,17 +14,17 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{Client, Error};
 
-/// Maximum number of requests that wait for the connection.
+/// Capacity of the outgoing request channel.
 const REQUESTS: usize = 64;
-/// Pause before reconnecting, as in etcd's client.
+/// Delay before reconnecting, as in etcd's client.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Time limit for connecting. It is a year, because a watch waits until its cluster is available.
+/// Effectively no timeout: a watch waits until the cluster is available.
 const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A response to show for one watch.
+/// A response routed to one watch.
 pub struct Happening {
     pub response: WatchResponse,
-    /// Why the watch has ended, if this is its last response.
+    /// The cancel reason, if this is the watch's last response.
     pub end: Option<String>,
     /// The command to run for each event.
     pub exec: Vec<OsString>,
@@ -39,7 +38,7 @@ struct Watcher {
     exec: Vec<OsString>,
 }
 
-/// The watches of one stream. This client chooses their ids, beginning with 1.
+/// The watches of one stream. This client chooses their IDs, starting with 1.
 pub struct WatchStream {
     client: Client,
     watchers: BTreeMap<i64, Watcher>,
@@ -47,9 +46,9 @@ pub struct WatchStream {
     connection: Option<Connection>,
     /// Requests that haven't been sent yet.
     unsent: Vec<WatchRequest>,
-    /// Responses that `next` hasn't returned yet. One from the server can concern several watches.
+    /// Updates that `next` hasn't returned yet. One server response can fan out to several watches.
     pending: VecDeque<Happening>,
-    /// Whether the watches end when the server loses its leader. Otherwise, they continue at the next endpoint.
+    /// Whether the watches are cancelled when the member loses its leader, instead of failing over.
     ends_without_leader: bool,
 }
 
@@ -71,7 +70,8 @@ impl WatchStream {
         }
     }
 
-    /// Creates a stream that leaves a server without a leader. That one may be cut off from the others, and miss events.
+    /// Creates a stream that fails over when its member loses the leader. Such a member may be partitioned and miss
+    /// events.
     pub fn patient(client: Client) -> Self {
         Self { ends_without_leader: false, ..Self::new(client) }
     }
@@ -92,12 +92,12 @@ impl WatchStream {
         self.watchers.insert(watch_id, Watcher { request, created: false, exec });
     }
 
-    /// Asks for the progress of all watches. [`WatchStream::next`] returns the response.
+    /// Requests a progress notification for all watches. [`WatchStream::next`] returns the response.
     pub fn request_progress(&mut self) {
         self.unsent.push(wrap(RequestUnion::ProgressRequest(WatchProgressRequest {})));
     }
 
-    /// Returns the next response to show. Dropping the future loses nothing.
+    /// Returns the next update. Cancel safe.
     pub async fn next(&mut self) -> Result<Happening, Error> {
         loop {
             if let Some(happening) = self.pending.pop_front() {
@@ -148,10 +148,10 @@ impl WatchStream {
         let channel = self.client.leader_channel_until(deadline).await?;
         let (requests, outgoing) = mpsc::channel(REQUESTS);
         let creates = self.watchers.values().map(|watcher| wrap(RequestUnion::CreateRequest(watcher.request.clone())));
-        // Requests for new watches are removed, because `creates` contains them.
+        // Drop queued create requests, because `creates` already includes them.
         self.unsent.retain(|request| matches!(request.request_union, Some(RequestUnion::ProgressRequest(_))));
         self.unsent.splice(0..0, creates);
-        // The server answers the call only after the first request, so that is sent before waiting for the response.
+        // The server sends no response headers before the first request, so queue one before opening the stream.
         if !self.unsent.is_empty() {
             let first = self.unsent.remove(0);
             requests.try_send(first).map_err(|_| Status::internal("can't send the first request on the new stream"))?;
@@ -161,7 +161,7 @@ impl WatchStream {
         Ok(Connection { requests, responses })
     }
 
-    /// Assigns a response to its watch, or to all watches if it is about the stream.
+    /// Routes a response to its watch, or broadcasts it if it is a stream-wide progress notification.
     fn take(&mut self, response: WatchResponse) {
         let revision = response.header.map(|header| header.revision).unwrap_or_default();
         if response.watch_id == -1 && !response.created && !response.canceled {
@@ -173,8 +173,8 @@ impl WatchStream {
             self.pending.extend(happenings);
             return;
         }
-        // For a refused watch, the server responds with the id -1. Responses come in the order of the requests, which
-        // is that of the ids.
+        // The server rejects a watch with ID -1. Responses arrive in request order, so this one is for the lowest
+        // unconfirmed ID.
         let id = match response.watch_id {
             -1 => self.watchers.iter().find(|(_, watcher)| !watcher.created).map(|(id, _)| *id),
             id => Some(id),
@@ -192,7 +192,7 @@ impl WatchStream {
         };
         if response.created {
             watcher.created = true;
-            // After this, no event may be missed, even if the connection breaks before the first one.
+            // Pin the start revision, so that no event is missed if the connection breaks before the first one.
             if watcher.request.start_revision == 0 {
                 watcher.request.start_revision = revision + 1;
             }
@@ -207,8 +207,8 @@ impl WatchStream {
         self.pending.push_back(Happening { response, end: None, exec: watcher.exec.clone() });
     }
 
-    /// Returns whether the watches must end. After a lost connection, they can be started again. A server without a leader has
-    /// refused to serve them.
+    /// Returns whether `status` cancels the watches. Connection errors are retried; "no leader" is fatal unless the
+    /// stream fails over.
     fn must_end(&self, status: &Status) -> bool {
         let lacks_leader = status.message() == "etcdserver: no leader";
         lacks_leader && self.ends_without_leader || !matches!(status.code(), Code::Unavailable | Code::Internal)
@@ -227,12 +227,12 @@ fn wrap(request: RequestUnion) -> WatchRequest {
     WatchRequest { request_union: Some(request) }
 }
 
-/// Returns why the server ended a watch, with the error texts of etcd's client.
+/// Returns why the server ended a watch, with the error messages of etcd's client.
 fn reason(response: &WatchResponse) -> String {
     if response.compact_revision != 0 {
         return "etcdserver: mvcc: required revision has been compacted".to_owned();
     }
-    // A watch that never started ends with the server's text alone, which can include a status.
+    // A rejected watch reports the server's reason verbatim, which may already include a gRPC status.
     if response.watch_id == -1 && !response.cancel_reason.is_empty() {
         return response.cancel_reason.clone();
     }
@@ -259,7 +259,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    /// A member that sends an event, unless it is cut off from the others.
+    /// A mock member that sends one event unless it is partitioned.
     struct Member {
         is_cut_off: bool,
     }
@@ -292,9 +292,9 @@ mod tests {
         endpoint
     }
 
-    /// A contender for a lock would otherwise not hear that its turn has come, and keep all others waiting.
+    /// Otherwise a lock waiter would miss the release of the lock and block all waiters behind it.
     #[tokio::test]
-    async fn a_patient_watch_moves_away_from_a_member_without_a_leader() {
+    async fn watch_fails_over_from_member_without_leader() {
         let endpoints = [start(Member { is_cut_off: true }).await, start(Member { is_cut_off: false }).await];
         let mut watches = WatchStream::patient(Client::usual(&endpoints).await);
         watches.add(WatchCreateRequest { key: "key".into(), ..Default::default() }, Vec::new());

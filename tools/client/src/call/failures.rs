@@ -1,24 +1,24 @@
-//! The failed attempts at a call. They decide what is logged, and whether another attempt can help.
+//! The retry state of an RPC: decides which failures are logged and when to give up.
 
 use std::collections::BTreeSet;
 
 use crate::Error;
 
-/// Maximum number of attempts at a call, as in etcd's Go client.
+/// Maximum number of attempts per RPC, as in etcd's Go client.
 const ATTEMPTS_MAX: u32 = 100;
 
 #[derive(Default)]
 pub(crate) struct Failures {
     attempts: u32,
-    /// Texts of the different errors.
+    /// The distinct error messages seen so far.
     texts: BTreeSet<String>,
-    /// Number of members that have refused the call because of their own data or disk, without another error in between.
+    /// Number of consecutive failures caused by a member's own data or disk.
     unfit: usize,
 }
 
 impl Failures {
-    /// Adds the error of an attempt. Returns the number of attempts before it if the error must be logged. An error that repeats is logged
-    /// only once; etcd's client logs every attempt.
+    /// Records a failed attempt. Returns its zero-based number if the error should be logged. Each distinct error is
+    /// logged once, whereas etcd's client logs every attempt.
     pub(crate) fn add(&mut self, error: &Error) -> Option<u32> {
         let before = self.attempts;
         self.attempts += 1;
@@ -26,8 +26,8 @@ impl Failures {
         self.texts.insert(error.detail()).then_some(before)
     }
 
-    /// Returns whether the call has failed for good: after too many attempts, or when all of the endpoints have refused it because of their own
-    /// data or disk.
+    /// Returns whether to give up: the attempts are used up, or every endpoint has reported a problem with its own data
+    /// or disk.
     pub(crate) fn are_final(&self, endpoints: usize) -> bool {
         self.attempts >= ATTEMPTS_MAX || self.unfit >= endpoints
     }
@@ -42,7 +42,8 @@ mod tests {
     const NO_LEADER: &str = "etcdserver: no leader";
     const FULL: &str = "etcdserver: no space left on the disk of this member";
 
-    /// Returns the attempts that are logged, and the number of attempts at a call that always fails.
+    /// Simulates an RPC whose endpoints always fail with the given messages. Returns the logged attempts and the total
+    /// number of attempts.
     fn attempts(endpoints: &[&str]) -> (Vec<u32>, u32) {
         let (mut failures, mut logged) = (Failures::default(), Vec::new());
         for text in endpoints.iter().cycle() {
@@ -55,13 +56,13 @@ mod tests {
     }
 
     #[test]
-    fn each_error_is_logged_once() {
+    fn repeated_rpc_error_is_logged_once() {
         assert_eq!(attempts(&[NO_LEADER]), (vec![0], ATTEMPTS_MAX));
         assert_eq!(attempts(&[FULL, NO_LEADER]), (vec![0, 1], ATTEMPTS_MAX));
     }
 
     #[test]
-    fn members_that_cannot_answer_are_asked_once() {
+    fn members_with_full_disk_are_tried_only_once() {
         assert_eq!(attempts(&[FULL]), (vec![0], 1));
         assert_eq!(attempts(&[FULL, FULL, FULL]), (vec![0], 3));
     }

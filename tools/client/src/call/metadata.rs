@@ -1,4 +1,4 @@
-//! The metadata of calls.
+//! gRPC request metadata.
 
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::service::Interceptor;
@@ -6,7 +6,7 @@ use tonic::{Request, Status};
 
 use crate::Error;
 
-/// The metadata that every call gets.
+/// An interceptor that adds the auth token and the `hasleader` header to each RPC.
 #[derive(Clone, Default)]
 pub struct CallMetadata {
     pub(crate) token: Option<AsciiMetadataValue>,
@@ -27,7 +27,7 @@ impl Interceptor for CallMetadata {
     }
 }
 
-/// Converts a token to metadata.
+/// Converts an auth token to a metadata value that is marked as sensitive.
 pub(crate) fn token(token: &str) -> Result<AsciiMetadataValue, Error> {
     let mut value: AsciiMetadataValue = token.parse().map_err(|_| Error::BadToken)?;
     value.set_sensitive(true);

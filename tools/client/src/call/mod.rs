@@ -1,4 +1,4 @@
-//! The parts of a call: its path and reply ([`unary`]), its [`metadata`], and its failed attempts ([`failures`]).
+//! RPC building blocks: method definitions ([`unary`]), request [`metadata`] and retry state ([`failures`]).
 
 pub(crate) mod failures;
 pub(crate) mod metadata;

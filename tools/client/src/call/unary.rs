@@ -1,13 +1,13 @@
-//! The unary calls of etcd's API, with their paths and replies.
+//! The unary RPCs of etcd's API, with their gRPC paths and response types.
 
 use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 
-/// A request that belongs to exactly one method. Streams have their own clients.
+/// The request type of a unary RPC. Streaming RPCs use the generated clients instead.
 pub trait Call: Message + Clone + Default + 'static {
     type Reply: Message + Default + 'static;
     const PATH: &'static str;
-    /// Whether sending the request twice has the same effect as sending it once.
+    /// Whether the RPC is idempotent, and therefore safe to retry.
     const REPEATABLE: bool;
 }
 

@@ -1,4 +1,4 @@
-//! Endpoints, and how to connect to them.
+//! Parses and dials endpoints.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,22 +20,20 @@ use crate::Error;
 use crate::error::chain;
 use crate::globals::Globals;
 
-/// An address of the cluster.
+/// A member's client address, with the TLS and keepalive settings for dialing it.
 #[derive(Clone)]
 pub struct Endpoint {
     name: String,
     /// The parsed address, or why it is invalid.
     address: Result<Address, String>,
     dial: Dial,
-    /// Time limit for connecting.
     limit: Duration,
     keepalive_time: Duration,
     keepalive_timeout: Duration,
 }
 
 impl Endpoint {
-    /// Parses an address. An invalid one isn't an error here, but can't be connected to, because other endpoints may be
-    /// usable.
+    /// Parses an endpoint. An invalid address fails only when it is dialed, because other endpoints may be usable.
     pub fn parse(name: &str, globals: &Globals) -> Result<Self, Error> {
         let wanted = security(globals)?;
         let address = Address::parse(name, wanted.is_some());
@@ -61,14 +59,14 @@ impl Endpoint {
         &self.name
     }
 
-    /// Sends a request without gRPC.
+    /// Sends a plain HTTP GET request.
     pub(crate) async fn get(&self, path: &'static str) -> Result<Response<Incoming>, String> {
         let address = self.address.as_ref().map_err(Clone::clone)?;
         self.dial.get(address, path).await.map_err(|error| chain(&error))
     }
 
-    /// Connects, and waits for the server's first message. Without that, only the first call would notice that the
-    /// connection was refused.
+    /// Connects and waits for the server's HTTP/2 preface. Otherwise a rejected connection would surface only in the
+    /// first RPC.
     pub(crate) async fn connect(&self) -> Result<Channel, String> {
         let address = self.address.as_ref().map_err(Clone::clone)?;
         let (listener, mut greeting) = mpsc::channel(1);
@@ -86,7 +84,7 @@ impl Endpoint {
             .map_err(|error| chain(&error))?;
         match timeout(self.limit, greeting.recv()).await {
             Ok(Some(greeting)) => greeting.map(|()| channel),
-            Ok(None) | Err(_) => Err("the server accepts connections but doesn't answer".to_owned()),
+            Ok(None) | Err(_) => Err("the server accepts connections but doesn't respond".to_owned()),
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::globals::Globals;
 
-/// Replaces the endpoints in the flags with those found. Endpoints with TLS come first. With
+/// Replaces the endpoints in the flags with the discovered ones. Endpoints with TLS come first. With
 /// `--insecure-discovery=false`, all others are ignored.
 pub async fn endpoints(globals: &mut Globals) -> Result<(), Error> {
     let domain = globals.discovery_srv.clone();

@@ -1,4 +1,4 @@
-//! Fetches texts such as metrics from a server, without gRPC.
+//! Plain HTTP requests to a member, for example for `/metrics`.
 
 use http_body_util::{BodyExt, Limited};
 use tokio::time::timeout;
@@ -9,7 +9,7 @@ use crate::{Endpoint, error::chain};
 /// Maximum size of a response. It is far above what servers send.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// Fetches a text from an endpoint, with TLS or plain text like its calls.
+/// Returns the body of `GET path`, using the same TLS settings as RPCs.
 pub async fn fetch(globals: &Globals, endpoint: &str, path: &'static str) -> Result<String, String> {
     let endpoint = Endpoint::parse(endpoint, globals).map_err(|error| error.to_string())?;
     let fetched = async {

@@ -1,8 +1,7 @@
-//! Waits for the first message of a server. It shows that the connection can be used for calls.
+//! Waits for the server's HTTP/2 connection preface (a SETTINGS frame), which shows that a connection is usable.
 //!
-//! An HTTP/2 server begins with its settings. Before that, even an open connection can turn out to be refused. With TLS
-//! 1.3, a server checks the client's certificate only after the client has finished its handshake. A server that
-//! expects TLS accepts a plain-text connection at first.
+//! Until then, even an established connection can be rejected. With TLS 1.3, the server verifies the client certificate
+//! only after the client has finished its handshake, and a TLS server accepts a plaintext connection at first.
 
 use std::io;
 use std::pin::Pin;
@@ -11,17 +10,17 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
-/// Position of the type in an HTTP/2 frame.
+/// Offset of the type field in an HTTP/2 frame header.
 const TYPE_AT: usize = 3;
 const SETTINGS: u8 = 4;
 
-/// `Ok` if the server has sent its settings, or else the reason why not.
+/// `Ok` if the server sent its SETTINGS frame, or else the connection error.
 pub(crate) type Greeting = Result<(), String>;
 
-/// A connection that reports the server's first message to a listener.
+/// A stream wrapper that reports on a channel whether the server's preface has arrived.
 pub(crate) struct Greeted<S> {
     stream: S,
-    /// `None` after the report.
+    /// Taken once the result has been sent.
     listener: Option<mpsc::Sender<Greeting>>,
     /// Number of bytes received from the first frame, until its type is known.
     seen_bytes: usize,
@@ -32,13 +31,13 @@ impl<S> Greeted<S> {
         Self { stream, listener: Some(listener), seen_bytes: 0 }
     }
 
-    /// Checks the bytes that were read, and reports the result when it is known.
+    /// Inspects the result of a read, and reports the outcome once the first frame's type is known.
     fn hear(&mut self, read: Result<&[u8], &io::Error>) {
         let greeting = match read {
             Ok([]) => Err("the server closed the connection".to_owned()),
             Ok(bytes) => match bytes.get(TYPE_AT - self.seen_bytes) {
                 Some(&SETTINGS) => Ok(()),
-                Some(_) => Err("the server's answer is not HTTP/2".to_owned()),
+                Some(_) => Err("the server's response is not HTTP/2".to_owned()),
                 None => {
                     self.seen_bytes += bytes.len();
                     return;
@@ -47,13 +46,13 @@ impl<S> Greeted<S> {
             Err(error) => Err(error.to_string()),
         };
         if let Some(listener) = self.listener.take() {
-            // If a channel has reconnected by itself, there is no listener.
+            // The receiver is gone if tonic has reconnected on its own.
             let _ = listener.try_send(greeting);
         }
     }
 
-    /// Hides write errors until the server's first message has arrived. A server that refuses the connection stops
-    /// reading, but its reason can still be read.
+    /// Suppresses write errors until the preface arrives. A server that rejects the connection stops reading, but its
+    /// reason, such as a TLS alert, can still be read.
     fn written<T>(&self, polled: Poll<io::Result<T>>, wanted: T) -> Poll<io::Result<T>> {
         match polled {
             Poll::Ready(Err(_)) if self.listener.is_some() => Poll::Ready(Ok(wanted)),
@@ -113,19 +112,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_greets_with_its_settings() {
+    async fn settings_frame_is_accepted_as_http2_preface() {
         assert_eq!(greeting(&[b"\0\0\x12\x04\0\0\0\0\0"]).await, Ok(()));
         assert_eq!(greeting(&[b"\0", b"\0\x12", b"\x04"]).await, Ok(()));
     }
 
     #[tokio::test]
-    async fn a_tls_alert_and_an_early_end_are_not_a_greeting() {
+    async fn tls_alert_or_early_eof_fails_http2_preface() {
         assert!(greeting(&[b"\x15\x03\x01\0\x02\x02\x46"]).await.unwrap_err().contains("not HTTP/2"));
         assert!(greeting(&[b"\0\0"]).await.unwrap_err().contains("closed"));
     }
 
     #[tokio::test]
-    async fn writes_fail_only_after_the_greeting() {
+    async fn write_errors_are_suppressed_until_preface_check_completes() {
         let (ours, theirs) = tokio::io::duplex(64);
         let (listener, _told) = mpsc::channel(1);
         let mut stream = Greeted::new(ours, listener);

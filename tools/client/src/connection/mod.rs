@@ -1,4 +1,5 @@
-//! Finds endpoints ([`discover`]) and connects to them: [`dial`], [`greeting`] and [`pauses`] for gRPC, [`mod@fetch`] for plain HTTP.
+//! Endpoint discovery ([`discover`]), gRPC connections ([`dial`], [`greeting`], [`pauses`]) and plain HTTP
+//! ([`mod@fetch`]).
 
 pub(crate) mod dial;
 pub(crate) mod discover;

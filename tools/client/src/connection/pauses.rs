@@ -1,15 +1,15 @@
-//! Pauses between attempts to connect to a cluster that refuses all connections.
+//! Reconnect backoff for a cluster whose endpoints all refuse connections.
 
 use std::time::Duration;
 
-/// First pause. It is that of gRPC's clients, as are the growth and the jitter.
+/// The initial delay, multiplier and jitter are gRPC's defaults.
 const FIRST: Duration = Duration::from_secs(1);
 const GROWTH: f64 = 1.6;
 const JITTER: f64 = 0.2;
-/// Longest pause. It is far below gRPC's, so that a watch soon notices when its cluster is available again.
+/// Far below gRPC's maximum delay, so that a watch resumes soon after the cluster recovers.
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// Pauses that grow with each attempt.
+/// Exponential backoff with jitter.
 pub(crate) struct Pauses {
     next: Duration,
 }
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_up_to_a_limit() {
+    fn backoff_grows_exponentially_up_to_maximum() {
         let mut pauses = Pauses::new();
         for wanted in [1.0, 1.6, 2.56, 4.096, 6.5536, 10.0, 10.0] {
             let pause = pauses.next().as_secs_f64();

@@ -1,8 +1,8 @@
-//! Go's texts for system errors and signals.
+//! Go's messages for OS errors and signals.
 
 use std::io;
 
-/// Names of Linux's signals, beginning with number 1.
+/// Names of Linux's signals, starting with number 1.
 const SIGNALS: [&str; 15] = [
     "hangup",
     "interrupt",
@@ -26,7 +26,7 @@ pub fn signal_name(number: i32) -> String {
     name.map_or_else(|| format!("signal {number}"), |name| (*name).to_owned())
 }
 
-/// Returns the system's text for an error in Go's form: without the number, and with a lower-case first letter.
+/// Formats an OS error as Go does: without the error number, and starting in lowercase.
 pub fn error_text(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_go() {
+    fn signal_names_and_os_errors_match_go() {
         assert_eq!(signal_name(9), "killed");
         assert_eq!(signal_name(40), "signal 40");
         assert_eq!(error_text(&io::Error::from_raw_os_error(libc::ENOENT)), "no such file or directory");

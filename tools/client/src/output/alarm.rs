@@ -1,4 +1,4 @@
-//! Replies about alarms.
+//! Output formats for alarm responses.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmResponse};

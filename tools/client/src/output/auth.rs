@@ -1,4 +1,4 @@
-//! Replies about users, roles and authentication.
+//! Output formats for user, role and auth responses.
 
 use prost::Message;
 use quorate_format::prefix_end;
@@ -17,10 +17,10 @@ use crate::go;
 const ROOT: &str = "root";
 const OPEN_END: &[u8] = b"\0";
 
-/// The reply to a change of users, roles or permissions. It contains only a header.
+/// The response to a change of users, roles or permissions. It contains only a header.
 #[derive(Clone, Debug)]
 pub struct AuthChange {
-    /// Text for the simple format.
+    /// Confirmation message for the simple format.
     pub done: String,
     pub header: Option<ResponseHeader>,
 }
@@ -58,7 +58,8 @@ impl Reply for AuthChange {
         Some(header::object_with(self.header.as_ref()).into())
     }
 
-    /// The header has the same field number in all these messages, so one of them can stand for all.
+    /// All these responses consist of a header with the same field number, so any of their types encodes the same
+    /// bytes.
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(AuthEnableResponse { header: self.header }.encode_to_vec())
     }
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_shows_keys_ranges_and_prefixes() {
+    fn role_output_lists_keys_ranges_and_prefixes() {
         let perm = vec![
             permission(Type::Read, b"a", b""),
             permission(Type::Write, b"b", b"d"),
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn root_without_permissions_may_do_everything() {
+    fn root_role_without_grants_is_shown_with_full_access() {
         let everything = "KV Read:\n\t[, <open ended>\nKV Write:\n\t[, <open ended>\n";
         assert_eq!(shown("root", Vec::new()), format!("Role root\n{everything}"));
         assert_eq!(shown("other", Vec::new()), "Role other\nKV Read:\nKV Write:\n");

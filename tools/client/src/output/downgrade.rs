@@ -1,11 +1,11 @@
-//! Replies about downgrades.
+//! Output formats for downgrade responses.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::DowngradeResponse;
 
 use super::{Json, Reply, Style, Text, header};
 
-/// The reply to a subcommand of `downgrade`.
+/// The response to a subcommand of `downgrade`.
 #[derive(Clone, Debug)]
 pub struct Downgraded {
     /// Name of the subcommand.

@@ -1,18 +1,18 @@
-//! Replies about endpoints. They keep the order of the endpoints.
+//! Output formats for the `endpoint` commands and `move-leader`. Rows keep the order of the endpoints.
 
 use quorate_proto::etcdserverpb::{HashKvResponse, MoveLeaderResponse, StatusResponse};
 
 use super::{Json, Object, Reply, Style, Table, Text, header};
 use crate::go::format_size;
 
-/// Whether an endpoint can commit writes.
+/// The result of one endpoint's health check.
 #[derive(Clone, Debug)]
 pub struct Health {
     pub endpoint: String,
     pub healthy: bool,
-    /// Empty if there was no connection.
+    /// Latency of the check; empty if connecting failed.
     pub took: String,
-    /// Empty if healthy.
+    /// The error message; empty if the endpoint is healthy.
     pub error: String,
 }
 
@@ -180,7 +180,7 @@ fn percentage_not_in_use(status: &StatusResponse) -> i64 {
     status.db_size_in_use.saturating_mul(100).checked_div(status.db_size).map_or(0, |in_use| 100 - in_use)
 }
 
-/// Endpoints and the hashes of their keys.
+/// Endpoints and their `HashKV` responses.
 #[derive(Clone, Debug)]
 pub struct EndpointHashes(pub Vec<(String, HashKvResponse)>);
 
@@ -226,7 +226,7 @@ impl EndpointHashes {
     }
 }
 
-/// The reply to `move-leader`.
+/// The response to `move-leader`.
 #[derive(Clone, Debug)]
 pub struct MovedLeader {
     pub from: u64,

@@ -1,10 +1,10 @@
-//! The header of a reply. All formats except the simple one show it.
+//! The header of a response. All formats except the simple one show it.
 
 use quorate_proto::etcdserverpb::ResponseHeader;
 
 use super::{Object, Text};
 
-/// Adds the header as fields. Omits a revision of 0, which the server sends in replies about members.
+/// Adds the header as fields. Omits a revision of 0, which the server sends in membership responses.
 pub(super) fn fields(header: Option<&ResponseHeader>, hex: bool, out: &mut Text) {
     let header = header.copied().unwrap_or_default();
     if hex {
@@ -29,12 +29,12 @@ pub(super) fn object(header: &ResponseHeader) -> Object {
         .nonzero("raft_term", header.raft_term)
 }
 
-/// Returns an object that begins with the field `header`, if there is a header.
+/// Returns an object that starts with the field `header`, if there is a header.
 pub(super) fn object_with(header: Option<&ResponseHeader>) -> Object {
     Object::new().nonzero("header", header.map(object))
 }
 
-/// Does the same as [`object_with`] with hexadecimal ids. The field exists even without a header.
+/// Like [`object_with`], but with hexadecimal IDs. The field is present even without a header.
 pub(super) fn hex_object_with(header: Option<&ResponseHeader>) -> Object {
     let header = header.map(|header| {
         Object::new()

@@ -1,4 +1,4 @@
-//! Writes JSON like Go's `encoding/json`: fields keep their order, and empty ones are omitted if the struct says so.
+//! Writes JSON like Go's `encoding/json`: fields keep their order, and `omitempty` is supported.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -56,7 +56,7 @@ impl Object {
         self
     }
 
-    /// Adds a field unless it is empty.
+    /// Adds a field unless it is empty, like Go's `omitempty`.
     pub fn nonzero(mut self, name: &'static str, value: impl Into<Json>) -> Self {
         let value = value.into();
         if !value.is_empty() {
@@ -190,18 +190,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_padded_base64() {
+    fn bytes_are_encoded_as_padded_base64() {
         assert_eq!(Json::bytes(b"foob"), Json::Text("Zm9vYg==".into()));
     }
 
     #[test]
-    fn zero_fields_are_left_out_on_request_only() {
+    fn zero_values_are_omitted_only_for_omitempty_fields() {
         let object = Object::new().nonzero("a", 0).always("b", 0).nonzero("c", "").always("d", Json::list_or_null([]));
         assert_eq!(Json::from(object).to_string(), r#"{"b":0,"d":null}"#);
     }
 
     #[test]
-    fn text_is_escaped_as_in_go() {
+    fn strings_are_escaped_like_go_encoding_json() {
         assert_eq!(Json::from("<a&\"\u{1}é\u{2028}>").to_string(), r#""\u003ca\u0026\"\u0001é\u2028\u003e""#);
     }
 }

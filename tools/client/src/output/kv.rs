@@ -1,4 +1,4 @@
-//! Replies to `put`, `get` and `del`.
+//! Output formats for `put`, `get` and `del`.
 
 use prost::Message;
 use quorate_proto::{
@@ -19,7 +19,7 @@ pub(super) fn pair_lines(pair: &KeyValue, style: Style, out: &mut Text) {
     }
 }
 
-/// Adds the pair's fields. Their names begin with `prefix`, such as `Prev`.
+/// Adds the pair's fields. Their names start with `prefix`, such as `Prev`.
 pub(super) fn pair_fields(prefix: &str, pair: &KeyValue, style: Style, out: &mut Text) {
     out.quoted_field(&format!("{prefix}Key"), &pair.key);
     out.field(&format!("{prefix}CreateRevision"), pair.create_revision);

@@ -1,5 +1,5 @@
-//! Replies about leases. In JSON, the header's fields are next to the lease's, as in the structs of etcd's Go client.
-//! In protobuf, etcdctl prints only the header.
+//! Output formats for lease responses. In JSON, the header's fields are flattened into the response, as in etcd's Go
+//! client. In protobuf, etcdctl prints only the header.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{

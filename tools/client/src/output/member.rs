@@ -1,4 +1,4 @@
-//! Replies about members.
+//! Output formats for membership responses.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
@@ -93,7 +93,7 @@ pub enum MemberChange {
     Promoted,
 }
 
-/// The reply to a change of members.
+/// The response to a membership change.
 #[derive(Clone, Debug)]
 pub struct MemberChanged {
     pub id: u64,
@@ -101,7 +101,7 @@ pub struct MemberChanged {
     pub header: Option<ResponseHeader>,
     /// All members after the change.
     pub members: Vec<Member>,
-    /// The encoded reply, for the protobuf format.
+    /// The encoded response, for the protobuf format.
     pub encoded: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! Prints replies in the five formats of `--write-out`. Each file defines these formats for one kind of reply.
+//! Prints responses in the five formats of `--write-out`. Each file defines these formats for one kind of response.
 
 mod alarm;
 mod auth;
@@ -65,13 +65,13 @@ impl Format {
 /// Options that change details of a format.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Style {
-    /// `--hex`: prints ids in hexadecimal, and in the simple format also keys and values.
+    /// `--hex`: prints IDs in hexadecimal, and in the simple format also keys and values.
     pub hex: bool,
     /// `--print-value-only`: omits the keys in the simple format.
     pub value_only: bool,
 }
 
-/// A reply that can be printed. A method returns `None` if etcdctl doesn't support the format for this reply.
+/// A response that can be printed. A method returns `None` if etcdctl doesn't support the format for this response.
 pub trait Reply {
     fn simple(&self, style: Style) -> Text;
 
@@ -90,7 +90,7 @@ pub trait Reply {
     }
 }
 
-/// Prints replies to standard output in the chosen format.
+/// Prints responses to standard output in the chosen format.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     pub format: Format,
@@ -98,7 +98,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Prints a reply. All of it is written when this returns.
+    /// Prints a response and flushes stdout.
     pub fn print(&self, reply: &impl Reply) -> Result<(), Failure> {
         let bytes = match self.format {
             Format::Simple => Some(reply.simple(self.style).into_bytes()),
@@ -117,9 +117,9 @@ impl Output {
     }
 }
 
-/// Writes to standard output and flushes, so that a pipe receives each reply immediately.
+/// Writes to standard output and flushes, so that a pipe receives each response immediately.
 pub fn write(bytes: &[u8]) -> Result<(), Failure> {
-    /// Exit code that shells show for a program ended by SIGPIPE. etcd's tools end this way.
+    /// The exit code that shells report for a process killed by SIGPIPE, as etcd's tools are.
     const READER_GONE: u8 = 141;
 
     let mut out = io::stdout().lock();

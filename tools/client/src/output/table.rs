@@ -43,7 +43,7 @@ impl Table {
     }
 }
 
-/// Centres a text. An odd space goes to the right, while comfy-table would add it on the left.
+/// Centres a string. Odd padding goes to the right as in tablewriter; comfy-table would put it on the left.
 fn centred(text: &str, width: usize) -> String {
     format!("{text:^width$}")
 }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_looks_like_the_one_of_etcdctl() {
+    fn table_output_matches_upstream_etcdctl() {
         let row = ["127.0.0.1:42379", "7", "started"].map(String::from).to_vec();
         let table = Table { header: &["endpoint", "hash_revision", "Status"], rows: vec![row] };
         assert_eq!(

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use crate::go;
 
-/// Output that is being built.
+/// A buffer of output lines, which need not be valid UTF-8.
 #[derive(Debug, Default)]
 pub struct Text(Vec<u8>);
 

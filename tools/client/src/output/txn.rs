@@ -1,4 +1,4 @@
-//! The reply to a transaction. It contains the replies of the operations.
+//! Output formats for a transaction and its nested responses.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{ResponseOp, TxnResponse, response_op::Response};

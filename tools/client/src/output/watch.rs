@@ -1,4 +1,4 @@
-//! Output of a watch.
+//! Output formats for watch responses.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::WatchResponse;
@@ -8,7 +8,7 @@ use quorate_proto::mvccpb::event::EventType;
 use super::kv::{pair_fields, pair_lines, pair_object};
 use super::{Json, Object, Reply, Style, Text, header};
 
-/// A message of a watch, as the server has sent it.
+/// A printable watch response.
 #[derive(Clone, Debug)]
 pub struct Watched(pub WatchResponse);
 
@@ -46,7 +46,7 @@ impl Reply for Watched {
         Some(out)
     }
 
-    /// Uses the names of the Go client's struct, which differ from the message's.
+    /// Uses the field names of the Go client's struct, which differ from the protobuf names.
     fn json(&self, _style: Style) -> Option<Json> {
         let events = self.0.events.iter().map(|event| {
             let object = Object::new()
@@ -65,7 +65,7 @@ impl Reply for Watched {
         Some(object.into())
     }
 
-    /// Omits what the Go client doesn't expose: the watch's id, `fragment` and the reason of a cancellation.
+    /// Omits what the Go client doesn't expose: the watch's ID, `fragment` and the reason of a cancellation.
     fn protobuf(&self) -> Option<Vec<u8>> {
         let message = WatchResponse { watch_id: 0, fragment: false, cancel_reason: String::new(), ..self.0.clone() };
         Some(message.encode_to_vec())
