@@ -1,4 +1,4 @@
-//! The command `completion` of both programs.
+//! The `completion` command of etcdctl and etcdutl.
 
 use clap_complete::Shell;
 use quorate_client::failure::Failure;
@@ -33,6 +33,6 @@ fn parse_shell(name: &str) -> Result<Shell, &'static str> {
         "zsh" => Ok(Shell::Zsh),
         "fish" => Ok(Shell::Fish),
         "powershell" => Ok(Shell::PowerShell),
-        _ => Err("there is no script for it"),
+        _ => Err("unsupported shell"),
     }
 }

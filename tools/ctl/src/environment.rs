@@ -1,4 +1,4 @@
-//! The `ETCDCTL_` variables, which can replace the global flags.
+//! The `ETCDCTL_*` environment variables, which set global flags.
 
 use std::ffi::OsString;
 
@@ -16,12 +16,12 @@ const PREFIX: &str = "ETCDCTL_";
 /// of etcd, and is still set on many systems. The others belong to `watch`.
 const KNOWN: [&str; 3] = ["ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
-/// Problems with variables, to be reported when the flags take effect.
+/// Warnings and conflicts from environment variables. They are reported once the command has validated its arguments.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Remarks {
     /// A variable whose flag is also on the command line.
     conflict: Option<String>,
-    /// Ignored variables, after the reason.
+    /// Ignored variables, as (reason, variable).
     ignored: Vec<(&'static str, String)>,
 }
 
@@ -71,7 +71,7 @@ pub fn add(program: &Command, line: &mut Line, variables: impl Iterator<Item = (
     remarks
 }
 
-/// Returns the global flags as variables without their secrets, for `--debug`.
+/// Formats the global flags as environment variables for `--debug`, with secrets redacted.
 pub fn settings(program: &Command, line: &Line) -> Vec<String> {
     let mut settings: Vec<String> = line
         .inherited_flags(program)
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_is_a_flag_unless_that_is_given() {
+    fn env_variable_sets_flag_and_conflicts_with_explicit_flag() {
         let (globals, remarks, _) =
             with("", &[("ETCDCTL_ENDPOINTS", "a:1,b:2"), ("ETCDCTL_HEX", ""), ("ETCDCTL_API", "2")]);
         assert_eq!((globals.endpoint_list().len(), globals.hex, remarks), (2, false, Remarks::default()));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_make_no_sense_are_ignored() {
+    fn invalid_or_unknown_env_variables_are_ignored_with_warning() {
         let (globals, remarks, _) = with("", &[("ETCDCTL_HEX", "maybe"), ("ETCDCTL_X", "1"), ("OTHER", "2")]);
         assert!(!globals.hex);
         assert!(
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_have_no_secret() {
+    fn debug_output_redacts_secrets() {
         let flags = "--user=root:hush --password hush --auth-jwt-token=hush --hex";
         let (_, _, settings) = with(flags, &[("ETCDCTL_ENDPOINTS", "a,http://me:hush@b")]);
         for line in [

@@ -1,6 +1,6 @@
 //! The command-line tools `etcdctl` and `etcdutl`.
 //!
-//! - [`command`]: the commands of etcdctl. They call the cluster and print its replies through [`quorate_client`].
+//! - [`command`]: the commands of etcdctl. They call the cluster and print its responses through [`quorate_client`].
 //! - [`utl`]: the commands of etcdutl, which work on files.
 //! - [`command_line`], [`environment`], [`completion`]: arguments, variables and shell completion.
 //!

@@ -14,10 +14,10 @@ pub(super) struct Console {
     #[arg(long, default_value = "0", hide_default_value = true, value_name = "PORT",
           value_parser = clap::value_parser!(u16))]
     port: u16,
-    /// Refuse all changes of the cluster
+    /// Reject all changes to the cluster
     #[arg(long)]
     read_only: bool,
-    /// Only print the address, and open no browser
+    /// Print the URL without opening a browser
     #[arg(long)]
     no_browser: bool,
 }

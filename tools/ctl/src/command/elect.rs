@@ -14,7 +14,7 @@ const TTL_S: i64 = 60;
 
 /// Observes and participates in leader election
 ///
-/// With a proposal, waits until it is elected, and leads until it gets a signal. With --listen, shows the leaders.
+/// With a proposal, campaigns until it is elected, and leads until it gets a signal. With --listen, shows the leaders.
 #[derive(clap::Args, Clone, Debug)]
 #[command(override_usage = "etcdctl elect [OPTIONS] <ELECTION_NAME> [PROPOSAL]")]
 pub(super) struct Elect {
@@ -79,7 +79,7 @@ async fn campaign(setup: Setup, name: &[u8], proposal: &OsString) -> Result<(), 
     Ok(resigned?)
 }
 
-/// Prints the leader's key, and leads until a signal arrives or the lease ends.
+/// Prints the leader's key, and leads until a signal arrives or the lease expires.
 async fn lead(
     session: &Session,
     candidate: &mut Contender,

@@ -70,7 +70,7 @@ fn lease_id(args: &[String], missing: &str) -> Result<i64, Failure> {
     go::parse_int(id, 16).map_err(|error| Failure::bad_args(format!("bad lease ID arg ({error}), expecting ID in Hex")))
 }
 
-/// Returns the failure for a call. These commands have their own exit code for all failed calls.
+/// Maps an RPC error to exit code 2, which these lease commands use for every failed RPC.
 fn bad_connection(error: Error) -> Failure {
     error.into_failure(Exit::BadConnection)
 }

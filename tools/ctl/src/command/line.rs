@@ -7,7 +7,7 @@ use quorate_client::failure::{Exit, Failure};
 use quorate_client::go;
 
 /// Splits a line into words. Words can be in single quotes, without escapes, or in double quotes, with Go's escapes.
-/// Like etcdctl, ignores a quote that is never closed.
+/// Like etcd's etcdctl, ignores a quote that is never closed.
 pub(super) fn words(line: &str) -> Result<Vec<OsString>, Failure> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
@@ -56,14 +56,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_keep_words_together() {
+    fn quoted_strings_are_single_words() {
         let line = r#"put  key1 "over \"wrote\"\x00" 'a "b" \n' --lease=1"#;
         assert_eq!(words(line).unwrap(), ["put", "key1", "over \"wrote\"\0", "a \"b\" \\n", "--lease=1"]);
         assert_eq!(words("").unwrap(), [""; 0]);
     }
 
     #[test]
-    fn a_quote_that_stays_open_is_left_out() {
+    fn unclosed_quote_is_ignored() {
         assert_eq!(words("put \"a b").unwrap(), ["put", "a", "b"]);
         assert_eq!(words(r#"put 'a "b\""#).unwrap(), ["put", "a", "b\\\""]);
         assert!(words(r#"put "\q""#).is_err());

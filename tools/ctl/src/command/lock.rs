@@ -17,12 +17,12 @@ use super::{Session, Setup};
 
 /// TTL in seconds if `--ttl` isn't positive.
 const DEFAULT_TTL_S: i64 = 60;
-/// Exit code that Go reports for a program ended by a signal.
+/// Exit code that Go reports for a process killed by a signal.
 const ENDED_BY_SIGNAL: u8 = 255;
 
 /// Acquires a named lock
 ///
-/// The lock is held until this command gets a signal, or until the given command ends. That one finds the lock's key
+/// The lock is held until this command gets a signal, or until COMMAND exits. COMMAND receives the lock's key
 /// and revision in ETCD_LOCK_KEY and ETCD_LOCK_REV. Put `--` before a command that has flags.
 #[derive(clap::Args, Clone, Debug)]
 #[command(override_usage = "etcdctl lock [OPTIONS] <LOCKNAME> [COMMAND ARGS...]")]
@@ -75,7 +75,7 @@ fn ttl(flag: i64) -> i64 {
     DEFAULT_TTL_S
 }
 
-/// Prints the lock's key, and holds the lock until a signal arrives or the lease ends.
+/// Prints the lock's key, and holds the lock until a signal arrives or the lease expires.
 async fn hold(
     session: &Session,
     lock: &mut Contender,
@@ -93,7 +93,8 @@ async fn hold(
     }
 }
 
-/// Runs the command until it ends. Signals needn't be forwarded, because the terminal also sends them to the command.
+/// Runs the child process while the lock is held. Signals aren't forwarded, because the terminal sends them to the
+/// child too.
 async fn run_holding(program: &OsStr, args: &[OsString], key: &Bytes, header: ResponseHeader) -> Result<(), Failure> {
     let status = tokio::process::Command::new(program)
         .args(args)
@@ -122,7 +123,7 @@ fn result_of(status: ExitStatus) -> Result<(), Failure> {
     }
 }
 
-/// Returns Go's error text for a program that could not be started.
+/// Returns Go's error message for a process that could not be started.
 fn not_started(program: &OsStr, error: &io::Error) -> String {
     if program.as_bytes().contains(&b'/') {
         return format!("fork/exec {}: {}", program.to_string_lossy(), go::error_text(error));

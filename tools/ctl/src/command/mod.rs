@@ -32,7 +32,11 @@ use crate::{environment, utl};
 #[derive(Parser)]
 #[command(
     name = "etcdctl",
-    about = "Reads and writes keys of an etcd cluster, and manages its members",
+    about = concat!(
+        "etcdctl (Quorate ",
+        env!("CARGO_PKG_VERSION"),
+        ")\nReads and writes keys of an etcd cluster, and manages its members"
+    ),
     after_help = "Use \"etcdctl options\" for a list of global command-line options (applies to all commands)."
 )]
 struct Cli {
@@ -79,7 +83,7 @@ enum Command {
     /// Adds and deletes roles, and grants them permissions
     #[command(subcommand)]
     Role(auth::role::Role),
-    /// Checks whether a cluster is fast and large enough
+    /// Checks a cluster's performance and memory usage
     #[command(subcommand)]
     Check(check::Check),
     Console(console::Console),
@@ -91,7 +95,7 @@ enum Command {
     Help(Help),
 }
 
-/// Runs etcdctl. The first of `args` is the program's name.
+/// Runs etcdctl. `args` starts with the binary's name.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     match parse_and_run(args) {
         Ok(()) => ExitCode::SUCCESS,
@@ -119,7 +123,7 @@ fn parse_and_run(args: Vec<OsString>) -> Result<(), Failure> {
         command => {
             globals.command_timeout_given = line.has("command-timeout");
             let settings = if globals.debug { environment::settings(&program, &line) } else { Vec::new() };
-            // clap doesn't tell `watch key --` from `watch key`, but `watch` has to.
+            // clap doesn't distinguish `watch key --` from `watch key`, but `watch` must reject the former.
             perform(command, Setup { globals, remarks, settings }, line.ends_in_separator())
         }
     }
@@ -128,7 +132,7 @@ fn parse_and_run(args: Vec<OsString>) -> Result<(), Failure> {
 /// Runs a command that needs a cluster.
 fn perform(command: Command, setup: Setup, ends_in_separator: bool) -> Result<(), Failure> {
     let mut runtime = match command {
-        // With a single thread, the client itself could limit the result.
+        // On a single thread, the load generator itself could be the bottleneck.
         Command::Check(_) => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
@@ -181,17 +185,23 @@ mod tests {
     }
 
     fn get(line: &str) -> kv::get::Get {
-        let Command::Get(get) = parse(line).command else { panic!("{line} is no get") };
+        let Command::Get(get) = parse(line).command else { panic!("{line} is not a get command") };
         get
     }
 
     #[test]
-    fn the_definition_is_consistent() {
+    fn help_starts_with_quorate_version() {
+        let help = Cli::command().render_help().to_string();
+        assert_eq!(help.lines().next(), Some(concat!("etcdctl (Quorate ", env!("CARGO_PKG_VERSION"), ")")));
+    }
+
+    #[test]
+    fn clap_definition_is_valid() {
         command_line::define(Cli::command()).debug_assert();
     }
 
     #[test]
-    fn a_unique_prefix_names_a_command() {
+    fn command_can_be_abbreviated_to_unique_prefix() {
         assert!(matches!(parse("ver").command, Command::Version(_)));
         assert!(matches!(parse("compact 1").command, Command::Compaction(_)));
         assert!(matches!(parse("lease time 1").command, Command::Lease(lease::Lease::Timetolive(_))));
@@ -199,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn booleans_take_a_value_only_after_an_equals_sign() {
+    fn boolean_flag_takes_value_only_after_equals_sign() {
         let get = get("get --prefix --keys-only=false a");
         assert!(get.prefix);
         assert!(!get.keys_only);
@@ -207,13 +217,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_flag_wins_and_lists_grow() {
+    fn repeated_flag_overrides_scalar_and_appends_to_list() {
         assert_eq!(get("get --limit 1 --limit=-2 a").limit, -2);
         assert_eq!(parse("get a --endpoints=x:1,y:2 --endpoints z:3").globals.endpoint_list(), ["x:1", "y:2", "z:3"]);
     }
 
     #[test]
-    fn global_flags_stand_anywhere() {
+    fn global_flags_are_accepted_in_any_position() {
         for line in ["get a -w json --hex", "-wjson get --hex a", "--hex -w=json get a", "--hex -w json get a"] {
             let cli = parse(line);
             assert_eq!((cli.globals.write_out.as_str(), cli.globals.hex), ("json", true), "{line}");
@@ -221,21 +231,21 @@ mod tests {
     }
 
     #[test]
-    fn nothing_after_two_dashes_is_a_flag() {
+    fn arguments_after_double_dash_are_not_flags() {
         assert_eq!(get("get a -- --prefix").args, ["a", "--prefix"]);
         let Command::Lock(lock) = parse("lock a -- echo -n").command else { panic!() };
         assert_eq!(lock.args, ["a", "echo", "-n"]);
     }
 
     #[test]
-    fn a_group_without_a_known_command_shows_its_help() {
+    fn missing_or_unknown_subcommand_prints_help() {
         for line in ["", "member", "member foo", "member help", "endpoint --cluster", "-- get a", "get a --help"] {
             assert!(matches!(read(line), Ok(Read::Help(_))), "{line}");
         }
     }
 
     #[test]
-    fn mistakes_are_named_as_etcdctl_names_them() {
+    fn usage_errors_match_upstream_etcdctl() {
         for (line, text) in [
             ("get --foo=1", "unknown flag: --foo"),
             ("get -x a", "unknown shorthand flag: 'x' in -x"),
@@ -266,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_about_an_unknown_command_suggests_similar_ones() {
+    fn unknown_command_error_suggests_similar_commands() {
         for (line, text) in [
             (
                 "memer",

@@ -11,7 +11,7 @@ use crate::command_line;
 pub(super) struct Options {}
 
 impl Options {
-    /// Prints the program's help without its commands, but with the global flags, which are hidden elsewhere.
+    /// Prints the global flags, which all other help pages hide.
     pub(super) fn run(self) -> Result<(), Failure> {
         let mut shown = command_line::define(super::Cli::command()).mut_args(|arg| arg.hide(false));
         shown = shown.help_template("The following options can be passed to any command:\n\n{options}\n");

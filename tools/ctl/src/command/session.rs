@@ -7,8 +7,8 @@ use quorate_client::{self as client, Client};
 
 use crate::environment::Remarks;
 
-/// The global flags as they were given. As in etcdctl, they take effect only after the command has accepted its
-/// arguments. Until then, the user isn't asked for a password.
+/// The unresolved global flags. As in etcd's etcdctl, discovery and the password prompt run only after the command has
+/// validated its arguments.
 pub(crate) struct Setup {
     pub globals: Globals,
     pub remarks: Remarks,
@@ -16,7 +16,7 @@ pub(crate) struct Setup {
     pub settings: Vec<String>,
 }
 
-/// The global flags of a command that talks to a cluster, after they have taken effect.
+/// The global flags after endpoint discovery and the password prompt, and the output format.
 pub(super) struct Session {
     pub globals: Globals,
     pub output: Output,

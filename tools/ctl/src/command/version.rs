@@ -3,7 +3,7 @@
 use quorate_client::failure::Failure;
 use quorate_client::output::write_line;
 
-/// Version of etcd whose commands and output this program has.
+/// The etcd version whose commands and output this binary matches.
 pub const ETCD_VERSION: &str = "3.7.3";
 const API_VERSION: &str = "3.7";
 

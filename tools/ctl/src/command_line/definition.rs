@@ -1,10 +1,10 @@
-//! Changes definitions of programs so that flags work like those of Go's flag library.
+//! Adapts clap definitions so that flags behave as in Go's pflag.
 
 use clap::{ArgAction, Command};
 use quorate_client::go;
 
-/// Returns a definition for reading command lines. Booleans accept `--flag` and `--flag=false`, and the last value of a
-/// flag is used.
+/// Builds a clap command with pflag semantics: booleans accept `--flag` and `--flag=false`, and the last value of a
+/// repeated flag wins.
 pub fn define(program: Command) -> Command {
     let mut program = with_go_flags(program);
     program.build();

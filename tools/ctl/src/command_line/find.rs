@@ -1,4 +1,4 @@
-//! Finds the command that a command line names.
+//! Resolves subcommands and flags as cobra does.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -7,10 +7,10 @@ use std::{
 
 use clap::{Arg, ArgAction, Command};
 
-/// Maximum number of wrong letters with which a command is still suggested.
+/// Maximum Levenshtein distance for a "Did you mean this?" suggestion.
 const LETTERS_MAX: usize = 2;
 
-/// Returns the nested commands that the words name, the outermost first. Removes these words.
+/// Resolves the subcommand path, outermost first, and removes its names from `words`.
 pub(super) fn commands<'a>(program: &'a Command, words: &mut Vec<OsString>) -> Vec<&'a Command> {
     let mut path = Vec::new();
     let mut command = program;
@@ -22,7 +22,7 @@ pub(super) fn commands<'a>(program: &'a Command, words: &mut Vec<OsString>) -> V
     path
 }
 
-/// Returns the number of nested commands that the words name.
+/// Returns the length of the subcommand path in `words`.
 pub fn depth(program: &Command, words: &[OsString]) -> usize {
     commands(program, &mut words.to_vec()).len()
 }
@@ -53,7 +53,7 @@ fn subcommand<'a>(command: &'a Command, name: &OsStr) -> Option<&'a Command> {
     })
 }
 
-/// Returns suggestions for an unknown command: commands that begin with it, or differ in at most two letters.
+/// Formats suggestions for an unknown command: commands that start with it or are within two edits of it.
 pub(super) fn similar(program: &Command, typed: &str) -> String {
     let typed = typed.to_lowercase();
     let names = program.get_subcommands().map(Command::get_name).filter(|name| *name != "help");

@@ -1,4 +1,4 @@
-//! The command `help` of both programs.
+//! The `help` command of etcdctl and etcdutl.
 
 use std::ffi::OsString;
 

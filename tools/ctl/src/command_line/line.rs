@@ -1,4 +1,4 @@
-//! Reads a command line.
+//! Parses a command line into subcommand path, flags and positional arguments.
 
 use std::ffi::{OsStr, OsString};
 
@@ -31,7 +31,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Reads the words after the program's name.
+    /// Parses the arguments that follow the binary's name.
     pub fn read(program: &Command, mut words: Vec<OsString>) -> Result<Read, Mistake> {
         let found = find::commands(program, &mut words);
         if let (true, true, Some(at)) = (found.is_empty(), program.has_subcommands(), find::first(program, &words)) {
@@ -42,7 +42,7 @@ impl Line {
         let (Words { flags, args, separator, wants_help, .. }, stopped) = Words::read(command, words);
         let path = found.iter().map(|command| command.get_name().to_owned()).collect();
         let mut line = Self { path, flags, args: Vec::new(), separator: None };
-        // Reports the first mistake: an invalid value comes before the word at which reading has stopped.
+        // Report the leftmost error: an invalid flag value precedes the argument at which parsing stopped.
         if let Some(text) = line.bad_value(program).or(stopped) {
             return refuse(text);
         }
@@ -66,7 +66,7 @@ impl Line {
         Ok(Read::Line(line))
     }
 
-    /// Reads a line of a command's standard input, which has its own definition. A request for help is an error there.
+    /// Parses a stdin line of `txn` or `watch` with the definition `C`. `--help` is an error there.
     pub fn read_input<C: CommandFactory + FromArgMatches>(words: Vec<OsString>) -> Result<C, Mistake> {
         let definition = define(C::command());
         match Self::read(&definition, words)? {
@@ -75,7 +75,7 @@ impl Line {
         }
     }
 
-    /// Converts the line to the program's own type.
+    /// Converts the command line to the clap type `C`.
     pub fn parse<C: FromArgMatches>(&self, program: &Command) -> Result<C, Mistake> {
         self.matches(program)
             .and_then(|matches| C::from_arg_matches(&matches))

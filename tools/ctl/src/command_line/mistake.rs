@@ -1,4 +1,4 @@
-//! Errors in command lines, with the usage to print.
+//! Usage errors, worded as in cobra and pflag.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -14,7 +14,7 @@ use super::find::{long, similar};
 #[derive(Debug)]
 pub struct Mistake {
     pub text: String,
-    /// Usage of the command, if there is such a command.
+    /// The command's usage; `None` for an unknown command.
     pub usage: Option<String>,
 }
 
@@ -46,7 +46,7 @@ pub(super) fn usage(command: &Command) -> String {
     shown.render_help().to_string()
 }
 
-/// Converts an error of clap to the text that etcd's tools have for it.
+/// Converts a clap error to the message that etcd's tools print.
 pub(super) fn describe(command: &Command, error: &clap::Error) -> String {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
@@ -56,7 +56,7 @@ pub(super) fn describe(command: &Command, error: &clap::Error) -> String {
         return error.render().to_string().trim_start_matches("error: ").trim_end().to_owned();
     }
     let value = go::quote(context(ContextKind::InvalidValue).as_bytes());
-    // clap adds the name of the value to the flag's name.
+    // clap appends the value placeholder to the flag name, so strip it.
     let Some(name) =
         context(ContextKind::InvalidArg).strip_prefix("--").and_then(|arg| arg.split([' ', '=', '[']).next())
     else {

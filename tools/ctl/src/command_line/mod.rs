@@ -1,8 +1,8 @@
-//! Reads command lines by the rules of etcd's tools, for both programs.
+//! cobra-compatible command-line parsing for etcdctl and etcdutl.
 //!
-//! clap has the definitions, the help texts and the types. [`Line::read`] finds the command and its flags like the Go
-//! libraries that etcd's tools use. [`Mistake`] has the error texts of these libraries. Commands check their own
-//! arguments. An error from the definition is printed with the command's usage, an error from the command without it.
+//! clap provides the definitions, help and value types. [`Line::read`] resolves commands and flags as cobra and pflag
+//! do, and [`Mistake`] reproduces their error messages. Commands validate their own positional arguments. Parser errors
+//! are printed with the usage; a command's own errors are not.
 
 mod definition;
 mod find;

@@ -9,7 +9,7 @@ use quorate_client::go;
 
 use super::find::{is_bool, long, short};
 
-/// The parsed words, up to the first invalid one.
+/// A pflag-compatible parser, holding the flags and arguments parsed before the first error.
 pub(super) struct Words<'a> {
     command: &'a Command,
     left: vec::IntoIter<OsString>,
@@ -22,7 +22,7 @@ pub(super) struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Parses the words. Also returns the error of the word at which it has stopped, if there is one.
+    /// Parses `words` up to the first error, and returns that error too.
     pub(super) fn read(command: &'a Command, words: Vec<OsString>) -> (Self, Option<String>) {
         let left = words.into_iter();
         let mut read = Self { command, left, flags: Vec::new(), args: Vec::new(), separator: None, wants_help: false };
@@ -61,7 +61,7 @@ impl<'a> Words<'a> {
         self.set(flag, value)
     }
 
-    /// Parses flags of one letter. Several can be combined, and the last one can have a value.
+    /// Parses shorthand flags. Several can be combined, and the last one can have a value.
     fn short(&mut self, mut letters: &[u8]) -> Result<(), String> {
         while let [letter, after @ ..] = letters {
             let shown = || format!("'{}' in -{}", char::from(*letter), String::from_utf8_lossy(letters));

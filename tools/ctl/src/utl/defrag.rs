@@ -63,7 +63,7 @@ fn sizes(path: &Path, bytes: u64) -> Vec<(&'static str, Json)> {
     ]
 }
 
-/// Returns the size of all files in a directory. Leaves out files that a running server removes at the same time.
+/// Returns the size of all files in a directory. Skips files that a running server removes concurrently.
 fn folder_bytes(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_result_for_our_own_store_has_the_fields_of_etcd() {
+    fn defrag_of_native_store_logs_same_fields_as_etcd() {
         let store = tempfile::tempdir().unwrap();
         fs::create_dir(store.path().join("rows-1")).unwrap();
         fs::write(store.path().join("rows-1/1.sst"), [0; 1500]).unwrap();

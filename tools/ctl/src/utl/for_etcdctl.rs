@@ -1,7 +1,7 @@
-//! `etcdctl snapshot status` and `etcdctl snapshot restore`, which are commands of etcdutl.
+//! The deprecated `etcdctl snapshot status` and `etcdctl snapshot restore`, which have moved to etcdutl.
 //!
-//! Backup scripts still use them, because etcdctl has them up to etcd 3.5. They have their own definition, so that the
-//! help and the completion of etcdctl don't show them.
+//! etcdctl had them up to etcd 3.5, and backup scripts still use them. A separate clap definition keeps them out of
+//! etcdctl's help and completion.
 
 use std::ffi::OsString;
 
@@ -31,7 +31,7 @@ enum Command {
     Snapshot(Snapshot),
 }
 
-/// Runs the command line if it names one of these commands. Otherwise returns `None`.
+/// Runs the command line if it names a deprecated snapshot command. Otherwise returns `None`.
 pub(crate) fn run(etcdctl: &clap::Command, words: &[OsString]) -> Option<Result<(), Failure>> {
     let moved = command_line::define(Cli::command());
     let is_moved = command_line::depth(&moved, words) > command_line::depth(etcdctl, words);
@@ -60,7 +60,7 @@ mod tests {
         line.split(' ').map(OsString::from).collect()
     }
 
-    /// Returns a definition of etcdctl without these commands.
+    /// Returns a minimal etcdctl definition without the deprecated commands.
     fn etcdctl() -> clap::Command {
         let save = clap::Command::new("save");
         let snapshot = clap::Command::new("snapshot").subcommand(save);
@@ -68,19 +68,19 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_consistent() {
+    fn clap_definition_is_valid() {
         command_line::define(Cli::command()).debug_assert();
     }
 
     #[test]
-    fn commands_that_etcdctl_has_are_not_replaced() {
+    fn current_etcdctl_commands_are_not_intercepted() {
         for line in ["get a", "snapshot", "snapshot save x", "snapshot s x", "snapshot other", "help snapshot status"] {
             assert!(run(&etcdctl(), &words(line)).is_none(), "{line}");
         }
     }
 
     #[test]
-    fn moved_commands_run_with_flags_of_both_programs() {
+    fn deprecated_snapshot_commands_accept_etcdctl_and_etcdutl_flags() {
         for line in
             ["snapshot status /nowhere/file -w json", "--hex snapshot restore /nowhere/file --data-dir /nowhere/data"]
         {

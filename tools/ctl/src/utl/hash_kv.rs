@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a database. Each row has a revision, a key, and whether it is a deletion.
+    /// Returns a database. Each row has a revision, a key, and whether it is a tombstone.
     fn database(rows: &[(i64, u8, bool)], scheduled: Option<i64>) -> Reader {
         let mut writer = Writer::create(tempfile::tempfile().unwrap()).unwrap();
         let mut bucket = writer.bucket("key").unwrap();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_a_compaction_has_yet_to_remove_do_not_change_the_hash() {
+    fn hash_ignores_rows_awaiting_compaction() {
         let before = [(2, b'a', false), (3, b'b', false), (4, b'a', false), (5, b'b', true), (6, b'c', false)];
         let after = [(4, b'a', false), (6, b'c', false)];
         for revision in [5, 6] {
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_or_future_revision_is_refused() {
+    fn hashkv_rejects_compacted_or_future_revision() {
         let reader = database(&[(4, b'a', false), (6, b'c', false)], Some(5));
         assert_eq!(hash(&reader, 4).unwrap_err(), "mvcc: required revision has been compacted");
         assert_eq!(hash(&reader, 7).unwrap_err(), "mvcc: required revision is a future revision");
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_database_is_at_revision_1() {
+    fn empty_database_is_at_revision_1() {
         let Hash { hash: _, hash_revision, compact_revision } = hash(&database(&[], None), 0).unwrap();
         assert_eq!((hash_revision, compact_revision), (1, -1));
     }

@@ -3,7 +3,7 @@
 //! The storage version of a database names the version of etcd that its format belongs to. It exists since etcd 3.6.
 //! Later versions have changed nothing else in the format, so migrating only changes or removes this row.
 //!
-//! etcd also refuses to migrate if the log has requests that the target version doesn't know. The only one that 3.5
+//! etcd also refuses to migrate if the WAL has requests that the target version doesn't know. The only one that 3.5
 //! doesn't know comes from etcd's own tests, so this isn't checked here.
 
 use std::path::Path;
@@ -23,7 +23,7 @@ const NEWEST: Version = Version { major: 3, minor: 7 };
 
 /// Migrates schema of etcd data dir files to make them compatible with different etcd version
 ///
-/// Works only on etcd's data directories. Those of Quorate can't be migrated.
+/// Works only on etcd's data directories. Quorate's native format can't be migrated.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct Migrate {
     /// Path to the etcd data dir
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_storage_version_follows_the_target() {
+    fn migrate_sets_storage_version_to_target() {
         let (old, new) = ([("term", "\0\x01")], [("storageVersion", "3.7.0"), ("term", "\x01")]);
         assert_eq!(migrated(&old, "3.7", false), Ok(Some(b"3.7.0".to_vec())));
         assert_eq!(migrated(&new, "3.6", false), Ok(Some(b"3.6.0".to_vec())));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_refused_unless_it_is_forced() {
+    fn migrate_rejects_unknown_version_without_force() {
         let new = [("storageVersion", "3.7.0"), ("term", "\x01")];
         let refusal = "cannot create migration plan: version \"3.8.0\" is not supported";
         assert_eq!(migrated(&new, "3.8", false).unwrap_err(), refusal);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_has_two_numbers_and_is_at_least_3_5() {
+    fn target_version_must_be_major_minor_and_at_least_3_5() {
         for (text, reason) in [
             ("3", "wrong target version format, expected \"X.Y\", got \"3\""),
             ("3.6.0", "wrong target version format, expected \"X.Y\", got \"3.6.0\""),

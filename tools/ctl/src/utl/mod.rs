@@ -31,7 +31,11 @@ use crate::completion::Completion;
 #[derive(Parser)]
 #[command(
     name = "etcdutl",
-    about = "Shows and restores snapshots, and defragments, migrates and repairs data directories"
+    about = concat!(
+        "etcdutl (Quorate ",
+        env!("CARGO_PKG_VERSION"),
+        ")\nShows and restores snapshots, and defragments, migrates and repairs data directories"
+    )
 )]
 struct Cli {
     /// Time to wait for the lock on a database file; 0 means no limit
@@ -64,23 +68,23 @@ enum Command {
 /// Default of `--timeout`.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The global flags, and what the program can do.
+/// The global flags, and the storage backend that the binary provides.
 struct Session {
     write_out: String,
     lock_timeout: Duration,
-    /// Makes the stores of restored members. `None` in programs that can't.
+    /// Creates the RocksDB store of a restored member. `None` in etcdctl, which doesn't link RocksDB.
     begin_store: Option<store::Begin>,
 }
 
 impl Session {
-    /// Returns the output for commands that print a reply. Other commands ignore an invalid format.
+    /// Returns the output for commands that print a response. Other commands ignore an invalid format.
     fn output(&self) -> Result<Output, Failure> {
         Ok(Output { format: Format::parse(&self.write_out)?, style: Style::default() })
     }
 }
 
-/// Runs etcdutl. The first of `args` is the program's name. `begin_store` makes the stores of restored members, and
-/// `repair_store` corrects damaged ones.
+/// Runs etcdutl. `args` starts with the binary's name. `begin_store` creates the store of a restored member, and
+/// `repair_store` repairs a corrupt store.
 pub fn run(args: Vec<OsString>, begin_store: store::Begin, repair_store: RepairStore) -> ExitCode {
     match parse_and_run(args, begin_store, repair_store) {
         Ok(()) => ExitCode::SUCCESS,
@@ -108,7 +112,7 @@ fn parse_and_run(args: Vec<OsString>, begin_store: store::Begin, repair_store: R
     }
 }
 
-/// Returns the failure of an operation that has already begun.
+/// Creates a runtime error (exit code 1), as opposed to a usage error.
 fn failed(text: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Error, text)
 }

@@ -1,6 +1,7 @@
 //! `etcdutl repair`
 //!
-//! [`quorate_restore::repair`] makes the copy, and the program's [`RepairStore`] corrects the store in it.
+//! [`quorate_restore::repair`] copies the data directory, and the binary's [`RepairStore`] corrects the store in the
+//! copy.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -18,10 +19,10 @@ use super::{Session, failed, source};
 
 /// Copies a data directory, and corrects single flipped bits in the copy's store
 ///
-/// This is for a stopped member whose data no other member has. The original stays unchanged.
+/// Use it on a stopped member that holds the only copy of its data. The original stays unchanged.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct Repair {
-    /// Required. Data directory of the damaged member
+    /// Required. Data directory of the corrupt member
     #[arg(long, value_name = "DIR")]
     data_dir: String,
 
@@ -34,10 +35,11 @@ pub(super) struct Repair {
     wal_dir: String,
 }
 
-/// Function that corrects the store in a directory and reads all of it. It comes from the program, because it needs RocksDB.
+/// Repairs the store in a directory and verifies it with a full scan. The binary supplies this function, because it
+/// needs RocksDB.
 pub type RepairStore = fn(&Path) -> Result<Repaired, String>;
 
-/// A store that can be read completely.
+/// The result of a successful repair, after which the whole store is readable.
 #[derive(Clone, Debug)]
 pub struct Repaired {
     pub corrections: Vec<Correction>,
@@ -74,7 +76,7 @@ impl Repair {
         drop(progress);
 
         let store = copy.store();
-        // The copy is gone when the user reads the reason, so it must name the files of the original.
+        // A failed copy is deleted, so error messages must point to the original's files.
         let of_original = |text: &str| {
             text.replace(&*store.to_string_lossy(), &data_dir.join(MEMBER).join("store").to_string_lossy())
         };
@@ -102,7 +104,7 @@ impl Repair {
         }
         lines.push(match corrections.len() {
             0 => format!(
-                "Nothing in the store is damaged. It has revision {revision}, and {output_dir} is a plain copy."
+                "The store is not corrupt. It has revision {revision}, and {output_dir} is a plain copy."
             ),
             _ => format!("The store in {output_dir} can be read completely. It has revision {revision}."),
         });

@@ -1,4 +1,4 @@
-//! Replaces the database file of a data directory with a new one.
+//! Atomically rewrites the bbolt database of a data directory.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,7 +13,7 @@ use super::progress::Progress;
 use super::source;
 
 const META: &[u8] = b"meta";
-/// Prefix of the new file until it is complete. It is that of etcd, which removes such files too.
+/// Prefix of the temporary file. etcd uses the same prefix, so it cleans up these files too.
 const TEMPORARY_PREFIX: &str = "db.tmp.";
 
 /// The database of a data directory. It is locked against other processes until this is dropped.
@@ -51,8 +51,8 @@ impl Database {
         Ok(Self { path, reader, file_bytes })
     }
 
-    /// Writes a new file, syncs and checks it, and then replaces the old one. Returns the new size in bytes. If the process is killed, the old file
-    /// stays, and the next call removes the new one.
+    /// Writes a new file, syncs and checks it, and then replaces the old one. Returns the new size in bytes. If the
+    /// process is killed, the old file stays, and the next call removes the new one.
     pub(super) fn rewrite(&self, task: &'static str, change: Option<&MetaRow>) -> Result<u64, String> {
         let folder = self.path.parent().unwrap_or(Path::new("."));
         let failed = |what: &str, error: io::Error| format!("{what} {}: {}", folder.display(), go::error_text(&error));
@@ -60,13 +60,13 @@ impl Database {
         let temporary = tempfile::Builder::new()
             .prefix(TEMPORARY_PREFIX)
             .tempfile_in(folder)
-            .map_err(|error| failed("could not make a file in", error))?;
+            .map_err(|error| failed("could not create a file in", error))?;
         let size_bytes =
             copy(&self.reader, temporary.as_file(), change, &mut Progress::new(task, self.reader.size_bytes()))
                 .map_err(|error| error_chain(&error))?;
         temporary.as_file().sync_all().map_err(|error| failed("could not write to", error))?;
         let written = Reader::open(temporary.path()).and_then(|written| written.check());
-        written.map_err(|error| format!("the new file is damaged: {}", error_chain(&error)))?;
+        written.map_err(|error| format!("the new file is corrupt: {}", error_chain(&error)))?;
         temporary.persist(&self.path).map_err(|error| failed("could not replace the file in", error.error))?;
         File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed("could not sync", error))?;
         Ok(size_bytes)
@@ -80,7 +80,7 @@ impl Database {
     }
 }
 
-/// Removes the new files of processes that were killed. A process that still writes one would have locked the database.
+/// Removes temporary files left by killed processes. That is safe, because a live writer would hold the database lock.
 fn remove_unfinished(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -100,7 +100,7 @@ fn copy(reader: &Reader, to: &File, change: Option<&MetaRow>, progress: &mut Pro
         let mut rows = bucket.rows();
         while let Some(row) = rows.next()? {
             progress.add(row.key.len() + row.value.len());
-            // Rows are sorted by their keys.
+            // Rows must be written in key order, so insert the change at its sorted position.
             if let Some(new) = change.take_if(|new| *new.key <= *row.key) {
                 put(&mut copied, new)?;
                 if new.key == row.key {
@@ -160,11 +160,11 @@ mod tests {
             expected.iter().map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec())).collect();
         assert_eq!(found, expected);
         assert_eq!(database.reader.bucket(b"key").unwrap().unwrap().get(b"k").unwrap().unwrap(), "v");
-        assert_eq!(fs::read_dir(folder.path().join("member/snap")).unwrap().count(), 1, "nothing is left beside it");
+        assert_eq!(fs::read_dir(folder.path().join("member/snap")).unwrap().count(), 1, "a temporary file was left behind");
     }
 
     #[test]
-    fn a_row_is_put_in_its_place_replaced_or_left_out() {
+    fn rewrite_inserts_replaces_or_removes_meta_row() {
         let row = |key: &'static [u8; 1], value: Option<&str>| MetaRow {
             key,
             value: value.map(|value| value.as_bytes().to_vec()),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_incomplete_file_of_a_killed_process_is_removed() {
+    fn rewrite_removes_temp_file_of_killed_process() {
         let folder = data_folder(&[]);
         let snap = folder.path().join("member/snap");
         fs::write(snap.join("db.tmp.123456"), "half").unwrap();
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_in_use_or_of_our_server_is_left_alone() {
+    fn locked_or_native_format_data_dir_is_rejected() {
         let folder = data_folder(&[]);
         let path = folder.path().to_str().unwrap();
         let held = Database::open(path, LIMIT).unwrap();

@@ -16,7 +16,8 @@ use super::failed;
 
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 
-/// Returns an error if a data directory has a format that this release doesn't know. Must be called before anything in it is changed.
+/// Returns an error if a data directory has a format that this release doesn't know. Must be called before anything in
+/// it is changed.
 pub(super) fn check_format(data_dir: &Path) -> Result<(), String> {
     let path = data_dir.join(MEMBER).join(FORMAT);
     match fs::read(&path) {
@@ -27,11 +28,12 @@ pub(super) fn check_format(data_dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Keeps servers from starting on a member until the returned files are closed. Creates nothing, so the member may be on a read-only disk.
+/// Locks a data directory so that no server can start on it until the returned files are closed. Creates no files, so
+/// it works on a read-only file system.
 pub(super) fn lock_member(data_dir: &Path, wal_dir: Option<&Path>, limit: Duration) -> Result<Vec<File>, String> {
     let member = data_dir.join(MEMBER);
     let mut locks = Vec::new();
-    // A server locks both. Each of them may be missing.
+    // A server locks both the LOCK file and the WAL directory. Either may be missing.
     for path in [member.join("LOCK"), wal_dir.map_or_else(|| member.join("wal"), Path::to_owned)] {
         let file = match File::open(&path) {
             Err(error) if is_missing(&error) => continue,
@@ -74,8 +76,8 @@ pub(super) fn open_exclusively(path: &Path, lock_timeout: Duration) -> Result<Fi
     if is_at(&file, path) { Ok(file) } else { Err(format!("another process has replaced {shown}: try again")) }
 }
 
-/// Returns whether an open file still has this path. The process that held its lock may have replaced it, and changes to the old file would
-/// undo that.
+/// Returns whether `path` still refers to the open file's inode. The previous lock holder may have replaced the file,
+/// and rewriting the stale one would undo its change.
 fn is_at(file: &File, path: &Path) -> bool {
     let id = |about: fs::Metadata| (about.dev(), about.ino());
     matches!((file.metadata().map(id), fs::metadata(path).map(id)), (Ok(file), Ok(found)) if file == found)
@@ -85,7 +87,7 @@ pub(super) fn open(path: &str) -> Result<File, Failure> {
     File::open(Path::new(path)).map_err(|error| failed(format!("open {path}: {}", go::error_text(&error))))
 }
 
-/// Waits for a lock. A `limit` of 0 means no limit.
+/// Waits for a file lock. A `limit` of zero waits forever.
 fn wait_for_lock(file: &File, try_lock: fn(&File) -> Result<(), TryLockError>, limit: Duration) -> io::Result<()> {
     let start = Instant::now();
     loop {
@@ -108,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_was_replaced_while_its_lock_was_held_is_not_written() {
+    fn file_replaced_by_lock_holder_is_detected() {
         let folder = tempfile::tempdir().unwrap();
         let [path, new] = ["db", "db.tmp.1"].map(|name| folder.path().join(name));
         fs::write(&path, "old").unwrap();
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_a_writer_holds_is_not_read() {
+    fn open_times_out_while_writer_holds_lock() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().lock().unwrap();
         let path = file.path().to_str().unwrap();

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_counts_live_keys_and_takes_the_last_revision() {
+    fn snapshot_status_reports_live_keys_and_latest_revision() {
         let mut writer = Writer::create(tempfile::tempfile().unwrap()).unwrap();
         let mut bucket = writer.bucket("key").unwrap();
         for (main, key, tombstone) in [(2, b"a", false), (3, b"b", false), (4, b"a", true), (5, b"c", false)] {

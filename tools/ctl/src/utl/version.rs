@@ -3,7 +3,7 @@
 use quorate_client::failure::Failure;
 use quorate_client::output::write_line;
 
-/// Version of etcd whose commands, output and file formats this program has.
+/// The etcd version whose commands, output and file formats this binary matches.
 const ETCD_VERSION: &str = "3.7.3";
 const API_VERSION: &str = "3.7";
 

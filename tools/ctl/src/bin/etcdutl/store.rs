@@ -1,5 +1,5 @@
-//! Makes the store of a restored member, and repairs a damaged one. This is the only part of the command-line tools that needs RocksDB, so
-//! it isn't in their library.
+//! Creates the RocksDB store of a restored member, and repairs a corrupt store. It lives outside the library so that
+//! only etcdutl links RocksDB.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use quorate_store::{Bucket, Import, Options};
 
 struct NewStore(Import);
 
-/// Begins a store in a new directory.
+/// Creates an empty store in a new directory, ready for import.
 pub(crate) fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
     let import = quorate_store::import(folder, &Options::default()).map_err(failed)?;
     Ok(Box::new(NewStore(import)))
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_store_has_the_keys_and_the_new_members() {
+    fn restored_store_has_keys_and_new_membership() {
         let folder = tempfile::tempdir().unwrap();
         let folders = Folders::lock(folder.path(), None).unwrap();
         let (staging, cluster) = (stage(&folders), cluster());
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(found.kvs[0].decode().unwrap().value, "value 9");
         let old = RangeRequest { key: "a".into(), revision: 3, ..RangeRequest::default() };
         assert_eq!(store.range(&old).unwrap().kvs[0].decode().unwrap().value, "value 3");
-        // Each member has an entry in the log, which the store has applied.
+        // The Raft log has one entry per member, and the store has applied them all.
         let last = Position::new(1, 2);
         assert_eq!((store.applied(), store.revision(), store.keys()), (last, 9, 1));
         assert_eq!(store.membership().unwrap().0, last);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_restore_leaves_no_store() {
+    fn failed_restore_leaves_no_store() {
         let folder = tempfile::tempdir().unwrap();
         let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
         rows.put("key", &Revision::new(2, 0).to_bytes(), b"not a pair").unwrap();

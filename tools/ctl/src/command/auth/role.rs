@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::{
 
 use crate::command::Setup;
 
-/// As a key, the first possible one. As the end of a range, it means no end.
+/// As a key, the smallest possible key. As a range end, no upper bound.
 const ZERO: Bytes = Bytes::from_static(b"\0");
 
 #[derive(clap::Subcommand, Clone, Debug)]
@@ -58,7 +58,7 @@ pub(crate) enum Role {
     },
 }
 
-/// The range that the key stands for.
+/// Flags that extend a permission's key to a range.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Extent {
     /// Apply to all keys with this prefix
@@ -153,8 +153,8 @@ impl Extent {
         if prefix && from_key && (key.is_empty() || end.is_none()) {
             return Err(Failure::bad_args("--from-key and --prefix flags are mutually exclusive"));
         }
-        // A permission must have a key. The first possible key stands for an empty one, and a range end is ignored
-        // then.
+        // A permission needs a non-empty key, so an empty key becomes the smallest key and an explicit range end is
+        // ignored.
         if key.is_empty() {
             let range_end = if prefix || from_key { ZERO } else { Bytes::new() };
             return Ok(KeyRange { key: ZERO, range_end });
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_key_with_a_flag_is_every_key() {
+    fn empty_key_with_prefix_or_from_key_selects_all_keys() {
         let all = KeyRange { key: ZERO, range_end: ZERO };
         assert_eq!(range(true, false, "", None).unwrap(), all);
         assert_eq!(range(false, true, "", None).unwrap(), all);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_end_excludes_the_range_flags() {
+    fn range_end_conflicts_with_prefix_and_from_key() {
         assert!(range(true, false, "a", Some("b")).unwrap_err().contains("--prefix"));
         assert!(range(false, true, "a", Some("b")).unwrap_err().contains("--from-key"));
         assert!(range(true, true, "a", None).unwrap_err().contains("mutually exclusive"));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_permission_is_named_by_its_key_or_range() {
+    fn revoke_message_names_key_or_range() {
         assert_eq!(revoked("r", "a", &Bytes::new()), "Permission of key a is revoked from role r");
         assert_eq!(revoked("r", "a", &"b".into()), "Permission of range [a, b) is revoked from role r");
         assert_eq!(revoked("r", "a", &ZERO), "Permission of range [a, <open ended> is revoked from role r");

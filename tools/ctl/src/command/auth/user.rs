@@ -71,7 +71,7 @@ pub(crate) struct Add {
 /// How to read a password.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(crate) struct Typed {
-    /// Ask for the password twice. If false, read the first line of standard input instead
+    /// Prompt for the password twice. If false, read the first line of standard input instead
     #[arg(long, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = go::parse_bool)]
     interactive: bool,
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_colon_separates_name_and_password_unless_the_password_is_given_elsewhere() {
+    fn user_add_splits_name_at_colon_unless_password_flag_is_set() {
         let user = |name: &str, password: &str| Some((name.to_owned(), password.to_owned()));
         assert_eq!(taken("a:b:c", "", false), user("a", "b:c"));
         assert_eq!(taken("a:b", "p", false), user("a:b", "p"));

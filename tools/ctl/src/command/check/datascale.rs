@@ -16,7 +16,7 @@ use super::{Afterwards, Setup, Workload, delete_all, is_used};
 const KEY_BYTES: usize = 512;
 const VALUE_BYTES: usize = 512;
 const METRIC: &str = "process_resident_memory_bytes";
-/// Time limit for calls. It is a year, because a large load can take any time.
+/// Effectively no timeout: a large workload can take arbitrarily long.
 const NO_HURRY: Duration = Duration::from_secs(365 * 86_400);
 
 /// Check the memory usage of holding data for different workloads on a given server endpoint
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_memory_is_that_of_the_process() {
+    fn resident_memory_is_parsed_from_metrics() {
         let metrics = "# HELP process_resident_memory_bytes Resident\nprocess_resident_memory_bytes 2.5e+07\n";
         assert_eq!(resident_bytes_in(metrics), Ok(2.5e7));
         assert_eq!(resident_bytes_in("x 1\n").unwrap_err(), "could not find: process_resident_memory_bytes");

@@ -1,4 +1,4 @@
-//! Runs puts from many clients concurrently, and measures them.
+//! A load generator: sends puts from concurrent clients and measures throughput and latency.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,14 +12,14 @@ use quorate_proto::etcdserverpb::PutRequest;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
 
-/// Time limit for a put. It is a year, so that slow puts are measured and not cancelled.
+/// Effectively no timeout, so that slow puts are measured instead of cancelled.
 const NO_HURRY: Duration = Duration::from_secs(365 * 86_400);
 /// Interval at which new puts are started.
 const STEP: Duration = Duration::from_millis(1);
-/// Maximum delay for which missing puts are made up. If the cluster is too slow for longer, these puts are dropped.
+/// The rate limiter's burst size, as a duration. Puts that fall further behind schedule are skipped.
 const BACKLOG: Duration = Duration::from_millis(10);
 
-/// Size and prefix of what is put.
+/// The key prefix and sizes of the generated puts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape<'a> {
     pub prefix: &'a str,
@@ -37,16 +37,16 @@ impl Shape<'_> {
     }
 }
 
-/// Measurements of the puts.
+/// Throughput, latency and error statistics of a load run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outcome {
-    /// Number of successful puts. The latencies below also cover only these.
+    /// Number of successful puts. The latency statistics cover only these.
     pub puts: u64,
     pub mean_s: f64,
     /// Sum of the squared deviations from the mean.
     pub deviations: f64,
     pub slowest_s: f64,
-    /// Number of failed puts by error text.
+    /// Number of failed puts by error message.
     pub errors: BTreeMap<String, u64>,
     pub took: Duration,
 }
@@ -80,7 +80,7 @@ pub(super) async fn open_clients(globals: &Globals, count: usize) -> Result<Vec<
     Ok(clients)
 }
 
-/// Makes one put for each ticket that `supply` sends, until it drops the sender.
+/// Sends one put for each permit that `supply` emits, until it drops the sender.
 pub(super) async fn run(
     mut clients: Vec<Client>,
     shape: Shape<'_>,
@@ -120,7 +120,7 @@ async fn work(
     }
 }
 
-/// Sends tickets at a constant rate until the deadline.
+/// Emits permits at a constant rate until the deadline.
 pub(super) async fn pace(tickets: mpsc::Sender<()>, per_second: u32, deadline: Instant) {
     let mut pace = Pace::new(per_second);
     let mut due = 1;
@@ -138,10 +138,10 @@ pub(super) async fn pace(tickets: mpsc::Sender<()>, per_second: u32, deadline: I
     }
 }
 
-/// Calculates how many puts are due.
+/// A token bucket that computes how many puts are due.
 struct Pace {
     per_second: f64,
-    /// Fraction of the next put that is already due.
+    /// The fractional token carried over to the next tick.
     due: f64,
 }
 
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_outcome_is_that_of_all_latencies() {
+    fn stats_report_throughput_max_latency_and_stddev() {
         let mut outcome = Outcome { took: Duration::from_secs(2), ..Outcome::default() };
         for latency_ms in [10, 20, 60] {
             outcome.add(Duration::from_millis(latency_ms));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_as_long_as_asked_for_and_differ() {
+    fn generated_keys_are_unique_and_have_requested_length() {
         let shape = Shape { prefix: "p/", key_bytes: 32, value_bytes: 3 };
         let (one, other) = (shape.put(), shape.put());
         assert_eq!((one.key.len(), one.value.len()), (34, 3));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn puts_are_due_at_their_pace_and_a_long_wait_is_not_made_up_for() {
+    fn rate_limiter_holds_rate_and_caps_burst_after_stall() {
         let mut pace = Pace::new(150);
         let steps: u32 = (0..2000).map(|_| pace.due_after(STEP)).sum();
         assert!((299..=300).contains(&steps), "{steps}");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_ticket_is_sent_after_the_deadline() {
+    async fn no_put_is_scheduled_after_deadline() {
         let (sender, mut tickets) = mpsc::channel(1);
         pace(sender, 150, Instant::now()).await;
         assert!(tickets.recv().await.is_none());

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::Setup;
 
-/// Time limit for each deletion, compaction and defragmentation.
+/// Timeout for each deletion, compaction and defragmentation.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Subcommand, Clone, Debug)]
@@ -28,7 +28,7 @@ pub(super) enum Check {
 }
 
 impl Check {
-    /// Runs the check. The first interrupt ends the load and starts the cleanup. The second one ends the command.
+    /// Runs the check. The first Ctrl-C stops the load and starts the cleanup; the second exits at once.
     pub(super) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let interrupted = Notify::new();
         let check = async {
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loads_have_short_and_long_names() {
+    fn load_flag_accepts_short_and_long_names() {
         assert_eq!(Workload::parse("xLarge").unwrap(), Workload::parse("xl").unwrap());
         assert_eq!(Workload::parse("xlarge").unwrap_err().text(), "unknown load option xlarge");
     }

@@ -16,7 +16,8 @@ const SECONDS: u64 = 60;
 const KEY_BYTES: usize = 256;
 const VALUE_BYTES: usize = 1024;
 
-/// Limits for passing the check: the minimum share of the wanted throughput, and maximum latencies in seconds.
+/// Pass thresholds: the minimum fraction of the target throughput, and the maximum latency and its standard deviation
+/// in seconds.
 const THROUGHPUT_MIN: f64 = 0.9;
 const SLOWEST_MAX_S: f64 = 0.5;
 const DEVIATION_MAX_S: f64 = 0.1;
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_without_a_put_has_failed() {
+    fn perf_check_fails_without_successful_puts() {
         let outcome = Outcome { took: Duration::from_secs(60), slowest_s: 0.75, ..Outcome::default() };
         let (lines, passed) = verdict(&outcome, 150);
         assert!(!passed);
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_counted_by_their_text() {
+    fn perf_check_reports_error_counts_by_message() {
         let errors = [("context deadline exceeded".to_owned(), 3)].into();
         let (lines, passed) = verdict(&Outcome { errors, took: Duration::from_secs(1), ..Outcome::default() }, 150);
         assert!(!passed);

@@ -44,7 +44,7 @@ pub(crate) async fn list(client: &mut Client) -> Result<AlarmResponse, Error> {
     client.call(AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() }).await
 }
 
-/// Disarms each alarm in the list. Returns those that were disarmed.
+/// Disarms each listed alarm and returns the disarmed alarms.
 async fn disarm(client: &mut Client, raised: AlarmResponse) -> Result<AlarmResponse, Error> {
     let mut all = AlarmResponse::default();
     for alarm in raised.alarms {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::alarm;
 use crate::command::{Session, Setup};
 
-/// Shows the health, status and key hashes of endpoints
+/// Shows the health, status and KV hashes of endpoints
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Endpoint {
     /// Use all endpoints from the cluster member list
@@ -89,7 +89,7 @@ async fn health_of(globals: &Globals, name: &str) -> Health {
     let took = format_duration(start.elapsed());
     let error = match read {
         Ok(_) => troubles_of(&mut client).await,
-        // Like etcdctl, treats this refusal as a success, because it also needs a quorum.
+        // As in etcd's etcdctl, "permission denied" counts as healthy, because it also needs a quorum.
         Err(Error::Status(status)) if status.message() == "etcdserver: permission denied" => {
             troubles_of(&mut client).await
         }
@@ -98,8 +98,8 @@ async fn health_of(globals: &Globals, name: &str) -> Health {
     Health { endpoint, healthy: error.is_empty(), took, error }
 }
 
-/// Returns the member's alarms as text. Without alarms, returns its error about a full disk, which isn't an alarm
-/// because it ends by itself. Returns an empty text if there are no problems.
+/// Returns the active alarms, or else the member's disk-full error, which is no alarm because it clears by itself.
+/// Returns an empty string if the member is healthy.
 async fn troubles_of(client: &mut Client) -> String {
     let alarms = alarms_of(client).await;
     if !alarms.is_empty() {
@@ -109,7 +109,7 @@ async fn troubles_of(client: &mut Client) -> String {
     said.into_iter().find(|trouble| trouble.contains("no space left on the disk")).unwrap_or_default()
 }
 
-/// Returns the active alarms as text. It is empty if there are no alarms.
+/// Describes the active alarms. Returns an empty string if there are no alarms.
 async fn alarms_of(client: &mut Client) -> String {
     let Ok(reply) = alarm::list(client).await else {
         return "Unable to fetch the alarm list".to_owned();

@@ -137,7 +137,7 @@ fn url_list(urls: &str) -> Result<Vec<String>, Failure> {
     Ok(urls.split(',').map(|url| url.trim().to_owned()).collect())
 }
 
-/// Checks the URLs, because the server's error doesn't say which one is invalid.
+/// Validates the URLs locally, because the server's error doesn't name the invalid one.
 fn check_urls(urls: &[String]) -> Result<(), Failure> {
     peer_url::parse_list(urls.iter().map(String::as_str)).map(drop).map_err(Failure::error)
 }

@@ -16,7 +16,7 @@ pub(crate) struct MoveLeader {
 }
 
 impl MoveLeader {
-    /// Asks the leader to transfer its leadership. It must be among the endpoints, because no other member can do this.
+    /// Requests a leadership transfer. The leader must be among the endpoints, because only it serves `MoveLeader`.
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let [target] = self.args.as_slice() else {
             return Err(Failure::bad_args("move-leader command needs 1 argument"));

@@ -44,7 +44,7 @@ impl Snapshot {
             let list = endpoints.join(" ");
             return Err(interrupted(format!("snapshot must be requested to one selected node, not multiple [{list}]")));
         };
-        // Downloading a large database can take long, so there is a time limit only if the user sets one.
+        // Downloading a large database can take long, so there is a timeout only if the user sets one.
         let given = session.globals.command_timeout_given;
         let limit = if given { session.globals.command_timeout } else { UNLIMITED };
         let deadline = Instant::now() + limit;
@@ -82,7 +82,7 @@ async fn save(client: &mut Client, endpoint: &str, path: &Path, deadline: Instan
     Ok(fetched.version)
 }
 
-/// An incomplete file. Dropping it deletes the file, unless it was finished.
+/// The temporary `.part` file of a download. It is deleted on drop unless it has been renamed.
 struct Part {
     path: PathBuf,
     file: File,
@@ -109,7 +109,7 @@ impl Part {
     }
 }
 
-/// Syncs the directory of `path`. Without this, a power loss can undo a rename.
+/// Fsyncs the parent directory of `path`, so that a rename survives a power loss.
 fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_trailing_hash_is_found_however_the_stream_is_cut() {
+    fn trailing_checksum_is_found_for_any_message_size() {
         let data: Vec<u8> = (0..=255).cycle().take(1000).collect();
         let mut file = data.clone();
         file.extend_from_slice(&Sha256::digest(&data));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_part_disappears() {
+    fn incomplete_part_file_is_deleted_on_drop() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.db");
         drop(Part::create(&path).unwrap());

@@ -1,4 +1,4 @@
-//! A place in the queue for a lock or an election: the key `NAME/LEASE`.
+//! A waiter in the queue of a lock or election, represented by the key `NAME/LEASE`.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use quorate_proto::etcdserverpb::{
 };
 use tokio::time::Instant;
 
-/// Error text if the contender's key or lease has disappeared.
+/// etcd's error message for a waiter whose key or lease is gone.
 pub(in crate::command) const LOST: &str = "mutex: session is expired";
 
-/// Time limit for waiting. It is a year, because only the lease limits how long a contender waits.
+/// Effectively no timeout: only the lease limits how long a waiter blocks.
 const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(in crate::command) struct Contender {
@@ -41,8 +41,8 @@ impl Contender {
         &self.key
     }
 
-    /// Puts the key, and waits until there is no older one. Returns the header of the response that showed this, or
-    /// `None` if the key has disappeared.
+    /// Creates the waiter's key and blocks until it is the oldest in the queue. Returns the header of the confirming
+    /// response, or `None` if the key is gone.
     pub(in crate::command) async fn win(&mut self, value: Bytes) -> Result<Option<ResponseHeader>, Error> {
         let entered = self.client.call(self.entry(value)).await?;
         let header = entered.header.unwrap_or_default();
@@ -60,13 +60,13 @@ impl Contender {
         Ok(own.kvs.first().and(own.header))
     }
 
-    /// Reads the current key.
+    /// Reads this waiter's key.
     pub(in crate::command) async fn read(&mut self) -> Result<RangeResponse, Error> {
         let own = RangeRequest { key: self.key.clone(), ..Default::default() };
         self.client.call_until(own, Instant::now() + PATIENCE).await
     }
 
-    /// Leaves the queue, whether or not the contender has won.
+    /// Deletes this waiter's key, which releases the lock or leaves the queue.
     pub(in crate::command) async fn leave(mut self) -> Result<(), Error> {
         self.client.call(DeleteRangeRequest { key: self.key, ..Default::default() }).await?;
         Ok(())
@@ -122,7 +122,7 @@ impl Contender {
     }
 }
 
-/// Returns the range that has the keys of all contenders for `name`.
+/// Returns the key range of all waiters for `name`.
 pub(super) fn contenders(name: &[u8]) -> KeyRange {
     KeyRange::with_prefix([name, b"/"].concat().into())
 }

@@ -1,4 +1,4 @@
-//! The leaders of an election: the current one with all its proclamations, then each later one.
+//! Observes an election: yields the current leader, its proclamations, and each later leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use tokio::time::Instant;
 
 use super::contender::{contenders, first_by_creation};
 
-/// Time limit for calls. It is a year, because observers wait until the cluster is available.
+/// Effectively no timeout: an observer waits until the cluster is available.
 const PATIENCE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(in crate::command) struct Leaders {
     client: Client,
     range: KeyRange,
     stage: Stage,
-    /// Key and revision of the last result. A lookup after a compaction can find the same one again.
+    /// Key and revision of the last result, to drop the duplicate that a lookup after a compaction can return.
     last: (Bytes, i64),
     /// Results that `next` hasn't returned yet. One watch response can have several.
     pending: VecDeque<RangeResponse>,
@@ -31,7 +31,7 @@ pub(in crate::command) struct Leaders {
 enum Stage {
     /// The current leader must be looked up.
     Lost,
-    /// There was no leader. The next key that is put belongs to the new one.
+    /// There is no leader. The next key created under the prefix wins the election.
     Vacant(WatchStream),
     Led(WatchStream),
 }

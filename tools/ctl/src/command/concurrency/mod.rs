@@ -1,5 +1,5 @@
-//! Locks and elections, with the method of etcd's client package `concurrency`: each contender for a name has a key
-//! below it, with a lease. The oldest key wins.
+//! Locks and elections, compatible with etcd's `concurrency` package: each waiter creates a leased key under the name's
+//! prefix, and the lowest create revision wins.
 
 mod contender;
 mod leaders;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 pub(in crate::command) struct Session {
     client: Client,
     lease: i64,
-    /// Has one task, which ends when the lease ends.
+    /// Holds the keepalive task, which finishes when the lease is gone.
     renewal: JoinSet<()>,
 }
 
@@ -33,7 +33,7 @@ impl Session {
         self.lease
     }
 
-    /// Waits until the lease has ended, or may have ended because no server has answered for the length of its TTL.
+    /// Waits until the lease is gone, or may have expired because no member has responded for a whole TTL.
     pub(in crate::command) async fn ended(&mut self) {
         self.renewal.join_next().await;
     }

@@ -1,9 +1,9 @@
-//! The signals that ask a command to end.
+//! Shutdown signals.
 
 use quorate_client::failure::{Exit, Failure};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Receives SIGINT and SIGTERM. While it exists, they have no other effect.
+/// Receives SIGINT and SIGTERM, which then no longer terminate the process.
 pub(in crate::command) struct Signals {
     interrupt: Signal,
     terminate: Signal,

@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::DeleteRangeRequest;
 
 use crate::command::Setup;
 
-/// Time for the user to interrupt the deletion of a range without `--range`.
+/// Grace period in which the user can interrupt a range delete that lacks `--range`.
 const SECOND_THOUGHTS: Duration = Duration::from_secs(2);
 
 /// Removes the specified key or range of keys [key, range_end)
@@ -27,7 +27,7 @@ pub(crate) struct Del {
     /// Delete keys that are greater than or equal to the given key using byte compare
     #[arg(long)]
     from_key: bool,
-    /// Delete range of keys without asking
+    /// Delete a range of keys without the warning and its 2-second delay
     #[arg(long)]
     range: bool,
     #[arg(hide = true)]
@@ -50,7 +50,7 @@ impl Del {
         session.output.print(&client.call(request).await?)
     }
 
-    /// Returns the request that the flags describe.
+    /// Builds the request from the flags and arguments.
     pub(crate) fn request(&self) -> Result<DeleteRangeRequest, Failure> {
         let (key, end) = match self.args.as_slice() {
             [key] => (key, None),

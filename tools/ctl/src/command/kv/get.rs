@@ -71,7 +71,7 @@ impl Get {
     pub(crate) async fn run(self, setup: Setup) -> Result<(), Failure> {
         let request = self.request()?;
         let (mut session, mut client) = setup.open().await?;
-        // Like etcdctl, checks the output format after the request, so that errors of the server come first.
+        // Like etcd's etcdctl, checks the output format after the request, so that errors of the server come first.
         let reply = if self.stream { stream(&mut client, request).await? } else { client.call(request).await? };
         let format = session.output.format;
         if self.count_only && format != Format::Fields {
@@ -84,7 +84,7 @@ impl Get {
         session.output.print(&reply)
     }
 
-    /// Returns the request that the flags describe.
+    /// Builds the request from the flags and arguments.
     pub(crate) fn request(&self) -> Result<RangeRequest, Failure> {
         let Some(key) = self.args.first() else {
             return Err(Failure::bad_args(
@@ -154,7 +154,7 @@ pub(crate) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
     }
 }
 
-/// Reads a range in parts and joins them.
+/// Reads a range with `RangeStream` and merges the responses.
 async fn stream(client: &mut Client, request: RangeRequest) -> Result<RangeResponse, Error> {
     let deadline = client.deadline();
     let channel = client.channel_until(deadline).await?;

@@ -23,9 +23,9 @@ use crate::command::Setup;
 
 /// Interval between lines with the number of written keys.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
-/// Number of existing keys that are read at once.
+/// Page size of the initial sync, in keys.
 const PAGE: i64 = 1000;
-/// Time limit for calls. It is a year, because the mirror waits for a cluster that can't be reached.
+/// Effectively no timeout: the mirror waits for an unreachable cluster.
 const NO_HURRY: Duration = Duration::from_secs(365 * 86_400);
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
@@ -73,7 +73,7 @@ pub(crate) struct MakeMirror {
     args: Vec<String>,
 }
 
-/// Translates the names of keys from the source to the destination.
+/// Rewrites the source's key prefix to the destination's.
 struct Names {
     prefix: String,
     destination: String,
@@ -211,8 +211,8 @@ impl Destination {
 }
 
 impl Names {
-    /// Returns a key's name in the destination. Upstream replaces the first occurrence of the prefix, which is always
-    /// at the beginning.
+    /// Returns the destination key. etcd's etcdctl replaces the first occurrence of the prefix, which is always at the
+    /// start.
     fn of(&self, key: &Bytes) -> Bytes {
         match key.strip_prefix(self.prefix.as_bytes()) {
             Some(rest) => [self.destination.as_bytes(), rest].concat().into(),
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_prefix_at_the_beginning_is_replaced() {
+    fn dest_prefix_replaces_only_leading_prefix() {
         let of = |prefix: &str, destination: &str, key: &'static str| {
             let names = Names { prefix: prefix.to_owned(), destination: destination.to_owned() };
             String::from_utf8(names.of(&Bytes::from_static(key.as_bytes())).to_vec()).unwrap()

@@ -13,7 +13,7 @@ use crate::command::Setup;
 
 /// Puts the given key into the store
 ///
-/// The value is read from standard input if it is not given. Put `--` before a key or value that begins with a dash.
+/// The value is read from standard input if it is not given. Put `--` before a key or value that starts with a dash.
 #[derive(clap::Args, Clone, Debug)]
 #[command(override_usage = "etcdctl put [OPTIONS] <KEY> [VALUE]")]
 pub(crate) struct Put {
@@ -43,7 +43,7 @@ impl Put {
         session.output.print(&client.call(request).await?)
     }
 
-    /// Returns the request that the flags describe. Calls `read_value` if the arguments have no value.
+    /// Builds the request from the flags and arguments. Calls `read_value` if the arguments have no value.
     pub(crate) fn request(&self, read_value: impl FnOnce() -> Option<Vec<u8>>) -> Result<PutRequest, Failure> {
         let incomplete = || Failure::bad_args("put command needs 1 argument and input from stdin or 2 arguments");
         let key = self.args.first().ok_or_else(incomplete)?;

@@ -30,7 +30,7 @@ pub(crate) struct Txn {
     args: Vec<String>,
 }
 
-/// One request in a list.
+/// One request line of the success or failure list.
 #[derive(Parser)]
 struct Operation {
     #[command(subcommand)]
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comparisons_name_target_operator_and_value() {
+    fn compare_parses_target_operator_and_value() {
         let compare = parse_compare(r#"mod("k\x00") > "7""#).unwrap();
         assert_eq!(compare.key, b"k\0".as_slice());
         assert_eq!(compare.result(), CompareResult::Greater);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_comparison_is_shown() {
+    fn malformed_compare_error_quotes_input_line() {
         for line in
             [r#"ver("a" > "0""#, "ver", r#"ver("a") ? "0""#, r#"what("a") = "0""#, r#"ver("a") = "x""#, r#"ver("a")"#]
         {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_read_like_the_commands() {
+    fn txn_requests_accept_same_flags_as_commands() {
         let put = parse_operation(r#"put key1 "a b" --lease=10"#).unwrap();
         let Some(Request::RequestPut(put)) = put.request else { panic!() };
         assert_eq!((&*put.key, &*put.value, put.lease), (b"key1".as_slice(), b"a b".as_slice(), 16));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_its_empty_line_is_refused() {
+    fn txn_list_without_terminating_blank_line_is_rejected() {
         let mut input = "get a\nget b".as_bytes();
         assert!(read_list(&mut input, parse_operation).is_err());
         let mut input = "get a\n  \nrest".as_bytes();

@@ -54,7 +54,7 @@ pub(super) fn target(args: &[OsString], environment: &Environment) -> Result<Tar
         ([], None) => Err(BAD_NUMBER),
         (_, Some(_)) => Err(CONFLICT),
         ([key, end], None) => Ok(make(key, Some(end))),
-        // Like etcdctl, ignores all words after the first if there are more than two.
+        // Like etcd's etcdctl, ignores all words after the first if there are more than two.
         ([key, ..], None) => Ok(make(key, None)),
     }
 }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_comes_from_one_place() {
+    fn watch_key_comes_from_arguments_or_environment_not_both() {
         let key = |text: &'static str| Target { key: Bytes::from_static(text.as_bytes()), range_end: None };
         assert_eq!(target(&words("a"), &environment("")), Ok(key("a")));
         assert_eq!(target(&[], &environment("e")), Ok(key("e")));
@@ -100,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn an_end_without_a_key_is_refused() {
+    fn range_end_variable_without_key_variable_is_rejected() {
         let error = Environment::new(None, Some("z".into())).err().unwrap();
         assert_eq!(error, r#"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END="z""#);
     }
 
     #[test]
-    fn a_line_has_flags_anywhere_and_a_command_at_its_end() {
+    fn interactive_line_accepts_interleaved_flags_and_exec_command() {
         let Request { options, args, exec } = parse_line(words("watch a --rev 3 b --prev-kv -- echo --rev")).unwrap();
         assert_eq!((options.rev, options.prev_kv, options.prefix), (3, true, false));
         assert_eq!(args, ["a", "b"]);

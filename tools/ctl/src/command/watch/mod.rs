@@ -98,7 +98,7 @@ impl Watch {
     }
 }
 
-/// Runs the watches that lines of standard input request.
+/// Runs interactive mode, which reads `watch` and `progress` commands from stdin.
 async fn interact(setup: Setup, environment: &Environment) -> Result<(), Failure> {
     let (session, client) = setup.open().await?;
     let mut stream = WatchStream::new(client);
@@ -148,7 +148,8 @@ fn follow(stream: &mut WatchStream, line: &str, environment: &Environment) -> Re
             let Request { options, args, exec } = arguments::parse_line(words).map_err(Failure::bad_args)?;
             let request = match arguments::target(&args, environment) {
                 Ok(target) => options.request(target),
-                // etcdctl notices only later that a line with a command has no key, and continues with the next line.
+                // In etcd's etcdctl, a line with an exec command but no key is not fatal: it reports the error and
+                // reads the next line.
                 Err(reason) if args.is_empty() && !exec.is_empty() => Err(reason.to_owned()),
                 Err(reason) => return Err(Failure::bad_args(reason)),
             };

@@ -1,6 +1,6 @@
-//! `etcdutl snapshot restore`: makes a data directory for one member of a new cluster, with the keys of a snapshot.
+//! `etcdutl snapshot restore`: creates a data directory for one member of a new cluster, with the keys of a snapshot.
 //!
-//! [`plan`] checks the flags. [`quorate_restore`] makes the directory.
+//! [`plan`] checks the flags. [`quorate_restore`] writes the directory.
 
 mod plan;
 
@@ -20,7 +20,7 @@ use self::plan::Plan;
 use super::progress::Progress;
 use super::{failed, source};
 
-/// Defaults of flags, which also replace empty values.
+/// Flag defaults. They also apply when a flag is set to the empty string.
 const CLUSTER: &str = "default=http://localhost:2380";
 const TOKEN: &str = "etcd-cluster";
 const PEER_URLS: &str = "http://localhost:2380";
@@ -32,11 +32,11 @@ pub(super) struct Restore {
     #[arg(value_name = "FILE")]
     args: Vec<String>,
 
-    /// Directory to write; default: NAME.etcd
+    /// Data directory to create; default: NAME.etcd
     #[arg(long, default_value = "", value_name = "DIR")]
     data_dir: String,
 
-    /// Directory for the log; default: member/wal in the data directory
+    /// WAL directory; default: member/wal in the data directory
     #[arg(long, default_value = "", value_name = "DIR")]
     wal_dir: String,
 
@@ -44,7 +44,7 @@ pub(super) struct Restore {
     #[arg(long, default_value = CLUSTER, value_name = "LIST")]
     initial_cluster: String,
 
-    /// Token from which the IDs of the new cluster and its members are made
+    /// Token from which the IDs of the new cluster and its members are derived
     #[arg(long, default_value = TOKEN, value_name = "TOKEN")]
     initial_cluster_token: String,
 
@@ -65,21 +65,21 @@ pub(super) struct Restore {
     #[arg(long, default_value = "0", value_name = "BYTES", value_parser = go::parse_flag_uint)]
     initial_memory_map_size: u64,
 
-    /// Add this number to the latest revision, so that clients that have seen later revisions don't see it go back
+    /// Increase the latest revision by this amount, so that clients never see the revision decrease
     #[arg(long, default_value = "0", value_name = "REVISIONS", value_parser = go::parse_flag_uint)]
     bump_revision: u64,
 
-    /// Mark the latest revision as compacted, so that clients notice the restore; required with --bump-revision
+    /// Mark the latest revision as compacted, which forces watchers to resync; required with --bump-revision
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true",
           hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
     mark_compacted: bool,
 
-    /// Write the format on which both etcd and Quorate start. This is the default
+    /// Write etcd's on-disk format, which both etcd and Quorate can start from. This is the default
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true",
           hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
     etcd_format: bool,
 
-    /// Write Quorate's own format, which saves copying all data at the first start. etcd can't start on it
+    /// Write Quorate's native format, which avoids converting all data at the first start. etcd can't read it
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true",
           hide_default_value = true, value_name = "BOOL", value_parser = go::parse_bool)]
     native_format: bool,
@@ -139,7 +139,7 @@ fn describe(error: &Error) -> String {
     }
 }
 
-/// Copies the snapshot's database, and calculates its checksum at the same time. If that is wrong, removes the copy.
+/// Copies the snapshot's database while verifying its checksum in parallel. Removes the copy on a mismatch.
 fn copy_verified<'a>(plan: &Plan, folders: &'a Folders, file: File) -> Result<(Staging<'a>, Written), Failure> {
     let say = |error: io::Error| failed(go::error_text(&error));
     if plan.skip_hash_check {
@@ -149,7 +149,8 @@ fn copy_verified<'a>(plan: &Plan, folders: &'a Folders, file: File) -> Result<(S
     if !snapshot_file::has_checksum(file_bytes) {
         return Err(failed("snapshot missing hash but --skip-hash-check=false"));
     }
-    // Shares its position with `file`, but the reader of the database uses no position.
+    // The clone shares its file offset with `file`. That is safe, because the database reader uses only positional
+    // reads.
     let mut input = file.try_clone().map_err(say)?;
     thread::scope(|scope| {
         let verify = || snapshot_file::verify(&mut input, file_bytes);
@@ -157,7 +158,7 @@ fn copy_verified<'a>(plan: &Plan, folders: &'a Folders, file: File) -> Result<(S
         let copied = copy(plan, folders, file);
         match verifying.join() {
             Ok(Ok(_)) => copied,
-            // The copy may have failed too, but this error has the reason.
+            // The copy may have failed too, but the checksum error is the root cause.
             Ok(Err(error)) => Err(failed(error_chain(&error))),
             Err(_) => Err(failed("the checksum of the snapshot could not be calculated")),
         }
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_folder_has_the_keys_and_another_membership() {
+    fn restore_keeps_keys_and_replaces_membership() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         restore(folder.path(), &[]).unwrap();
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_is_the_default() {
+    fn empty_flag_value_falls_back_to_default() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         let flags = ["--name=", "--initial-cluster=", "--initial-cluster-token=", "--initial-advertise-peer-urls="];
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bumped_revision_is_the_latest_and_marked_as_compacted() {
+    fn bumped_revision_becomes_latest_and_is_marked_compacted() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         restore(folder.path(), &["--bump-revision=1000", "--mark-compacted"]).unwrap();
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_folder_of_its_own_is_used() {
+    fn restore_writes_wal_to_dedicated_wal_dir() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         let wal = folder.path().join("logs/wal");
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_are_used_as_they_are() {
+    fn restore_accepts_mount_points_containing_only_lost_and_found() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         let [data, wal] = ["data", "logs"].map(|name| folder.path().join(name));
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_with_anything_in_it_is_refused_and_left_alone() {
+    fn restore_rejects_non_empty_data_dir_or_wal_dir() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         fs::create_dir(folder.path().join("data")).unwrap();
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_that_was_killed_is_repeated() {
+    fn restore_succeeds_over_leftovers_of_killed_restore() {
         let folder = tempfile::tempdir().unwrap();
         snapshot(folder.path());
         let [data, logs] = ["data", "logs"].map(|name| folder.path().join(name));
@@ -343,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_folder_of_the_log_may_be_named_in_another_way_than_the_data_folder() {
+    fn default_wal_dir_is_recognized_as_absolute_or_relative_path() {
         let absolute = std::path::absolute("a.etcd/member/wal").unwrap();
         for (wal_dir, is_usual) in
             [(absolute.to_str().unwrap(), true), ("./a.etcd/member/wal/", true), ("a.etcd/wal", false)]
@@ -355,19 +356,19 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_snapshot_leaves_no_files() {
+    fn restore_of_corrupt_snapshot_leaves_no_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = snapshot(folder.path());
         let good = fs::read(&path).unwrap();
         let mut damaged = good.clone();
-        // Changes a byte after the element table in the page of the first tree.
+        // Corrupt a byte just past the header of the first bucket's bbolt page.
         damaged[3 * 4096 + 17] ^= 0xff;
         fs::write(&path, &damaged).unwrap();
         let failure = restore(folder.path(), &[]).unwrap_err();
         assert!(failure.text().starts_with("expected sha256 ["), "{}", failure.text());
         assert_eq!(names(folder.path()), ["snapshot.db"]);
 
-        // The directory is also removed if the damage is found only while copying.
+        // The directory is also removed if the corruption is found only while copying.
         damaged[3 * 4096 + 8] = 0x77;
         fs::write(&path, &damaged).unwrap();
         assert!(restore(folder.path(), &["--skip-hash-check"]).unwrap_err().text().starts_with("damaged database"));
@@ -383,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_need_each_other_come_together() {
+    fn bump_revision_and_mark_compacted_require_each_other() {
         let folder = tempfile::tempdir().unwrap();
         for flags in [["--mark-compacted"], ["--bump-revision=7"]] {
             let failure = restore(folder.path(), &flags).unwrap_err();
@@ -394,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_native_format_is_written_only_on_request() {
+    fn native_format_is_opt_in() {
         let is_native = |flags: &[&str], begin: Option<store::Begin>| {
             let cli = Cli::try_parse_from([&["restore", "file"], flags].concat()).unwrap();
             let plan = Plan::new(cli.restore, begin).map_err(|failure| failure.exit())?;

@@ -1,4 +1,4 @@
-//! Converts the flags to a plan. Writes nothing.
+//! Validates the restore flags and resolves their defaults, without writing anything.
 
 use std::fs;
 use std::path::{self, Path, PathBuf};
@@ -75,7 +75,7 @@ impl Plan {
         })
     }
 
-    /// Returns an error if existing files could be overwritten. What a killed restore has left doesn't count.
+    /// Returns an error if existing files could be overwritten. Leftovers of a killed restore are ignored.
     pub(super) fn check_folders(&self) -> Result<(), String> {
         let Self { data_dir, wal_dir, .. } = self;
         let leftovers = Leftovers::find(data_dir, self.own_wal_dir());
@@ -89,9 +89,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the log's directory if it isn't `member/wal` in the data directory.
+    /// Returns the WAL directory if it isn't `member/wal` in the data directory.
     pub(super) fn own_wal_dir(&self) -> Option<&Path> {
-        // Only one of the two flags may have a relative path.
+        // Compare absolute paths, because one flag may be relative and the other absolute.
         let absolute = |path: &Path| path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let usual = self.data_dir.join("member").join("wal");
         (absolute(&self.wal_dir) != absolute(&usual)).then_some(self.wal_dir.as_path())
