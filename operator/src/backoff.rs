@@ -1,4 +1,4 @@
-//! Delays between attempts after a failure.
+//! Per-resource exponential backoff after a failed reconcile.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorate_backoff::Backoff;
 const FIRST: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// The backoff of each resource that fails, by uid.
+/// The backoff of each failing resource, by UID.
 #[derive(Default)]
 pub struct Backoffs {
     failures: Mutex<HashMap<String, Backoff>>,
@@ -30,7 +30,7 @@ impl Backoffs {
         self.failures.lock().remove(uid);
     }
 
-    /// Forgets all clusters except these.
+    /// Drops the backoff of every resource not in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
         self.failures.lock().retain(|uid, _| uids.contains(uid));
     }
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_double_up_to_a_minute_and_begin_anew_after_a_success() {
+    fn delay_doubles_up_to_one_minute_and_resets_on_success() {
         let backoff = Backoffs::default();
         let first = backoff.next("a");
         assert!((0.25..=0.5).contains(&first.as_secs_f64()), "{first:?}");

@@ -1,4 +1,4 @@
-//! Short digests for annotations. A different digest shows that the wanted object has changed.
+//! Short hashes for detecting changes to desired objects.
 
 use quorate_format::hex;
 use sha2::{Digest, Sha256};

@@ -1,8 +1,8 @@
-//! Elects one of several replicas of the operator by a Lease. Only the holder of the Lease acts.
+//! Leader election among operator replicas, using a Kubernetes Lease. Only the leader reconciles.
 //!
-//! The clocks of the replicas may differ, so no replica compares its own clock with the times in the Lease. A replica takes the Lease over
-//! if it hasn't seen a change of it for as long as the Lease lasts. The holder stops acting earlier than that if it can't renew the Lease.
-//! The crate `kube-lease-manager` does compare these clocks, so it isn't used.
+//! To tolerate clock skew, no replica compares its clock with the Lease's timestamps. A candidate takes over after it
+//! has seen the Lease unchanged for the lease duration, and a leader that can't renew stops before that. The crate
+//! `kube-lease-manager` isn't used because it does compare clocks.
 
 use std::time::Duration;
 
@@ -22,22 +22,22 @@ use crate::crd::label::FIELD_MANAGER;
 const LEASE: &str = "quorate-operator";
 /// Time after which another replica takes over from a holder that doesn't renew the Lease.
 const DURATION: Duration = Duration::from_secs(15);
-/// Time after its last renewal at which a holder stops acting. The difference to [`DURATION`] is the time that stopping may take.
+/// The leader stops this long after its last renewal. The margin to [`DURATION`] is the time it has to stop.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Time limit for a renewal. If the API server doesn't answer one, there is time for another one.
+/// Timeout of one renewal, short enough to allow a retry before the deadline.
 const RENEWAL: Duration = Duration::from_secs(4);
-/// Time between two attempts to take or renew the Lease.
+/// Interval between attempts to acquire or renew the Lease.
 const PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("failed to acquire or release the Lease")]
     Lease(#[from] kube::Error),
-    #[error("another replica holds the Lease: this one ends, and waits for the Lease after its restart")]
+    #[error("another replica holds the Lease: this one exits, and waits for the Lease after its restart")]
     Lost,
-    #[error("the Lease couldn't be renewed for {} s: this replica ends before another one takes over", DEADLINE.as_secs())]
+    #[error("the Lease couldn't be renewed for {} s: this replica exits before another one takes over", DEADLINE.as_secs())]
     Late,
-    #[error("the task that renews the Lease has ended")]
+    #[error("the task that renews the Lease has stopped")]
     Ended,
 }
 
@@ -48,8 +48,8 @@ pub struct Leadership {
     task: JoinHandle<Result<Replica, Error>>,
 }
 
-/// Returns the name of the Lease. Operators that watch different namespaces need different Leases, because these may be in the same
-/// namespace.
+/// Returns the Lease name. It includes the watched namespace, because operators for different namespaces may keep their
+/// Leases in the same one.
 pub fn lease(watched: Option<&str>) -> String {
     watched.map_or_else(|| LEASE.to_owned(), |watched| format!("{LEASE}-{watched}"))
 }
@@ -78,7 +78,7 @@ pub async fn acquire(
     }
 }
 
-/// Returns whether another attempt would fail too, because a right or the namespace is missing.
+/// Returns whether retrying is pointless, for example because an RBAC permission or the namespace is missing.
 fn is_final(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if matches!(status.code, 400 | 403 | 404 | 422))
 }
@@ -89,14 +89,14 @@ fn complain(attempt: Result<kube::Result<bool>, tokio::time::error::Elapsed>) {
         Ok(Ok(_)) => {}
         Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
         Ok(Err(error)) => {
-            tracing::warn!(error = &error as &dyn std::error::Error, "failed to take or renew the Lease; trying again");
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to acquire or renew the Lease; retrying");
         }
-        Err(_) => tracing::warn!("the API server doesn't answer requests for the Lease; trying again"),
+        Err(_) => tracing::warn!("the Lease request timed out; retrying"),
     }
 }
 
-/// Renews the Lease until `stopped` ends. Fails if another replica holds it, or if renewals fail for too long. `renewed` is the time of the
-/// last renewal: the moment before it was sent, because other replicas may have seen it at once.
+/// Renews the Lease until `stopped` resolves. Fails if another replica holds it or the renew deadline passes. `renewed`
+/// is when the last successful renewal was sent, which is the earliest that other replicas can have seen it.
 async fn renew(
     mut replica: Replica,
     mut renewed: Instant,
@@ -104,7 +104,7 @@ async fn renew(
 ) -> Result<Replica, Error> {
     loop {
         let deadline = renewed + DEADLINE;
-        // An attempt that begins at the deadline has no time to succeed.
+        // Check the deadline before the retry timer: an attempt that starts at the deadline can't succeed.
         tokio::select! {
             biased;
             _ = &mut stopped => return Ok(replica),
@@ -137,7 +137,7 @@ impl Leadership {
     }
 }
 
-/// A replica that wants the Lease or holds it.
+/// This replica's state in the election.
 struct Replica {
     leases: Api<Lease>,
     lease: String,
@@ -158,9 +158,9 @@ impl Replica {
         }
     }
 
-    /// Takes or renews the Lease. Returns false if another replica holds it.
+    /// Acquires or renews the Lease. Returns false if another replica holds it.
     async fn take(&mut self) -> kube::Result<bool> {
-        // The holder needn't read the Lease first: if anything has changed it, Kubernetes refuses the renewal.
+        // The leader can skip the read: a stale resourceVersion makes the renewal conflict.
         if let Some(written) = self.written.take() {
             match self.take_as(written).await {
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
@@ -171,7 +171,7 @@ impl Replica {
         self.take_as(found).await
     }
 
-    /// Does the same as [`Replica::take`] if the Lease is still as it was `found`.
+    /// Acquires or renews the Lease, conditional on the resourceVersion of `found`.
     async fn take_as(&mut self, found: Lease) -> kube::Result<bool> {
         let before = found.spec.clone().unwrap_or_default();
         if !self.last_change.allows(&self.identity, &before, Instant::now()) {
@@ -202,14 +202,14 @@ impl Replica {
         self.leases.create(&PostParams::default(), &Lease { metadata, spec: None }).await
     }
 
-    /// Writes these fields, unless the Lease has changed since it was `found`.
+    /// Patches the spec, conditional on the resourceVersion of `found`.
     async fn write(&self, found: &Lease, spec: Value) -> kube::Result<Lease> {
         let patch = json!({"metadata": {"resourceVersion": found.resource_version()}, "spec": spec});
         let parameters = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
         self.leases.patch(&self.lease, &parameters, &Patch::Merge(patch)).await
     }
 
-    /// Empties the Lease. Does nothing if it has changed: it ends by itself then.
+    /// Clears the holder. On a conflict, the Lease is left to expire.
     async fn release(self) -> kube::Result<()> {
         let Some(written) = &self.written else { return Ok(()) };
         let empty =
@@ -228,7 +228,7 @@ struct LastChange {
 }
 
 impl LastChange {
-    /// Returns whether the replica `identity` may write itself into the Lease, which has the contents `found` at the time `now`.
+    /// Records the Lease as observed at `now`, and returns whether `identity` may acquire or renew it.
     fn allows(&mut self, identity: &str, found: &LeaseSpec, now: Instant) -> bool {
         let since = self.seen.as_ref().filter(|(seen, _)| seen == found).map_or(now, |(_, since)| *since);
         self.seen = Some((found.clone(), since));
@@ -253,7 +253,7 @@ mod tests {
 
     /// The times in the Lease come from the clock of its holder.
     #[test]
-    fn a_lease_is_taken_over_when_it_has_not_changed_for_its_duration_whatever_its_times_say() {
+    fn lease_expires_by_local_clock_regardless_of_its_timestamps() {
         for (renewed, again) in [
             ("2001-01-01T00:00:00.000000Z", "2001-01-01T00:00:02.000000Z"),
             ("2101-01-01T00:00:00.000000Z", "2101-01-01T00:00:02.000000Z"),
@@ -269,12 +269,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_without_a_holder_is_taken_at_once_and_so_is_the_replicas_own() {
+    fn unheld_or_own_lease_is_acquired_immediately() {
         let allows = |found: &LeaseSpec| LastChange::default().allows("first", found, Instant::now());
         assert!(allows(&LeaseSpec::default()) && allows(&held("first", "2001-01-01T00:00:00.000000Z")));
     }
 
-    /// Returns a client of an API server that has no object but a Lease, and refuses to change another version of it than the last.
+    /// Returns a client of a mock API server that stores one Lease and enforces its resourceVersion.
     fn api() -> Client {
         let stored = Mutex::new(Value::Null);
         let (client, _) = fixture::api(move |request, sent| {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_two_replicas_one_holds_the_lease_until_it_releases_it() {
+    async fn lease_is_exclusive_until_released() {
         let client = api();
         let replica = |identity: &str| Replica::new(client.clone(), "ns", "lease", identity);
         let (mut first, mut second) = (replica("first"), replica("second"));
@@ -317,7 +317,7 @@ mod tests {
 
     /// This happens if the first replica was suspended for longer than the Lease lasts.
     #[tokio::test]
-    async fn a_holder_notices_that_another_replica_has_taken_over() {
+    async fn renewal_fails_after_another_replica_takes_over() {
         let client = api();
         let replica = |identity: &str| Replica::new(client.clone(), "ns", "lease", identity);
         let (mut first, mut second) = (replica("first"), replica("second"));
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_holder_ends_before_another_replica_takes_over_if_it_can_not_renew_the_lease() {
+    async fn leader_stops_at_renew_deadline() {
         let (client, requests) = fixture::api(|_, _| (500, json!({"status": "Failure", "code": 500})));
         let (_leadership, stopped) = oneshot::channel();
         let renewed = Instant::now() - DEADLINE + Duration::from_millis(100);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_holder_that_stops_makes_way_for_another_replica_at_once() {
+    async fn graceful_shutdown_releases_lease() {
         let client = api();
         let [mut first, mut second] = ["first", "second"].map(|name| Replica::new(client.clone(), "ns", "lease", name));
         assert!(first.take().await.unwrap() && !second.take().await.unwrap());

@@ -1,13 +1,15 @@
-//! The operator. It changes etcd clusters on Kubernetes until they match their `EtcdCluster` resources.
+//! The Kubernetes operator, which reconciles etcd clusters with their `EtcdCluster` resources.
 //!
-//! - [`run`]: the process. It [serves](serve) health checks and [`metrics`], waits until it is the [leader](lead), and then
-//!   [watches](watch) resources. [`log`]: the form of its log.
-//! - [`mod@reconcile`]: one reconcile. It uses [`observe`] to read the current state, [`plan`] to decide what to do next, [`act`] to do it,
-//!   and [`status`] and [`events`] to report it. [`backoff`] delays the next one after a failure.
-//! - [`crd`]: the custom resources. [`desired`]: the Kubernetes objects that the operator creates. [`certificates`]: their certificates.
-//! - [`kubernetes`], [`etcd_client`]: access to the API server and to the members.
+//! - [`run`]: the process. It serves probes ([`serve`]) and [`metrics`], wins the Lease ([`lead`]), and then runs the
+//!   controllers ([`watch`]). [`log`] sets up logging.
+//! - [`mod@reconcile`]: one reconcile. [`observe`] reads the current state, [`plan`] decides the next step, [`act`]
+//!   executes it, and [`status`] and [`events`] report it. [`backoff`] delays retries.
+//! - [`crd`]: the custom resources.
+//! - [`desired`]: the Kubernetes objects that the operator creates.
+//! - [`certificates`]: certificate issuance and rotation.
+//! - [`kubernetes`], [`etcd_client`]: clients for the API server and the members.
 //!
-//! Modules only use those before them: `crd`, `desired`, `certificates`, `observe`, `plan`, `act`, `reconcile`.
+//! Each layer depends only on earlier ones: `crd`, `desired`, `certificates`, `observe`, `plan`, `act`, `reconcile`.
 //!
 //! This crate is internal to Quorate's binaries, except [`crd`].
 

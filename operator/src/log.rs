@@ -1,10 +1,10 @@
-//! The operator's log, on the standard error. The URLs in it have no passwords.
+//! Logging to stderr, with passwords in URLs redacted.
 
 use clap::ValueEnum;
 use quorate_format::secret::Lines;
 use tracing_subscriber::EnvFilter;
 
-/// The least important lines that are written.
+/// Minimum log level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Level {
     Error,
@@ -15,14 +15,15 @@ pub enum Level {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// One JSON object in each line, for programs.
+    /// One JSON object per line.
     Json,
-    /// Plain text, for people.
+    /// Human-readable lines.
     Text,
 }
 
 impl Level {
-    /// Returns the directives of a filter. Debug lines of libraries are left out, because they are about single connections.
+    /// Returns the `EnvFilter` directives. Dependencies stay at info, because their debug output is per-connection
+    /// noise.
     fn directives(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -33,7 +34,7 @@ impl Level {
     }
 }
 
-/// Lets this process write its log. A second call would panic.
+/// Installs the global tracing subscriber. Panics if called twice.
 pub fn start(level: Level, format: Format) {
     let filter = EnvFilter::new(level.directives());
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Lines(std::io::stderr()));
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_level_has_directives_that_the_filter_knows() {
+    fn every_level_has_valid_filter_directives() {
         for level in Level::value_variants() {
             assert!(EnvFilter::try_new(level.directives()).is_ok(), "{level:?}");
         }

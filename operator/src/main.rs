@@ -1,4 +1,4 @@
-//! The program `quorate-operator`.
+//! The `quorate-operator` binary.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,13 +19,13 @@ struct Arguments {
 enum Command {
     /// Runs the operator.
     Run(Box<Run>),
-    /// Prints the custom resource definitions, for `kubectl apply --server-side -f -`.
+    /// Prints the CRDs, for `kubectl apply --server-side -f -`.
     Crds {
-        /// Writes one file for each definition into this directory instead.
-        #[arg(long, value_name = "DIR")]
+        /// Writes one file per CRD to this directory instead.
+        #[arg(long = "dir", alias = "folder", value_name = "DIR")]
         folder: Option<PathBuf>,
     },
-    /// Prints the reference page of all resource fields, as Markdown.
+    /// Prints the CRD field reference as Markdown.
     Reference,
     /// Prints the JSON schema for the values of the chart `etcd-cluster`.
     ValuesSchema,
@@ -42,23 +42,24 @@ struct Run {
     /// Container image for pods that take, record or restore backups. It must contain `quorate-backup`, as this operator's own image does.
     #[arg(long, env = "QUORATE_WORKER_IMAGE", value_name = "IMAGE", default_value = concat!("ghcr.io/quorate/quorate-operator:v", env!("CARGO_PKG_VERSION")))]
     worker_image: String,
-    /// Registry with copies of the images, such as `registry.example/mirror`. It replaces `ghcr.io` in their names.
+    /// Registry mirror, such as `registry.example/mirror`. It replaces `ghcr.io` in the default images.
     #[arg(long, env = "QUORATE_REGISTRY", value_name = "REGISTRY")]
     registry: Option<String>,
-    /// Names of the Secrets for pulling images, for all pods whose resource names no such Secret. Each namespace with clusters needs them.
+    /// Default image pull secrets, for pods whose resource sets none. They must exist in every namespace with a
+    /// cluster.
     #[arg(long, env = "QUORATE_PULL_SECRETS", value_name = "NAMES", value_delimiter = ',')]
     pull_secrets: Vec<String>,
-    /// Proxy between the pods for backups and stores with an `https://` URL. OpenShift sets these variables for its operators.
+    /// Proxy that backup pods use for `https://` stores. OpenShift sets the proxy variables for its operators.
     #[arg(long, env = "HTTPS_PROXY", value_name = "URL")]
     https_proxy: Option<String>,
-    /// Proxy between the pods for backups and stores with an `http://` URL.
+    /// Proxy that backup pods use for `http://` stores.
     #[arg(long, env = "HTTP_PROXY", value_name = "URL")]
     http_proxy: Option<String>,
-    /// Hosts, domains and networks to which these pods connect without a proxy, separated by commas. Services of this Kubernetes cluster
-    /// never need one.
+    /// Comma-separated hosts, domains and CIDR ranges that backup pods reach directly. In-cluster Services always
+    /// bypass the proxy.
     #[arg(long, env = "NO_PROXY", value_name = "HOSTS")]
     no_proxy: Option<String>,
-    /// Whether to leave user and group ids out of all pods, because the platform chooses them. `auto` recognises OpenShift.
+    /// Omits UIDs and GIDs from all pods, because the platform assigns them. `auto` detects OpenShift.
     #[arg(
         long,
         env = "QUORATE_PLATFORM_ASSIGNS_IDS",
@@ -70,20 +71,20 @@ struct Run {
         require_equals = true
     )]
     platform_assigns_ids: AssignsIds,
-    /// Maximum number of clusters that are updated at the same time because this operator has another default image or creates different
-    /// pods. 0 stops such updates.
+    /// Maximum number of clusters in a rolling update at once after the operator's default image or pod spec changes. 0
+    /// pauses these updates.
     #[arg(long, env = "QUORATE_UPDATES_AT_ONCE", value_name = "NUMBER", default_value_t = 5)]
     updates_at_once: usize,
-    /// Lowest level that is logged.
+    /// Minimum log level.
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", value_enum, default_value = "info")]
     log_level: log::Level,
-    /// Format of the log.
+    /// Log format.
     #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "FORMAT", value_enum, default_value = "json")]
     log_format: log::Format,
-    /// Address on which the operator serves /livez, /readyz and /metrics by plain HTTP.
+    /// Address on which the operator serves /livez, /readyz and /metrics over plain HTTP.
     #[arg(long, env = "QUORATE_LISTEN_ADDRESS", value_name = "ADDRESS", default_value = "0.0.0.0:8080")]
     listen_address: SocketAddr,
-    /// Namespace of the Lease by which several replicas elect the active one. If not given, this replica is active at once.
+    /// Namespace of the Lease for leader election among replicas. If not given, leader election is off.
     #[arg(long, env = "QUORATE_LEASE_NAMESPACE", value_name = "NAMESPACE")]
     lease_namespace: Option<String>,
     /// Unique name of this replica. Defaults to the host name.

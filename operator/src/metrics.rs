@@ -57,7 +57,7 @@ pub struct Metrics {
 /// Name, help and values of a gauge.
 type Described<'a, L> = (&'static str, &'static str, &'a Family<L, Gauge>);
 
-/// Removes the values of all resources except those with these uids. `shown` has the labels of each resource.
+/// Removes the series of all resources not in `uids`. `shown` maps each UID to its labels.
 fn retain<L: Clone + Eq + Hash>(
     gauges: &[Described<'_, L>],
     shown: &Mutex<HashMap<String, L>>,
@@ -65,7 +65,7 @@ fn retain<L: Clone + Eq + Hash>(
 ) {
     let mut shown = shown.lock();
     let gone: Vec<L> = shown.extract_if(|uid, _| !uids.contains(uid)).map(|(_, labels)| labels).collect();
-    // A resource that was created again under its old name has the same labels.
+    // A resource recreated under the same name has the same labels, so its series must stay.
     for labels in gone.iter().filter(|labels| !shown.values().any(|other| other == *labels)) {
         for (_, _, gauge) in gauges {
             gauge.remove(labels);
@@ -81,23 +81,23 @@ struct Clusters {
     available: Family<Cluster, Gauge>,
     update_waits: Family<Cluster, Gauge>,
     update_failed: Family<Cluster, Gauge>,
-    /// Labels of the gauges that are shown, by the uid of the cluster.
+    /// Labels of the exported series, by cluster UID.
     shown: Mutex<HashMap<String, Cluster>>,
 }
 
 impl Clusters {
     fn all(&self) -> [Described<'_, Cluster>; 5] {
         [
-            ("cluster_ready_members", "Voting members that serve", &self.ready),
-            ("cluster_wanted_members", "Voting members that are wanted", &self.wanted),
+            ("cluster_ready_members", "Ready voting members", &self.ready),
+            ("cluster_wanted_members", "Desired voting members", &self.wanted),
             ("cluster_available", "1 if a quorum serves, else 0", &self.available),
-            ("cluster_update_waits", "1 if an update waits, else 0", &self.update_waits),
+            ("cluster_update_waits", "1 if an update is pending, else 0", &self.update_waits),
             ("cluster_update_failed", "1 if the last update failed, else 0", &self.update_failed),
         ]
     }
 }
 
-/// Labels for EtcdBackups that have ended.
+/// Labels of the counter of finished backups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Ended {
     namespace: String,
@@ -124,7 +124,7 @@ struct Schedules {
     gap: Family<Schedule, Gauge>,
     rehearsed: Family<Schedule, Gauge>,
     rehearsal_failed: Family<Schedule, Gauge>,
-    /// Labels of the gauges that are shown, by the uid of the schedule.
+    /// Labels of the exported series, by schedule UID.
     shown: Mutex<HashMap<String, Schedule>>,
 }
 
@@ -133,21 +133,21 @@ impl Schedules {
         [
             (
                 "backup_last_success_timestamp_seconds",
-                "Time at which the last good backup finished",
+                "Time at which the last successful backup finished",
                 &self.last_success,
             ),
-            ("backup_last_revision", "The newest revision in the last good backup", &self.last_revision),
-            ("backup_last_duration_seconds", "Duration of the last good backup", &self.last_duration),
-            ("backup_consecutive_failures", "Backups that failed since the last good one", &self.failures),
+            ("backup_last_revision", "The newest revision in the last successful backup", &self.last_revision),
+            ("backup_last_duration_seconds", "Duration of the last successful backup", &self.last_duration),
+            ("backup_consecutive_failures", "Backups that failed since the last successful one", &self.failures),
             ("backups_kept", "Backups in the store", &self.kept),
             ("backup_recorded_timestamp_seconds", "Time up to which changes are recorded in the store", &self.recorded),
             ("backup_gap", "1 if changes were not recorded and no backup has them yet, else 0", &self.gap),
             (
                 "backup_rehearsal_passed_timestamp_seconds",
-                "Time at which the last successful rehearsal ended",
+                "Time at which the last successful restore drill finished",
                 &self.rehearsed,
             ),
-            ("backup_rehearsal_failed", "1 if the last rehearsal failed, else 0", &self.rehearsal_failed),
+            ("backup_rehearsal_failed", "1 if the last restore drill failed, else 0", &self.rehearsal_failed),
         ]
     }
 }
@@ -179,14 +179,14 @@ impl Default for Metrics {
         for (name, help, family) in metrics.clusters.all() {
             registry.register(name, help, family.clone());
         }
-        registry.register("leads", "1 if this replica is the one that acts, else 0", metrics.leads.clone());
+        registry.register("leads", "1 if this replica is the leader, else 0", metrics.leads.clone());
         registry.register(
             "ready",
             "1 if this replica's watches work or it waits for the Lease, else 0",
             metrics.ready.clone(),
         );
         registry.register("undecodable_objects", "Objects that the operator can't decode", metrics.undecodable.clone());
-        registry.register("backups", "Backups that have ended, by result: ok or error", metrics.backups.clone());
+        registry.register("backups", "Finished backups, by result: ok or error", metrics.backups.clone());
         for (name, help, family) in metrics.schedules.all() {
             registry.register(name, help, family.clone());
         }
@@ -234,7 +234,7 @@ impl Metrics {
         gauges.update_failed.get_or_create(&labels).set(i64::from(update == Some(UpdatePhase::Failed)));
     }
 
-    /// Counts a backup, if it has just ended.
+    /// Counts a backup when it enters a terminal phase.
     pub fn backup_seen(&self, backup: &EtcdBackup, status: &EtcdBackupStatus, before: Option<Phase>) {
         let result = match status.phase {
             Some(Phase::Completed) => "ok",
@@ -283,12 +283,12 @@ impl Metrics {
         }
     }
 
-    /// Removes the gauges of all schedules except these.
+    /// Removes the gauges of all schedules not in `uids`.
     pub fn retain_schedules(&self, uids: &HashSet<String>) {
         retain(&self.schedules.all(), &self.schedules.shown, uids);
     }
 
-    /// Removes the gauges of all clusters except these.
+    /// Removes the gauges of all clusters not in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
         retain(&self.clusters.all(), &self.clusters.shown, uids);
     }
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_was_created_again_keeps_its_gauges() {
+    fn recreated_cluster_keeps_its_gauges() {
         let metrics = Metrics::default();
         for uid in ["old", "new"] {
             let mut cluster = EtcdCluster::new("a", serde_json::from_value(json!({})).unwrap());

@@ -1,6 +1,6 @@
 //! The size of a quorum.
 
-/// Returns how many of these voters are a quorum.
+/// Returns the size of a majority of `voters`.
 pub fn quorum_size(voters: usize) -> usize {
     voters / 2 + 1
 }

@@ -1,5 +1,5 @@
-//! Runs the process. It serves health checks and metrics, waits until it holds the Lease, and reconciles until a signal stops it. If any
-//! part ends by itself, the process exits, and Kubernetes restarts it.
+//! The operator's main loop. It serves probes and metrics, waits for leadership, and reconciles until SIGTERM or
+//! SIGINT. If any component stops unexpectedly, the process exits and Kubernetes restarts it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 pub struct Settings {
     pub watch: watch::Settings,
     pub listen_address: SocketAddr,
-    /// Namespace of the Lease by which replicas elect a leader. Without it, the process acts at once.
+    /// Namespace of the leader election Lease. `None` disables leader election.
     pub lease_namespace: Option<String>,
 }
 
@@ -41,8 +41,8 @@ pub enum Error {
     Ended,
 }
 
-/// Runs until a signal arrives or a part of the operator ends. The future is boxed, so that it is compiled only in this crate and not
-/// again in the program.
+/// Runs until a signal arrives or a component stops. The future is boxed so that the binary crate doesn't compile it
+/// again.
 pub fn run(settings: Settings) -> LocalBoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
         let metrics = Arc::new(Metrics::default());
@@ -78,29 +78,29 @@ async fn lead_and_act(
         return act(clients, settings.watch, metrics, health, stop).await;
     };
     let lease = lead::lease(settings.watch.namespace.as_deref());
-    // A replica that waits for another holder of the Lease is ready, because it can't do more.
+    // A standby replica counts as ready.
     let waits = || health.set(State::Ready);
     let acquired = lead::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity, waits);
     let mut leadership = tokio::select! {
         acquired = acquired => acquired?,
         () = &mut stop => return Ok(()),
     };
-    tracing::info!(identity = settings.watch.identity, namespace, lease, "holds the Lease, and acts from now on");
+    tracing::info!(identity = settings.watch.identity, namespace, lease, "acquired the Lease; this replica is now the leader");
     health.set(State::Starting);
     metrics.leads(true);
     tokio::select! {
         acted = act(clients, settings.watch, metrics, health, stop) => acted?,
-        // Another replica holds the Lease, so unfinished work is abandoned.
+        // Leadership is lost, so in-flight reconciles are abandoned.
         lost = leadership.lost() => return Err(lost.into()),
     }
-    // `helm uninstall` removes the operator's rights before its pods end.
+    // This may fail: `helm uninstall` removes the operator's RBAC before its pods terminate.
     if let Err(error) = leadership.release().await {
-        tracing::warn!(error = &error as &dyn std::error::Error, "the Lease wasn't released, and expires by itself");
+        tracing::warn!(error = &error as &dyn std::error::Error, "failed to release the Lease; it will expire");
     }
     Ok(())
 }
 
-/// Reconciles until `stop` ends, then finishes the reconciles that have begun.
+/// Reconciles until `stop` resolves, then drains in-flight reconciles.
 async fn act(
     clients: Clients,
     mut settings: watch::Settings,
@@ -133,7 +133,7 @@ async fn is_openshift(client: &Client) -> bool {
     loop {
         match client.list_api_groups().await {
             Ok(found) => return found.groups.iter().any(|group| group.name == "security.openshift.io"),
-            // The operator may not read the list, so its user has to say what the platform does.
+            // API discovery is forbidden, so OpenShift users must set `--platform-assigns-ids`.
             Err(kube::Error::Api(status)) if status.code == 403 => return false,
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "the API server can't be reached yet");
@@ -151,7 +151,7 @@ mod tests {
     use crate::reconcile::fixture;
 
     #[tokio::test]
-    async fn openshift_is_recognised_by_its_api() {
+    async fn openshift_is_detected_by_api_group() {
         for (group, expected) in [("security.openshift.io", true), ("apps", false)] {
             let groups = json!({"groups": [{"name": group, "versions": []}]});
             let (client, _) = fixture::api(move |_, _| (200, groups.clone()));

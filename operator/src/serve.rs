@@ -1,4 +1,4 @@
-//! Serves health checks and metrics by plain HTTP.
+//! Serves liveness and readiness probes and metrics over plain HTTP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct Health {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
     Starting,
-    /// The process acts, or another replica holds the Lease.
+    /// This replica is reconciling, or is a standby.
     Ready,
     /// The watches of these kinds keep failing.
     WatchesFail(Vec<String>),
@@ -40,10 +40,10 @@ impl Health {
     }
 }
 
-/// Serves until the process ends.
+/// Serves until the process exits.
 pub async fn serve(address: SocketAddr, health: Health, metrics: Arc<Metrics>) -> std::io::Result<()> {
     let listener = listen::bind(address, false)?;
-    // The process exits if any of its parts ends, so every response to `/livez` means that it is healthy.
+    // The process exits if any component stops, so `/livez` needs no further check.
     let router = Router::new()
         .route("/livez", get(|| async { "ok" }))
         .route("/readyz", get(ready).with_state(health))

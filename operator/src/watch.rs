@@ -1,4 +1,4 @@
-//! Watches Kubernetes objects, and starts a reconcile when one changes.
+//! The controllers: watches that trigger reconciles.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -30,14 +30,14 @@ use crate::serve::{Health, State};
 
 /// Number of resources of a kind that are reconciled at the same time.
 const CONCURRENCY: u16 = 16;
-/// Longest delay after members have refused a step.
+/// Maximum retry delay after etcd rejects a step.
 const REFUSED: Duration = Duration::from_secs(1);
 const TIDY: Duration = Duration::from_secs(10);
-/// Time between two searches for clusters whose turn has come.
+/// How often to check whether a cluster's pending update may start.
 const TURNS: Duration = Duration::from_secs(2);
-/// Time between two reports of what the watches can't deliver.
+/// How often to report undecodable objects and failing watches.
 const FAULTS: Duration = Duration::from_secs(2);
-/// Time in which several events lead to a single reconcile.
+/// Events within this period are coalesced into one reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Settings of the watches and reconciles.
@@ -50,13 +50,13 @@ pub struct Settings {
     pub worker_image: String,
     /// Settings for all pods.
     pub platform: Platform,
-    /// Limit on the clusters that are updated at the same time because the operator has new defaults.
+    /// Maximum number of clusters in a rolling update to the operator's defaults at once.
     pub updates_at_once: usize,
     /// Name of this replica in events.
     pub identity: String,
 }
 
-/// Reconciles until `stop` ends, then finishes the reconciles that have begun.
+/// Reconciles until `stop` resolves, then drains in-flight reconciles.
 pub async fn run(
     clients: Clients,
     settings: Settings,
@@ -128,7 +128,7 @@ pub async fn run(
     }
 }
 
-/// Returns the clusters whose updates have waited for other clusters, whenever that changes.
+/// Yields clusters to reconcile when the progress of other clusters affects their pending update.
 fn next_in_turn(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdCluster>> {
     stream::repeat(()).then(|()| tokio::time::sleep(TURNS)).flat_map(move |()| {
         let fleet = context.fleet();
@@ -138,12 +138,12 @@ fn next_in_turn(context: Arc<Context>) -> impl Stream<Item = ObjectRef<EtcdClust
     })
 }
 
-/// Turns a panic into an error of this reconcile. Otherwise one resource would end the operator for all.
+/// Turns a panic into a reconcile error, so that one resource can't crash the operator.
 async fn confined(reconcile: impl Future<Output = Result<Action, Error>>) -> Result<Action, Error> {
     AssertUnwindSafe(reconcile).catch_unwind().await.unwrap_or(Err(Error::Panicked))
 }
 
-/// Reports undecodable objects and failing watches, as soon as the caches are complete.
+/// Reports undecodable objects and failing watches, once the caches have synced.
 async fn report_faults(context: &Context, health: Health) {
     if !context.knows_all().await {
         return std::future::pending().await;
@@ -195,7 +195,7 @@ async fn log_failure<T>(result: Result<T, controller::Error<Error, watcher::Erro
     }
 }
 
-/// Cleans up after deleted clusters at regular intervals, because the event of a deletion may have been missed.
+/// Periodically cleans up after deleted clusters, because a delete event may be missed.
 async fn tidy(context: &Context) {
     if !context.knows_all().await {
         return std::future::pending().await;
@@ -212,7 +212,7 @@ fn cluster_of<K: Resource<DynamicType = ()>>(object: K) -> Option<ObjectRef<Etcd
     Some(ObjectRef::new(cluster).within(&object.namespace()?))
 }
 
-/// Returns the object whose name is in a label.
+/// Returns a reference to the object named by the label `key`.
 fn named<K, O>(object: &K, key: &str) -> Option<ObjectRef<O>>
 where
     K: Resource<DynamicType = ()>,
@@ -224,7 +224,7 @@ where
 fn error_policy<K: Resource<DynamicType = ()>>(object: Arc<K>, error: &Error, context: Arc<Context>) -> Action {
     Action::requeue(match error {
         Error::Certificates(rotation::Error::Trouble(_)) => TROUBLED,
-        // Members may refuse a change for a few seconds only, for example during an election.
+        // Rejections by etcd are often transient, for example during an election.
         Error::Act(act::Error::Etcd(_) | act::Error::Unhealthy(_)) => {
             context.backoff.next(&object.uid().unwrap_or_default()).min(REFUSED)
         }

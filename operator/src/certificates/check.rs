@@ -1,4 +1,4 @@
-//! Tests certificates that the operator hasn't issued. An error is a sentence that tells the user what to do.
+//! Validates certificates from the user or cert-manager. Errors are user-facing and name the fix.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::crd::EtcdCluster;
 use crate::crd::auth::ROOT;
 use crate::desired::name;
 
-/// Tests whether a certificate is valid for its purpose and accepted by the programs that must trust it.
+/// Checks that a certificate has the SANs, key usages and CN for its purpose, and chains to `trusted_by`.
 pub fn leaf(
     cluster: &EtcdCluster,
     kind: Kind,
@@ -64,7 +64,7 @@ fn required(cluster: &EtcdCluster, kind: Kind) -> String {
     }
 }
 
-/// Verifies the certificate as the programs do that must trust it.
+/// Verifies the certificate the way members and clients will.
 fn verify(material: &Material, trust: &Trust, end: End, host: Option<&str>, now: Timestamp) -> Result<(), String> {
     let chain = material.pair.chain()?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).unwrap_or_default()));
@@ -84,7 +84,7 @@ mod tests {
     use crate::certificates::{check, issue};
 
     #[test]
-    fn certificates_of_the_operator_pass_its_checks() {
+    fn operator_issued_certificates_pass_validation() {
         let (cluster, authority) = (cluster(json!({})), issue::authority("a", now()).unwrap());
         for kind in [Kind::Server, Kind::Client, Kind::Peer] {
             let material = made(&cluster, kind, &authority);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_certificates_are_reported_with_a_remedy() {
+    fn invalid_certificate_error_names_fix() {
         let (cluster, own) = (cluster(json!({})), issue::authority("a", now()).unwrap());
         let good = made(&cluster, Kind::Server, &own);
         let says = |kind, names: &[&str], trust: &Trust, days: i64| {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn with_authentication_the_operator_shows_itself_as_root() {
+    fn client_certificate_needs_cn_root_when_auth_is_enabled() {
         let own = issue::authority("a", now()).unwrap();
         let root = made(&cluster(json!({})), Kind::Client, &own);
         let pair = issue::leaf(Kind::Peer, "a", &[], &own, now()).unwrap();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_lacks_something_names_the_key() {
+    fn invalid_secret_error_names_key() {
         let (plain, own) = (cluster(json!({})), issue::authority("a", now()).unwrap());
         let good = made(&plain, Kind::Client, &own);
         let of = |pair: &Pair, without: Option<&str>, with: Option<(&str, &str)>| {

@@ -1,45 +1,49 @@
-//! Decides in which order the Secrets of a cluster change. The functions are pure.
+//! Plans a zero-downtime CA rotation. The functions are pure.
 //!
-//! No process may be shown a certificate that it doesn't trust, and it isn't known when a process reads a changed Secret. So authorities
-//! come first: all Secrets trust both the old and the new ones. When every member has proved that it trusts them, the certificates follow.
-//! When every member shows its new certificate, the old authorities are removed. The Secrets themselves show how far an interrupted
-//! exchange has come.
+//! No process may be presented a certificate that it doesn't trust, and processes reload Secrets at unknown times. A
+//! rotation therefore has three phases:
+//!
+//! 1. Add the new CA to the bundle in every Secret.
+//! 2. Once every member trusts it, replace the leaf certificates.
+//! 3. Once every member presents its new certificate, remove the old CA.
+//!
+//! The phase is derived from the Secrets, so an interrupted rotation resumes.
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::material::Trust;
 
-/// A Secret that members or clients read.
+/// Current and desired state of a TLS Secret that members or clients mount.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Place {
     pub secret: String,
-    /// Whether members use the Secret among themselves. These connections have other authorities than those of clients.
+    /// Whether the Secret is for peer TLS, whose CAs are independent of client TLS.
     pub is_of_peers: bool,
     pub has: Option<Has>,
-    /// Authorities that the Secret should contain.
+    /// The desired CA bundle.
     pub trust: Trust,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Has {
     pub trust: Trust,
-    /// Whether the Secret has the wanted certificate.
+    /// Whether the Secret holds the desired leaf certificate.
     pub is_wanted: bool,
 }
 
-/// A question that only the members can respond.
+/// A precondition for the next phase, verified by TLS handshakes with the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Whether each member accepts a wanted certificate.
+    /// Every member accepts a certificate from the new CA.
     Accepts,
-    /// Whether each member shows its wanted certificate.
+    /// Every member presents its new certificate.
     Shows,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Write {
     pub secret: String,
-    /// Whether to write the wanted certificate. Otherwise the present one stays.
+    /// Whether to write the desired leaf certificate instead of keeping the current one.
     pub takes_wanted: bool,
     pub trust: Trust,
 }
@@ -48,14 +52,14 @@ pub struct Write {
 pub enum Next {
     Settled,
     Write(Vec<Write>),
-    /// All members must agree before anything else is written.
+    /// Every member must pass this check before the next write.
     Ask(Question),
-    /// Clients have until this time to read the changed Secrets.
+    /// Clients have until this time to reload the changed Secrets.
     Wait(Timestamp),
 }
 
-/// Returns the next action. `changed` is the time at which trust was last written. `agreed` is the question to which all members have just
-/// said yes.
+/// Returns the next action. `changed` is when a CA bundle was last written. `agreed` is the check that all members just
+/// passed.
 pub fn next(
     places: &[Place],
     changed: Option<Timestamp>,
@@ -105,7 +109,8 @@ fn write(place: &Place, takes_wanted: bool, trust: Trust) -> Write {
     Write { secret: place.secret.clone(), takes_wanted, trust }
 }
 
-/// Returns the authorities for a Secret that was deleted during an exchange. It must trust the same authorities as the others of its kind.
+/// Returns the CA bundle for recreating a deleted Secret. During a rotation it must include every CA of the other
+/// Secrets on its side (client or peer).
 fn others(places: &[Place], lost: &Place) -> Trust {
     let kin = places.iter().filter(|place| place.is_of_peers == lost.is_of_peers);
     kin.filter_map(|place| place.has.as_ref()).fold(lost.trust.clone(), |trust, has| trust.with(&has.trust))
@@ -126,14 +131,15 @@ mod tests {
         Timestamp::from_second(1_800_000_000).unwrap()
     }
 
-    /// Contents of one Secret as a process has read it: the authorities that it trusts, and the authority that signed its certificate.
+    /// One process's copy of a Secret: the CAs it trusts, and the CA that issued its certificate.
     #[derive(Clone, PartialEq)]
     struct Held {
         trust: Trust,
         shows: Trust,
     }
 
-    /// Simulated Secrets, and processes that read them at any time. Members read the server's and the peers' Secret, clients read the client's.
+    /// Simulates processes that reload Secrets at arbitrary times. Members read the server and peer Secrets, clients
+    /// the client Secret.
     struct Sim {
         secrets: Vec<Held>,
         wanted: Trust,
@@ -236,7 +242,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
         #[test]
-        fn no_connection_is_refused_in_any_order_of_reads_and_restarts(events in prop::collection::vec(event(), 0..120)) {
+        fn ca_rotation_breaks_no_connection_under_any_interleaving(events in prop::collection::vec(event(), 0..120)) {
             let authorities: Vec<Trust> = (0..3).map(|_| authority()).collect();
             let mut sim = Sim::new(authorities[0].clone());
             for event in events {
@@ -247,7 +253,7 @@ mod tests {
                         sim.clients = vec![sim.secrets[1].clone(); 2];
                         sim.now += SignedDuration::from_secs(60);
                     }
-                    // The authority changes only after the previous exchange has finished.
+                    // The CA changes only after the previous rotation has finished.
                     Event::AnotherAuthority(which) if sim.places().iter().all(|place| place.has.as_ref().is_some_and(|has| has.trust == place.trust && has.is_wanted)) => {
                         sim.wanted = authorities[which].clone();
                     }
@@ -255,7 +261,7 @@ mod tests {
                 }
                 sim.check();
             }
-            // The exchange must also finish.
+            // Liveness: the rotation must finish.
             for _ in 0..20 {
                 sim.look(3);
                 sim.members = vec![[sim.secrets[0].clone(), sim.secrets[2].clone()]; 3];
@@ -274,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_by_the_same_authority_needs_no_proof() {
+    fn renewal_under_same_ca_skips_member_probes() {
         let own = authority();
         let places = [place("server", Some((&own, false)), &own), place("peer", Some((&own, true)), &own)];
         let Next::Write(writes) = next(&places, Some(now()), SignedDuration::from_secs(60), now(), None) else {
@@ -285,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_is_lost_during_an_exchange_gets_the_authorities_of_its_side() {
+    fn secret_deleted_during_rotation_is_recreated_with_both_cas() {
         let (old, new) = (authority(), authority());
         let both = old.with(&new);
         let places = [
@@ -301,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_get_time_to_read_new_certificates() {
+    fn rotation_waits_for_client_grace_period() {
         let (old, new) = (authority(), authority());
         let both = old.with(&new);
         let grace = SignedDuration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Creates certificate authorities and certificates.
+//! Issues the cluster's CA and leaf certificates.
 
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
@@ -12,12 +12,12 @@ use super::wanted::Kind;
 /// Lifetime of the certificates of members and clients.
 pub const LEAF_DAYS: i64 = 90;
 pub const AUTHORITY_DAYS: i64 = 3650;
-/// Certificates are valid from this time before their creation, because clocks differ.
+/// `notBefore` is backdated by this much, to tolerate clock skew.
 const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("failed to make a certificate")]
+    #[error("failed to issue a certificate")]
     Make(#[from] rcgen::Error),
     #[error(
         "spec.tls.{side}.extraNames: a certificate can't contain {name:?}; use DNS names (non-ASCII ones in the form xn--…) or IP addresses"
@@ -25,7 +25,7 @@ pub enum Error {
     Name { side: &'static str, name: String },
 }
 
-/// Returns a new self-signed authority.
+/// Generates a self-signed CA.
 pub fn authority(cluster: &str, now: Timestamp) -> Result<Pair, Error> {
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
@@ -37,7 +37,7 @@ pub fn authority(cluster: &str, now: Timestamp) -> Result<Pair, Error> {
     Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// Returns a new certificate, signed by the authority.
+/// Issues a leaf certificate with the SANs `names`.
 pub fn leaf(kind: Kind, cluster: &str, names: &[String], authority: &Pair, now: Timestamp) -> Result<Pair, Error> {
     let key = KeyPair::generate()?;
     let mut params = params(kind, names)?;
@@ -46,7 +46,7 @@ pub fn leaf(kind: Kind, cluster: &str, names: &[String], authority: &Pair, now: 
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages(kind);
-    // A certificate refers to its authority by name and key. The name follows from the cluster's name.
+    // Signing needs only the CA's key and subject, and the subject is derived from the cluster name.
     let mut issuer = CertificateParams::default();
     issuer.distinguished_name = issuer_name(cluster);
     let certificate = params.signed_by(&key, &Issuer::new(issuer, KeyPair::from_pem(&authority.key)?))?;
@@ -67,6 +67,7 @@ fn during(params: &mut CertificateParams, now: Timestamp, days: i64) {
     params.not_after = date(now + SignedDuration::from_hours(24 * days));
 }
 
+/// Returns the CA's subject. It must never change: new certificates would no longer chain to existing CAs.
 fn issuer_name(cluster: &str) -> DistinguishedName {
     common_name(format!("authority of the etcd cluster {cluster}"))
 }
@@ -86,7 +87,7 @@ fn common_name(text: String) -> DistinguishedName {
     name
 }
 
-/// Members also need the usage for clients, because they connect to each other, and a server connects to itself.
+/// Member certificates also need `clientAuth`, because members dial each other and themselves.
 fn usages(kind: Kind) -> Vec<ExtendedKeyUsagePurpose> {
     match kind {
         Kind::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],

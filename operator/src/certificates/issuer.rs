@@ -1,4 +1,4 @@
-//! Certificate objects of cert-manager. Kubernetes knows this kind only if cert-manager is installed.
+//! cert-manager Certificates. Their CRD exists only if cert-manager is installed.
 
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::GroupVersionKind;
@@ -16,7 +16,7 @@ fn kind() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
 }
 
-/// Returns the Certificate objects that the resource asks for.
+/// Returns the desired Certificates.
 pub fn certificates(cluster: &EtcdCluster) -> Vec<DynamicObject> {
     let tls = &cluster.spec.tls;
     let kinds = wanted::kinds(cluster).into_iter().filter(|(_, mode)| *mode == Mode::CertManager);
@@ -62,8 +62,7 @@ fn certificate(cluster: &EtcdCluster, which: Kind, issuer: &IssuerRef) -> Dynami
     object
 }
 
-/// Applies the wanted Certificate objects, and deletes those that aren't wanted any more. Returns false if Kubernetes doesn't know the
-/// kind.
+/// Applies the desired Certificates and deletes obsolete ones. Returns false if the Certificate API is unavailable.
 pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool> {
     let api: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &kind());
@@ -71,8 +70,8 @@ pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool>
     let of_cluster = ListParams::default().labels(&format!("{}={}", label::CLUSTER, cluster.name_any()));
     let there = match api.list(&of_cluster).await {
         Ok(there) => there.items,
-        // For an unknown kind, the response has a status code but no reason. An operator without permission can't have created any
-        // Certificate objects, so nothing has to be deleted.
+        // A missing CRD yields a 404 without a reason. After a 403 there is nothing to delete: without RBAC
+        // permissions, the operator can't have created a Certificate.
         Err(kube::Error::Api(status)) if status.code == 404 || (status.code == 403 && wanted.is_empty()) => {
             return Ok(false);
         }
@@ -102,7 +101,7 @@ pub async fn complaint(client: &Client, cluster: &EtcdCluster, which: Kind) -> k
         Ok(Some(found)) => found,
         Ok(None) => return Ok(format!("there is no Certificate {name} yet")),
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            return Ok("cert-manager is not installed: Kubernetes knows no kind Certificate of cert-manager.io; install it, or \
+            return Ok("cert-manager is not installed: the CRD certificates.cert-manager.io is missing; install it, or \
                        choose another mode"
                 .to_owned());
         }

@@ -1,4 +1,4 @@
-//! Parses Secrets with certificates.
+//! Parses TLS Secrets.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,31 +16,31 @@ use x509_parser::parse_x509_certificate;
 
 const LINE: usize = 64;
 
-/// A private key and its certificate, with the intermediate certificates that lead to the authority. Both are PEM.
+/// A private key and its certificate chain, both in PEM.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pair {
     pub certificate: String,
     pub key: String,
 }
 
-/// A set of trusted certificate authorities.
+/// A set of trusted CA certificates, in DER.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust(BTreeSet<Vec<u8>>);
 
-/// The contents of a Secret.
+/// The parsed contents of a TLS Secret.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Material {
     pub pair: Pair,
     pub trust: Trust,
     pub not_after: Timestamp,
-    /// Host names and addresses of the certificate, sorted.
+    /// DNS and IP SANs, sorted.
     pub names: Vec<String>,
-    /// Identifier of the key that signed the certificate.
+    /// The AKID: the key identifier of the issuing CA.
     pub signer: Option<Vec<u8>>,
 }
 
 impl Trust {
-    /// Parses the PEM text of `ca.crt`. An error is a sentence that names this key.
+    /// Parses `ca.crt`. Errors are user-facing.
     pub fn read(pem: &str) -> Result<Self, String> {
         let certificates = certificates("ca.crt", pem)?;
         let trust = Self(certificates.into_iter().map(|der| der.to_vec()).collect());
@@ -62,20 +62,20 @@ impl Trust {
         Self(self.0.union(&other.0).cloned().collect())
     }
 
-    /// Returns the authorities in the form that verifies certificates.
+    /// Builds a trust store from the bundle.
     pub fn authorities(&self) -> Result<Authorities, String> {
         let certificates = self.0.iter().map(|der| CertificateDer::from(der.clone())).collect();
         Authorities::new(certificates, "ca.crt".to_owned()).map_err(|reason| format!("ca.crt: {reason}"))
     }
 
-    /// Returns the first eight bytes of each authority's SHA-256, in hexadecimal.
+    /// Returns the first eight bytes of each CA's SHA-256, in hexadecimal.
     pub fn fingerprints(&self) -> Vec<String> {
         self.0.iter().map(|der| hex(&Sha256::digest(der)[..8])).collect()
     }
 }
 
 impl Pair {
-    /// Returns the certificate and the intermediates after it. An error is a sentence that names the key `tls.crt`.
+    /// Returns the leaf certificate and its intermediates. Errors are user-facing.
     pub fn chain(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         certificates("tls.crt", &self.certificate)
     }
@@ -98,7 +98,7 @@ fn certificates(key: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>, St
     Pem { name: Path::new(key), text: pem.as_bytes() }.certificates().map_err(|error| error.to_string())
 }
 
-/// Parses a Secret. An error is a sentence that names the key of the Secret.
+/// Parses a TLS Secret. Errors are user-facing and name the offending key.
 pub fn read(secret: &Secret) -> Result<Material, String> {
     let pair = pair(secret)?;
     let trust = Trust::read(&text(secret, "ca.crt")?)?;
@@ -128,7 +128,7 @@ fn text(secret: &Secret, key: &str) -> Result<String, String> {
     String::from_utf8(bytes.0.clone()).map_err(|_| format!("{key} is not PEM"))
 }
 
-/// Returns the identifier of an authority's key.
+/// Returns a CA's subject key identifier.
 pub fn key_id(authority: &Pair) -> Option<Vec<u8>> {
     let chain = authority.chain().ok()?;
     let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
@@ -145,14 +145,14 @@ fn signer(leaf: &X509Certificate<'_>) -> Option<Vec<u8>> {
     })
 }
 
-/// Returns the common name of the certificate. Members take it for the user name.
+/// Returns the certificate's CN, which members use as the user name.
 pub fn common_name(pair: &Pair) -> Option<String> {
     let chain = pair.chain().ok()?;
     let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
     certificate.subject().iter_common_name().last()?.as_str().ok().map(str::to_owned)
 }
 
-/// Returns the expiry time of an authority.
+/// Returns the certificate's `notAfter`.
 pub fn end(pair: &Pair) -> Option<Timestamp> {
     let chain = pair.chain().ok()?;
     let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;

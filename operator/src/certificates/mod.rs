@@ -1,12 +1,13 @@
-//! Issues certificates, and replaces them while members and clients use them.
+//! Issues certificates and rotates them without downtime.
 //!
-//! Members and clients read three Secrets, which only the operator writes ([`wanted`]). Their contents come from the cluster's own
-//! authority ([`issue`]), from Secrets that the user provides, or from an [`issuer`] of cert-manager. [`check`] tests certificates that the
-//! operator hasn't issued itself.
+//! Members and clients mount three Secrets that only the operator writes ([`wanted`]). Their contents come from the
+//! cluster's own CA ([`issue`]), from the user's Secrets, or from cert-manager ([`issuer`]).
 //!
-//! [`exchange`] decides in which order the Secrets change, so that no connection is refused in between; it is pure. [`prove`] asks the
-//! members which certificates they already use. [`material`] parses a Secret with certificates. [`rotation`] runs the whole process, with the
-//! help of `source` and `write`.
+//! - [`check`]: validates certificates that the operator didn't issue.
+//! - [`exchange`]: orders the Secret updates so that no handshake fails.
+//! - [`prove`]: probes which certificates the members have loaded.
+//! - [`material`]: parses TLS Secrets.
+//! - [`rotation`]: drives the process, using `source` and `write`.
 
 pub mod check;
 pub mod exchange;

@@ -1,4 +1,5 @@
-//! Tests by TLS handshakes which certificates the members use and trust. Only this proves that they have read a changed Secret.
+//! Probes by TLS handshake which certificates the members present and trust. Nothing else proves that they reloaded a
+//! Secret.
 
 use std::io;
 use std::sync::Arc;
@@ -17,21 +18,21 @@ use super::material::{Pair, Trust};
 use crate::etcd_client::{Target, client_tls};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Time in which a member refuses a certificate that it doesn't trust.
+/// How long to wait for the TLS alert with which a member rejects an untrusted certificate.
 const ALERT: Duration = Duration::from_millis(300);
 
-/// Settings for test connections to one port of the members.
+/// Settings for probing the members' client or peer port.
 pub struct Probe {
     pub port: u16,
     pub is_of_peers: bool,
-    /// Certificate that the operator shows.
+    /// Certificate that the operator presents.
     pub shows: Pair,
     pub trust: Trust,
-    /// Certificate that the members should show.
+    /// Certificate that the members should present.
     pub expects: Pair,
 }
 
-/// Reason why a member doesn't agree.
+/// Why a member failed a probe.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Doubt {
     pub member: String,
@@ -40,7 +41,7 @@ pub struct Doubt {
     pub is_refusal: bool,
 }
 
-/// Returns the members that don't agree yet, with the reasons.
+/// Probes all members concurrently and returns the failures.
 pub async fn doubts(question: Question, probes: &[Probe], members: &[Target]) -> Vec<Doubt> {
     let dials = members.iter().flat_map(|member| {
         // A member that doesn't use TLS yet will read the Secrets when it starts with TLS.
@@ -55,7 +56,7 @@ async fn dial(question: Question, probe: &Probe, member: &Target) -> Result<(), 
     let config = config(probe).map_err(|why| doubt(why, false))?;
     let dialled = tokio::time::timeout(TIMEOUT, exchange(config, probe.port, member));
     let shown = match dialled.await {
-        Err(_) => return Err(doubt(format!("port {} doesn't answer", probe.port), false)),
+        Err(_) => return Err(doubt(format!("port {} doesn't respond", probe.port), false)),
         Ok(Err(Failure::Connect(error))) => return Err(doubt(format!("port {}: {error}", probe.port), false)),
         Ok(Err(Failure::Refused(error))) => return Err(doubt(format!("port {}: {error}", probe.port), true)),
         Ok(Ok(shown)) => shown,
@@ -63,7 +64,7 @@ async fn dial(question: Question, probe: &Probe, member: &Target) -> Result<(), 
     let expected = probe.expects.chain().map_err(|why| doubt(why, false))?;
     match question {
         Question::Shows if shown.as_ref() != expected.first() => {
-            Err(doubt(format!("port {} shows its old certificate", probe.port), false))
+            Err(doubt(format!("port {} presents its old certificate", probe.port), false))
         }
         Question::Shows | Question::Accepts => Ok(()),
     }
@@ -72,7 +73,7 @@ async fn dial(question: Question, probe: &Probe, member: &Target) -> Result<(), 
 fn config(probe: &Probe) -> Result<ClientConfig, String> {
     let Pair { certificate, key } = &probe.shows;
     let mut config = client_tls::config(probe.trust.pem().as_bytes(), certificate.as_bytes(), key.as_bytes())?;
-    // All ports of a member understand plain HTTP requests, so no other protocol is negotiated.
+    // Every member port serves HTTP/1.1, so ALPN is unnecessary.
     config.alpn_protocols = Vec::new();
     Ok(config)
 }
@@ -82,8 +83,8 @@ enum Failure {
     Refused(io::Error),
 }
 
-/// Opens a connection and returns the certificate that the member shows. With TLS 1.3, a refusal arrives only after the handshake, so a
-/// response has to be read. This doesn't use `Dial`, which returns neither the certificate nor the alert.
+/// Connects and returns the member's certificate. In TLS 1.3, a rejection arrives only after the handshake, so this
+/// also reads a response. `Dial` isn't used because it exposes neither the certificate nor the alert.
 async fn exchange(
     config: ClientConfig,
     port: u16,
@@ -97,8 +98,8 @@ async fn exchange(
     let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).cloned();
     let request = format!("GET /version HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", member.host);
     let shown = shown.map(CertificateDer::into_owned);
-    // The operator waits for a refusal before it sends anything. If the member closes a connection with unread data, the refusal may be
-    // lost.
+    // Wait for an alert before sending: if the member closes the socket with unread data, the reset may discard the
+    // alert.
     match tokio::time::timeout(ALERT, stream.read_u8()).await {
         Ok(Err(error)) if is_alert(&error) => return Err(refused(error)),
         // The member trusts the certificate, but closes the connection because the certificate isn't valid for the operator's address.

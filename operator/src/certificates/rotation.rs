@@ -1,4 +1,4 @@
-//! Keeps the Secrets with certificates up to date.
+//! Reconciles a cluster's TLS Secrets: issuance, renewal and CA rotation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +21,19 @@ use crate::digest;
 use crate::etcd_client::{Target, client_tls};
 use crate::kubernetes::api_error::{is_refusal, sentence as sentence_of};
 
-/// Annotation on the cluster: a new value makes the operator create a new authority. Annotation on the authority's Secret: the last value
-/// that was handled.
+/// On an EtcdCluster, a new value of this annotation triggers a CA rotation. On the CA Secret, it records the last
+/// value handled.
 pub const ROTATE: &str = "quorate.io/rotate-ca";
-/// Annotation on a Secret: time of the last write during an exchange.
+/// Annotation on a Secret: time of the last write during a rotation.
 pub(super) const CHANGED: &str = "quorate.io/trust-changed-at";
-/// Annotation on a Secret: the members read authorities only at their start, so they have to restart.
+/// Annotation on a Secret: the members load CAs only at startup, so a CA change needs a rolling restart.
 pub(super) const RESTARTS: &str = "quorate.io/restart-to-trust";
-/// Time in which the kubelet surely updates a Secret's files, since the operator also changes an annotation of the pod. A member that
-/// doesn't trust a new authority after this time reads authorities only at its start.
+/// Upper bound for the kubelet to refresh a mounted Secret, given that the operator also changes a pod annotation. A
+/// member that still rejects the new CA afterwards is assumed to load CAs only at startup.
 const DELIVERED: SignedDuration = SignedDuration::from_secs(30);
-/// Time between two steps of an exchange.
+/// Requeue interval during a rotation.
 const PROBING: SignedDuration = SignedDuration::from_secs(2);
-/// Limit on the writes in one reconcile. An exchange needs fewer.
+/// Maximum rotation steps per reconcile. A rotation needs fewer.
 const ROUNDS: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,21 +42,22 @@ pub enum Error {
     Kubernetes(#[from] kube::Error),
     #[error(transparent)]
     Issue(#[from] issue::Error),
-    /// The cached objects aren't enough to create an authority, so the operator reads everything again first.
-    #[error("the cluster's certificate authority doesn't exist yet")]
+    /// A CA must be created, which is unsafe based on a possibly stale cache. The operator first rereads from the API
+    /// server.
+    #[error("the cluster's CA doesn't exist yet")]
     Unmade,
     #[error("there are no certificates to start members with: {0}")]
     Trouble(String),
     #[error(
-        "Secret {0} exists, but this EtcdCluster didn't make it and needs that name; choose another name for one of them"
+        "Secret {0} exists, but this EtcdCluster didn't create it and needs that name; choose another name for one of them"
     )]
     Foreign(String),
-    #[error("Secret {secret} can't be used: {reason}; delete it, and the operator makes it again")]
+    #[error("Secret {secret} can't be used: {reason}; delete it, and the operator recreates it")]
     Secret { secret: String, reason: String },
 }
 
 impl Error {
-    /// Returns the problem if the user has to fix it and the reconcile can continue without that.
+    /// Returns the message if the user must fix this error and the reconcile can continue meanwhile.
     fn trouble(&self) -> Option<String> {
         match self {
             Self::Trouble(why) => Some(why.clone()),
@@ -71,36 +72,37 @@ impl Error {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Certificates {
     pub list: Vec<CertificateStatus>,
-    /// Reason why an exchange waits, and the time until the next check.
+    /// What the rotation in progress waits for, and the requeue delay.
     pub exchange: Option<(String, SignedDuration)>,
     /// Reason why provided certificates can't be used, and how to fix that.
     pub trouble: Option<String>,
-    /// Hash of the authorities, if members read them only at their start. A new value restarts the members.
+    /// Hash of the CAs, if members load them only at startup. A change triggers a rolling restart.
     pub restart_for: Option<String>,
-    /// Hash of the certificates and authorities that members read.
+    /// Hash of the certificates and CAs that members mount.
     pub hash: Option<String>,
 }
 
-/// A cluster, and everything that is needed to keep its certificates up to date.
+/// Reconciles the certificates of one cluster.
 pub struct Site<'a> {
     pub client: &'a Client,
     pub cluster: &'a EtcdCluster,
     /// Running members.
     pub members: &'a [Target],
     pub now: Timestamp,
-    /// Whether the cluster was just read from the API server. Only then does the operator ask members and write Secrets.
+    /// Whether the cluster was read from the API server rather than the cache. Only then are members probed and Secrets
+    /// written.
     pub is_fresh: bool,
 }
 
 impl Site<'_> {
-    /// Issues and exchanges certificates as needed. Updates `secrets` with everything that was written.
+    /// Issues and rotates certificates as needed. Updates `secrets` with everything that was written.
     pub async fn update(&self, secrets: &mut Vec<Secret>) -> Result<Certificates, Error> {
         let mut certificates = Certificates::default();
         if !self.cluster.spec.paused {
             match self.exchange(secrets).await {
                 Ok(waits) => certificates.exchange = waits,
                 Err(error) => match error.trouble() {
-                    // Running members continue with their present certificates.
+                    // Running members continue with their current certificates.
                     Some(why) if self.has_all(secrets) => certificates.trouble = Some(why),
                     _ => return Err(error),
                 },
@@ -146,7 +148,7 @@ impl Site<'_> {
             .collect()
     }
 
-    /// Makes as many steps of an exchange as possible. Returns what the exchange waits for, if it isn't finished.
+    /// Advances the rotation as far as possible. If it is unfinished, returns what it waits for and the requeue delay.
     async fn exchange(&self, secrets: &mut Vec<Secret>) -> Result<Option<(String, SignedDuration)>, Error> {
         if let Some(name) = wanted::foreign(self.cluster, secrets) {
             return Err(Error::Foreign(name));
@@ -219,8 +221,8 @@ impl Site<'_> {
         Ok(probes)
     }
 
-    /// Annotates the Secret if members still refuse a new authority although they should have read it long ago. The annotation makes the
-    /// members restart, one at a time.
+    /// Triggers a rolling restart, by annotating the Secret, if members still reject the new CA after the kubelet must
+    /// have delivered it.
     async fn restart_refusing_members(
         &self,
         secrets: &mut Vec<Secret>,
@@ -253,14 +255,14 @@ fn changed(secret: &Secret) -> Option<Timestamp> {
 
 fn sentence(question: Question, doubts: &[Doubt]) -> String {
     let what = match question {
-        Question::Accepts => "members to trust the new authority",
-        Question::Shows => "members to show their new certificates",
+        Question::Accepts => "members to trust the new CA",
+        Question::Shows => "members to present their new certificates",
     };
     let who: Vec<_> = doubts.iter().map(|doubt| format!("{} ({})", doubt.member, doubt.why)).collect();
     format!("waiting for {what}: {}", who.join(", "))
 }
 
-/// Returns the common name of the operator's certificate. Members take it for the operator's user name.
+/// Returns the CN of the operator's client certificate, which is its etcd user name.
 pub fn client_name(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
     let secret = find(secrets, &name::client_secret(&cluster.name_any()))?;
     material::common_name(&material::pair(secret).ok()?)

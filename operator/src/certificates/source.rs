@@ -1,4 +1,4 @@
-//! Determines what the Secrets should contain, and where that comes from.
+//! Resolves the desired contents of the TLS Secrets from the cluster's CA, the user's Secrets or cert-manager.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::crd::tls::Mode;
 use crate::desired::name;
 
 impl Site<'_> {
-    /// Returns the wanted contents of every Secret.
+    /// Returns the desired contents of every Secret.
     pub(super) async fn wanted(&self, secrets: &mut Vec<Secret>) -> Result<Vec<Wanted>, Error> {
         let kinds = wanted::kinds(self.cluster);
         let own = match kinds.iter().any(|(_, mode)| *mode == Mode::Auto) {
@@ -40,8 +40,8 @@ impl Site<'_> {
         Ok(all)
     }
 
-    /// Returns the cluster's own authority, and creates it if it doesn't exist. Members that trust another authority continue with that
-    /// until they trust this one too.
+    /// Returns the cluster's own CA, creating it if missing. Members keep using any previous CA until they trust this
+    /// one.
     async fn authority(&self, secrets: &mut Vec<Secret>) -> Result<(Pair, Trust), Error> {
         let name = name::authority_secret(&self.cluster.name_any());
         let found = find(secrets, &name).and_then(|secret| material::pair(secret).ok());
@@ -63,7 +63,7 @@ impl Site<'_> {
         Ok(pair)
     }
 
-    /// Replaces the cluster's own authority if that is due. Returns whether it did.
+    /// Replaces the cluster's own CA if that is due. Returns whether it did.
     pub(super) async fn rotate(&self, secrets: &mut Vec<Secret>) -> Result<bool, Error> {
         let Some(secret) = find(secrets, &name::authority_secret(&self.cluster.name_any())) else { return Ok(false) };
         let Ok(pair) = material::pair(secret) else { return Ok(false) };
@@ -83,14 +83,14 @@ impl Site<'_> {
         let Some(secret) = find(secrets, source) else {
             let why = match mode {
                 Mode::CertManager => issuer::complaint(self.client, self.cluster, kind).await?,
-                _ => format!("there is no Secret {source}; make it with the keys tls.crt, tls.key and ca.crt"),
+                _ => format!("there is no Secret {source}; create it with the keys tls.crt, tls.key and ca.crt"),
             };
             return Err(Error::Trouble(why));
         };
         let bad = |why: String| Error::Trouble(format!("Secret {source}: {why}"));
         let material = material::read(secret).map_err(bad)?;
-        // Clients trust the authorities in the client's Secret, and members trust those in the server's Secret. So each certificate is
-        // tested with the authorities of the other Secret.
+        // Clients trust the CAs in the client Secret, and members those in the server Secret, so each certificate is
+        // verified against the other Secret's CAs.
         let other = match kind {
             Kind::Server => wanted::source(self.cluster, Kind::Client),
             Kind::Client => wanted::source(self.cluster, Kind::Server),

@@ -1,4 +1,4 @@
-//! The wanted contents of a cluster's Secrets.
+//! The desired contents of a cluster's TLS Secrets.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
@@ -11,23 +11,23 @@ use crate::crd::tls::Mode;
 use crate::desired::name;
 use crate::kubernetes::is_owned_by;
 
-/// Time before the expiry of a certificate at which it is renewed: a third of its lifetime. An outage of the operator for a week does no
-/// harm then.
+/// A certificate is renewed this long before it expires. That is a third of its lifetime, so a week-long operator
+/// outage is harmless.
 const RENEW_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// Time before the expiry of an authority at which it is replaced.
+/// The CA is rotated this long before it expires.
 const ROTATE_BEFORE: SignedDuration = SignedDuration::from_hours(365 * 24);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Certificate that members show to clients. Each member also uses it to connect to itself.
+    /// Certificate that members present to clients. Each member also uses it to connect to itself.
     Server,
-    /// Certificate that clients show.
+    /// Certificate that clients present.
     Client,
-    /// Certificate that members show to each other.
+    /// Certificate that members present to each other.
     Peer,
 }
 
-/// The wanted contents of a Secret.
+/// The desired contents of a Secret.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wanted {
     pub secret: String,
@@ -38,7 +38,7 @@ pub struct Wanted {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Leaf {
-    /// A certificate for these names, signed by the cluster's own authority.
+    /// A certificate for these names, signed by the cluster's own CA.
     Own { authority: Pair, names: Vec<String> },
     /// A certificate that the user or cert-manager provides.
     Given(Pair),
@@ -61,7 +61,7 @@ pub fn secret(cluster: &EtcdCluster, kind: Kind) -> String {
     }
 }
 
-/// Returns the name of the Secret from which the certificates are copied. Returns `None` if the cluster's own authority issues them.
+/// Returns the name of the Secret from which the certificates are copied. Returns `None` if the cluster's own CA issues them.
 pub fn source(cluster: &EtcdCluster, kind: Kind) -> Option<String> {
     let tls = &cluster.spec.tls;
     let (mode, given) = match kind {
@@ -86,7 +86,7 @@ pub fn foreign(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
 }
 
 impl Wanted {
-    /// Returns the Secret's present and wanted state, for the exchange.
+    /// Compares the Secret's current contents with the desired ones, for rotation planning.
     pub fn place(&self, found: Option<&Material>, now: Timestamp) -> Place {
         let has = found.map(|found| Has { trust: found.trust.clone(), is_wanted: self.is_in(found, now) });
         Place { secret: self.secret.clone(), is_of_peers: self.kind == Kind::Peer, has, trust: self.trust.clone() }
@@ -105,14 +105,14 @@ impl Wanted {
     }
 }
 
-/// Returns whether the cluster's own authority has to be replaced: the user asks for it, or it expires within a year.
+/// Returns true if the user requested a CA rotation, or the CA expires within a year.
 pub fn is_rotation_due(cluster: &EtcdCluster, authority: &Pair, done: Option<&str>, now: Timestamp) -> bool {
     let asked = cluster.annotations().get(super::rotation::ROTATE).map(String::as_str);
     let ends = end(authority).is_none_or(|end| end.duration_since(now) < ROTATE_BEFORE);
     ends || (asked.is_some() && asked != done)
 }
 
-/// Returns the host names and addresses for which a certificate must be valid, sorted.
+/// Returns the SANs that a certificate needs, sorted.
 pub fn names(cluster: &EtcdCluster, kind: Kind) -> Vec<String> {
     let namespace = cluster.namespace().unwrap_or_default();
     let peers = name::peers(&cluster.name_any());
@@ -120,8 +120,7 @@ pub fn names(cluster: &EtcdCluster, kind: Kind) -> Vec<String> {
     match kind {
         Kind::Client => return Vec::new(),
         Kind::Peer => {
-            // A member compares the address of another member with the reverse DNS names of that address, and with the addresses of this
-            // name.
+            // A member checks a peer's IP address against its SANs, by reverse DNS or by resolving this name.
             names.push(format!("{peers}.{namespace}.svc"));
             names.extend(cluster.spec.tls.peer.extra_names.iter().cloned());
         }
@@ -137,7 +136,7 @@ pub fn names(cluster: &EtcdCluster, kind: Kind) -> Vec<String> {
     names
 }
 
-/// Returns the names under which a host is known inside of Kubernetes.
+/// Returns a host's in-cluster DNS names.
 fn spellings(host: &str, namespace: &str) -> Vec<String> {
     [format!("{host}.{namespace}.svc"), format!("{host}.{namespace}.svc.cluster.local")].to_vec()
 }
@@ -193,7 +192,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn certificates_are_renewed_a_month_before_their_end_and_when_names_or_the_authority_change() {
+    fn certificate_is_renewed_before_expiry_and_on_san_or_ca_change() {
         let plain = cluster(json!({}));
         let first = issue::authority("a", now()).unwrap();
         let found = made(&plain, Kind::Server, &first);
@@ -210,7 +209,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn another_authority_is_due_once_for_each_value_of_the_annotation_and_a_year_before_its_end() {
+    fn ca_rotates_on_new_annotation_value_and_one_year_before_expiry() {
         let mut plain = cluster(json!({}));
         let authority = issue::authority("a", now()).unwrap();
         assert!(!is_rotation_due(&plain, &authority, None, now()));
@@ -223,7 +222,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn secrets_have_their_sources() {
+    fn source_secret_follows_tls_mode() {
         let mixed = cluster(json!({
             "client": {"mode": "Secret", "serverSecret": "s", "clientSecret": "c"},
             "peer": {"mode": "CertManager", "issuerRef": {"name": "i"}},
@@ -236,7 +235,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_issued_certificate_configures_a_client() {
+    fn issued_certificate_builds_client_tls_config() {
         let authority = issue::authority("a", now()).unwrap();
         let pair = issue::leaf(Kind::Client, "a", &[], &authority, now()).unwrap();
         let of = |authority: &str| {
@@ -247,7 +246,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_secret_with_another_owner_is_not_used() {
+    fn secret_not_owned_by_cluster_is_detected() {
         let mut cluster = cluster(json!({}));
         cluster.metadata.uid = Some("uid".to_owned());
         let authority = issue::authority("a", now()).unwrap();

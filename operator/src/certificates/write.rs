@@ -1,4 +1,4 @@
-//! Writes Secrets with certificates.
+//! Writes TLS Secrets.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,8 @@ impl Site<'_> {
         })
     }
 
-    /// Returns a certificate for test connections. The operator's own has no host names: members compare any names in a client's
-    /// certificate with the client's address.
+    /// Returns a client certificate for probes. An operator-issued one has no SANs, because members would check them
+    /// against the operator's IP address.
     pub(super) fn probe(&self, wanted: &Wanted) -> Result<Pair, Error> {
         Ok(match &wanted.leaf {
             Leaf::Given(pair) => pair.clone(),
@@ -77,7 +77,7 @@ impl Site<'_> {
         secret.metadata.owner_references = Some(desired::member::owner(cluster).into_iter().collect());
         let data = [("tls.crt", pair.certificate.clone()), ("tls.key", pair.key.clone()), ("ca.crt", trusted)];
         secret.data = Some(data.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes()))).into());
-        tracing::info!(cluster = cluster.name_any(), secret = name, "writes certificates");
+        tracing::info!(cluster = cluster.name_any(), secret = name, "writing certificates");
         let applied = apply(self.client, &cluster.namespace().unwrap_or_default(), &secret).await?;
         secrets.retain(|secret| secret.name_any() != name);
         secrets.push(applied);

@@ -10,10 +10,11 @@ use super::store::{Encryption, Store, Worker};
 /// Condition: the backup is in the store and has been verified by reading it back.
 pub const COMPLETE: &str = "Complete";
 
-/// Condition: the data of a deleted EtcdBackup is gone. It exists only while Kubernetes refuses the Job that deletes the data.
+/// Condition: the data of a deleted EtcdBackup has been removed. Present only while the API server rejects the cleanup
+/// Job.
 pub const DELETED: &str = "Deleted";
 
-/// One backup of a cluster, taken as soon as possible. Its cluster, store, compression and encryption can't be changed.
+/// An on-demand backup of a cluster. `clusterName`, `store`, `compression` and `encryption` are immutable.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "quorate.io",
@@ -30,42 +31,42 @@ pub const DELETED: &str = "Deleted";
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterName"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Revision", type_ = "integer", json_path = ".status.revision"),
-    printcolumn(name = "Size", type_ = "string", json_path = ".status.storedSize", description = "In the store"),
+    printcolumn(name = "Size", type_ = "string", json_path = ".status.storedSize", description = "Size in the backup store"),
     printcolumn(name = "Finished", type_ = "date", json_path = ".status.finished"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Id", type_ = "string", json_path = ".status.id", priority = 1),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1)
 )]
 #[x_kube(
-    validation = Rule::new("self.clusterName == oldSelf.clusterName && self.store == oldSelf.store && self.compression == oldSelf.compression && has(self.encryption) == has(oldSelf.encryption) && (!has(self.encryption) || self.encryption == oldSelf.encryption)").message("a backup's cluster, store, compression and encryption can't be changed: make another")
+    validation = Rule::new("self.clusterName == oldSelf.clusterName && self.store == oldSelf.store && self.compression == oldSelf.compression && has(self.encryption) == has(oldSelf.encryption) && (!has(self.encryption) || self.encryption == oldSelf.encryption)").message("a backup's cluster, store, compression and encryption can't be changed: create a new EtcdBackup")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdBackupSpec {
-    /// Name of an EtcdCluster in this namespace.
+    /// Name of the EtcdCluster to back up, in this namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster_name: String,
 
-    /// Store for the backup.
+    /// Where the backup is stored.
     pub store: Store,
 
-    /// Compression of the backup.
+    /// Compression algorithm.
     #[serde(default)]
     pub compression: Compression,
 
-    /// Encryption of the backup before it leaves the pod.
+    /// Client-side encryption, applied before the backup leaves the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
 
-    /// Pod that takes the backup.
+    /// Settings of the pod that takes the backup.
     #[serde(default)]
     pub worker: Worker,
 
-    /// Time limit for all attempts together, in seconds.
+    /// Timeout for the backup including retries, in seconds.
     #[serde(default = "deadline")]
     #[schemars(range(min = 10, max = 604_800))]
     pub deadline_seconds: i64,
 
-    /// Number of further attempts after the first one fails.
+    /// Number of retries after a failed attempt.
     #[serde(default = "retries")]
     #[schemars(range(min = 0, max = 20))]
     pub retries: i32,
@@ -97,23 +98,23 @@ pub enum DeletionPolicy {
     Delete,
 }
 
-/// A backup, and the point up to which its data is restored.
+/// Selects the backup to restore, and the target for point-in-time recovery (PITR).
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(validation = Rule::new("[has(self.revision), has(self.time)].filter(given, given).size() <= 1").message("select: give either revision or time"),
     validation = Rule::new("!has(self.time) || self.time < timestamp('9999-01-01T00:00:00Z')").message("select.time: give a time that has passed, or leave it out for the newest backup"))]
 #[serde(rename_all = "camelCase")]
 pub struct Selection {
-    /// Id of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
+    /// ID of the backup in the store, such as `20261128T050000Z-4f3a9c1e`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub id: Option<String>,
 
-    /// Last revision to restore. A revision between two backups can be restored only if a recorder was running.
+    /// Last revision to restore. A revision between two backups requires continuous backup to have been running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub revision: Option<i64>,
 
-    /// Time up to which changes are restored, by the clock of the recorder.
+    /// Target time for point-in-time recovery (PITR), by the clock of the continuous backup's recorder pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
 }
@@ -122,7 +123,7 @@ pub struct Selection {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdBackupStatus {
-    /// Generation of the resource that this status describes.
+    /// The `metadata.generation` that this status reflects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
@@ -130,11 +131,11 @@ pub struct EtcdBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
 
-    /// One sentence that says what is happening, or what prevents the backup and how to fix that.
+    /// Human-readable progress, or what blocks the backup and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
-    /// Id of the backup in the store.
+    /// ID of the backup in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 
@@ -146,11 +147,11 @@ pub struct EtcdBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 
-    /// Id of the cluster, in hexadecimal.
+    /// ID of the cluster, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 
-    /// Number of stored versions of all keys, including deletions.
+    /// Number of stored key versions, including tombstones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
 
@@ -166,11 +167,11 @@ pub struct EtcdBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
 
-    /// etcd's hash of all keys at `revision`. The member and the snapshot have the same hash.
+    /// HashKV at `revision`, which is the same for the member and the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_kv: Option<i64>,
 
-    /// Revision up to which the member was compacted when it computed the hash. The hash depends on it.
+    /// Compact revision at which `hashKv` was computed. The hash depends on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_compact_revision: Option<i64>,
 
@@ -190,7 +191,7 @@ pub struct EtcdBackupStatus {
     #[serde(default)]
     pub failed_tries: i32,
 
-    /// All backups in the store when this one finished.
+    /// Summary of the store's backups when this one finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catalogue: Option<Catalogue>,
 
@@ -202,25 +203,25 @@ pub struct EtcdBackupStatus {
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The backup waits. The message names the reason.
+    /// The backup hasn't started. `message` gives the reason.
     Pending,
     Running,
     /// The backup is in the store and has been verified by reading it back.
     Completed,
-    /// There is no backup, and the operator doesn't try again. Create another EtcdBackup.
+    /// The backup failed and won't be retried. Create a new EtcdBackup.
     Failed,
 }
 
-/// The backups in a store.
+/// Summary of the backups in a store.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Catalogue {
     /// Number of backups.
     pub count: i64,
 
-    /// Id of the oldest backup.
+    /// ID of the oldest backup.
     pub oldest: String,
 
-    /// Size of all backups together.
+    /// Total size of all backups.
     pub stored_size: String,
 }

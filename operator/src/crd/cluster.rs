@@ -1,4 +1,4 @@
-//! `EtcdCluster`: the wanted state of a cluster.
+//! `EtcdCluster`: the desired state of a cluster.
 
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements};
 use kube::{CustomResource, KubeSchema};
@@ -16,7 +16,8 @@ use super::status::EtcdClusterStatus;
 use super::storage::Storage;
 use super::tls::Tls;
 
-/// A cluster of etcd members. The operator forms it from one member, then adds and removes members one at a time.
+/// Desired state of an etcd cluster. The operator bootstraps it with one member, then adds and removes members one at a
+/// time.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "quorate.io",
@@ -35,43 +36,43 @@ use super::tls::Tls;
         status_replicas_path = ".status.replicas",
         label_selector_path = ".status.selector"
     ),
-    printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready", description = "Voting members that serve, of those wanted"),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready", description = "Ready voting members / desired replicas"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
-    printcolumn(name = "DB", type_ = "string", json_path = ".status.databaseSize", description = "The largest member's database"),
+    printcolumn(name = "DB", type_ = "string", json_path = ".status.databaseSize", description = "Largest database size among the members"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Cluster-Id", type_ = "string", json_path = ".status.clusterId", priority = 1),
-    printcolumn(name = "Update", type_ = "string", json_path = ".status.update.phase", priority = 1, description = "Of the operator's defaults"),
+    printcolumn(name = "Update", type_ = "string", json_path = ".status.update.phase", priority = 1, description = "State of the update to the operator's defaults"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a cluster's name may have 40 characters at most, because members' names begin with it"),
-    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("a cluster's name is a part of hosts' names: use lower-case letters, digits and hyphens, and begin with a letter"),
+    validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("a cluster's name is used in host names: use lower-case letters, digits and hyphens, and begin with a letter"),
     validation = Rule::new("quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)").message("storage.size may grow but not shrink below status.volumeSize, the size that all volumes have").field_path(".spec.storage.size")
 )]
 #[x_kube(
     validation = Rule::new("self.storage.medium == oldSelf.storage.medium").message("storage.medium can't be changed"),
     validation = Rule::new("has(self.storage.storageClassName) == has(oldSelf.storage.storageClassName) && (!has(self.storage.storageClassName) || self.storage.storageClassName == oldSelf.storage.storageClassName)").message("storage.storageClassName can't be changed"),
     validation = Rule::new("has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)").message("bootstrap can't be changed"),
-    validation = Rule::new("!oldSelf.cutOver || self.cutOver").message("cutOver can't be taken back: clients may have written"),
+    validation = Rule::new("!oldSelf.cutOver || self.cutOver").message("cutOver can't be unset: clients may have written"),
     validation = Rule::new("!self.cutOver || (has(self.bootstrap) && has(self.bootstrap.migrate))").message("cutOver needs bootstrap.migrate: there is nothing to take over from"),
-    validation = Rule::new("self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)").message("etcd.autoCompaction has to wait until cutOver is set: what was compacted here can't be compared with the other etcd"),
-    validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver").message("replicas can't be 0 while another etcd is followed"),
+    validation = Rule::new("self.cutOver || !has(self.bootstrap) || !has(self.bootstrap.migrate) || !has(self.etcd.autoCompaction)").message("etcd.autoCompaction has to wait until cutOver is set: what was compacted here can't be compared with the source etcd"),
+    validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.migrate) || self.replicas > 0 || self.cutOver").message("replicas can't be 0 during a migration"),
     validation = Rule::new("!self.auth.enabled || (self.tls.client.mode != 'Disabled' && !self.tls.client.allowPlaintext)").message("auth.enabled needs tls.client with a mode other than Disabled and without allowPlaintext: the operator authenticates by its certificate, and passwords must not be sent in plain text"),
     validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.volumes) || self.storage.medium == 'Disk'").message("bootstrap.volumes needs storage.medium Disk"),
     validation = Rule::new("self.replicas > 0 || self.storage.medium == 'Disk'").message("replicas can't be 0 with storage.medium Memory: all data would be lost"),
     validation = Rule::new("!has(self.version) || !has(self.image.tag) || !self.image.tag.matches('^v?[0-9]+[.][0-9]+[.][0-9]+') || self.image.tag.matches('^v?' + self.version.replace('v', '').replace('.', '[.]') + '([^0-9]|$)')").message("image.tag names another release than version; give one of them"),
-    validation = Rule::new("!has(self.etcd.quotaBackendBytes) || double(self.etcd.quotaBackendBytes) < quantity(self.storage.size).asApproximateFloat()").message("etcd.quotaBackendBytes must be less than storage.size, which holds the log too")
+    validation = Rule::new("!has(self.etcd.quotaBackendBytes) || double(self.etcd.quotaBackendBytes) < quantity(self.storage.size).asApproximateFloat()").message("etcd.quotaBackendBytes must be less than storage.size, which also holds the WAL")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdClusterSpec {
-    /// Number of voting members. 0 stops all members and keeps their volumes. An even number tolerates no more failures than the odd number
-    /// below it.
+    /// Number of voting members. 0 hibernates the cluster: all pods stop and the PVCs are kept. Use an odd number; an
+    /// even one adds no fault tolerance.
     #[serde(default = "replicas")]
     #[schemars(range(min = 0, max = 9))]
     pub replicas: i32,
 
-    /// Release of etcd whose API the members serve, such as `3.7.3`. Defaults to the release of the operator's default image. It may rise
-    /// by one minor release at a time, and can't fall below the cluster's current minor release.
+    /// etcd version whose API the members serve, such as `3.7.3`. Defaults to that of the operator's default image.
+    /// Upgrade one minor version at a time. Downgrades below the cluster's current minor version are rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^v?3\.[0-9]{1,3}\.[0-9]{1,3}$"), length(max = 16))]
     pub version: Option<String>,
@@ -89,7 +90,7 @@ pub struct EtcdClusterSpec {
     #[serde(default)]
     pub storage: Storage,
 
-    /// Resources of each member's container. Set the memory limit equal to the memory request.
+    /// CPU and memory requests and limits of each member's container. Set the memory limit equal to the request.
     #[serde(default)]
     pub resources: ResourceRequirements,
 
@@ -97,52 +98,53 @@ pub struct EtcdClusterSpec {
     #[serde(default)]
     pub etcd: Settings,
 
-    /// TLS between clients and members, and among members.
+    /// TLS and mTLS for client and peer connections.
     #[serde(default)]
     pub tls: Tls,
 
-    /// Users and roles, and whether clients must authenticate.
+    /// Authentication, and etcd's RBAC users and roles.
     #[serde(default)]
     pub auth: Auth,
 
-    /// Settings for a cluster that starts with existing data or spans several Kubernetes clusters. They can't be changed.
+    /// Starts the cluster from existing data, or spans it across several Kubernetes clusters. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
 
-    /// Ends a migration: with `bootstrap.migrate`, set this to true when all clients have stopped writing to the other etcd. This cluster
-    /// takes over once it has all the data.
+    /// Completes a migration started by `bootstrap.migrate`. Set it to true after all clients have stopped writing to
+    /// the source etcd; this cluster takes over once it has caught up. It can't be unset.
     #[serde(default)]
     pub cut_over: bool,
 
-    /// Pods of the members.
+    /// Customizes the members' pods.
     #[serde(default)]
     pub pod_template: PodTemplate,
 
-    /// Services through which the cluster is reached.
+    /// Services that expose the cluster.
     #[serde(default)]
     pub services: Services,
 
-    /// Protection of the members against evictions, such as during the drain of a node.
+    /// PodDisruptionBudget (PDB) that limits evictions, such as during a node drain.
     #[serde(default)]
     pub disruption: Disruption,
 
-    /// Collection of the members' metrics.
+    /// Prometheus scraping of the members.
     #[serde(default)]
     pub monitoring: Monitoring,
 
-    /// Rules for the replacement of failed members.
+    /// Automatic replacement of failed members.
     #[serde(default)]
     pub repair: Repair,
 
-    /// Work that the operator does by itself, and the times for it.
+    /// Automatic maintenance and maintenance windows.
     #[serde(default)]
     pub maintenance: Maintenance,
 
-    /// Consent to start a new cluster from one surviving member after a permanent loss of the quorum. Each consent works once.
+    /// Disaster recovery after permanent quorum loss: approves starting a new cluster from one surviving member. Each
+    /// approval applies once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
 
-    /// Stops the operator from changing or repairing the cluster. The cluster can still be deleted.
+    /// Pauses reconciliation: the operator neither changes nor repairs the cluster. Deletion still works.
     #[serde(default)]
     pub paused: bool,
 }
@@ -152,7 +154,7 @@ fn replicas() -> i32 {
 }
 
 impl EtcdCluster {
-    /// Returns the id that the cluster reported when it formed.
+    /// Returns the cluster ID recorded at bootstrap.
     pub fn formed_id(&self) -> Option<u64> {
         u64::from_str_radix(self.status.as_ref()?.cluster_id.as_ref()?, 16).ok()
     }
@@ -169,12 +171,12 @@ impl EtcdClusterSpec {
         self.bootstrap.as_ref()?.restore.as_ref()
     }
 
-    /// Returns the volumes of an earlier EtcdCluster that the cluster starts from.
+    /// Returns the retained PVCs of an earlier EtcdCluster that this cluster starts from.
     pub fn kept_volumes(&self) -> Option<&Volumes> {
         self.bootstrap.as_ref()?.volumes.as_ref()
     }
 
-    /// Returns the other etcd whose data is migrated to this cluster.
+    /// Returns the source etcd of a migration.
     pub fn migrate(&self) -> Option<&Migrate> {
         self.bootstrap.as_ref()?.migrate.as_ref()
     }
@@ -185,7 +187,7 @@ impl EtcdClusterSpec {
 #[x_kube(validation = Rule::new("!has(self.tag) || !has(self.digest)").message("give either image.tag or image.digest"))]
 #[serde(rename_all = "camelCase")]
 pub struct Image {
-    /// Repository without tag or digest. Defaults to that of the operator's default image. etcd's own images of release 3.5 or newer work
+    /// Repository without tag or digest. Defaults to that of the operator's default image. etcd's own images of version 3.5 or newer work
     /// too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
@@ -196,7 +198,7 @@ pub struct Image {
     )]
     pub repository: Option<String>,
 
-    /// Tag of the image. Defaults to `v` and the value of `version`.
+    /// Image tag. Defaults to `version` with the prefix `v`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][-A-Za-z0-9_.]*$"), length(min = 1, max = 128))]
     pub tag: Option<String>,
@@ -206,7 +208,7 @@ pub struct Image {
     #[schemars(regex(pattern = r"^sha256:[0-9a-f]{64}$"), length(max = 71))]
     pub digest: Option<String>,
 
-    /// Policy for pulling the image.
+    /// Image pull policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_policy: Option<PullPolicy>,
 }
@@ -247,7 +249,7 @@ mod tests {
         definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"].clone()
     }
 
-    /// Collects what the API server would refuse or drop in `value`.
+    /// Collects the fields of `value` that the API server would reject or prune.
     fn object(schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
         let is_free = |name: &str| schema[name] == true;
         if is_free("x-kubernetes-preserve-unknown-fields") || is_free("x-kubernetes-int-or-string") {

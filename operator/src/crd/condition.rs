@@ -1,10 +1,10 @@
-//! Names of conditions and their reasons. They are part of the API: they are documented, and never renamed.
+//! Condition types and reasons. They are part of the API: they are documented, and never renamed.
 
 /// A quorum of the members serves clients.
 pub const AVAILABLE: &str = "Available";
-/// The operator is changing the cluster to match the resource.
+/// The operator is changing the cluster to match its spec.
 pub const PROGRESSING: &str = "Progressing";
-/// Fewer members serve than are wanted, an alarm is active, or claims of members were deleted.
+/// Fewer members are ready than desired, an alarm is active, or members' PVCs were deleted.
 pub const DEGRADED: &str = "Degraded";
 /// The cluster keeps its quorum if one more member fails.
 pub const QUORUM_HEALTHY: &str = "QuorumHealthy";
@@ -12,7 +12,7 @@ pub const QUORUM_HEALTHY: &str = "QuorumHealthy";
 pub const TLS_READY: &str = "TLSReady";
 /// Users, roles and passwords are as declared, and authentication is on or off as declared.
 pub const AUTH_READY: &str = "AuthReady";
-/// The resource is as it says, and nothing is left to do. All kinds have this condition, and tools such as Flux and Helm wait for it.
+/// The resource is fully reconciled. Every kind has this condition, and tools such as Flux and Helm wait for it.
 pub const READY: &str = "Ready";
 /// The resource can't become ready until the user changes it or creates another one. The condition exists only while it is true.
 pub const STALLED: &str = "Stalled";

@@ -4,7 +4,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One member of a cluster. The operator creates and deletes these resources; users shouldn't write them.
+/// One member of a cluster. The operator creates and deletes these resources; users shouldn't edit them.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "quorate.io",
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
     shortname = "em",
     namespaced,
     derive = "PartialEq",
-    doc = "The operator's record of one member of an EtcdCluster. Not for users to write.",
+    doc = "The operator's record of one member of an EtcdCluster. Managed by the operator; do not edit.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
     printcolumn(name = "Begins", type_ = "string", json_path = ".spec.begins"),
     printcolumn(name = "Id", type_ = "string", json_path = ".spec.id"),
@@ -25,49 +25,50 @@ pub struct EtcdMemberSpec {
     /// Name of the cluster.
     pub cluster: String,
 
-    /// Initial cluster token. Member ids depend on it, so that a volume from an earlier cluster of the same name can't join.
+    /// Initial cluster token. Member IDs depend on it, so that a volume from an earlier cluster of the same name can't join.
     pub token: String,
 
-    /// URL at which the other members reach this member.
+    /// Advertised peer URL.
     pub peer_url: String,
 
-    /// Start mode of the member: whether it may form or join a cluster on an empty volume.
+    /// Start mode: whether the member may bootstrap or join a cluster with an empty data directory.
     pub begins: Begins,
 
-    /// Value of `--initial-cluster`. The member's pod is created only after this is set, which happens once the cluster lists the member.
+    /// Value of `--initial-cluster`. Set once the member is in the member list; its pod is created only then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initial_cluster: Option<String>,
 
-    /// Id of the member, in hexadecimal. Set once the cluster lists the member.
+    /// Member ID in hexadecimal. Set once the member is in the member list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 
-    /// Uid of the EtcdRestore that created the member's cluster. Empty before the first restore.
+    /// UID of the EtcdRestore that created the member's cluster. Empty before the first restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
 
-    /// Reason why the member has to leave the cluster. Empty if it doesn't have to leave.
+    /// Why the member is being removed. Unset otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaves: Option<Leaves>,
 }
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Begins {
-    /// The member forms the cluster. After that this becomes `Joined`, so that the member can't form another cluster on an empty volume.
+    /// The member bootstraps the cluster. It then becomes `Joined`, so that an empty data directory can't bootstrap a
+    /// second cluster.
     Forming,
-    /// The member joins the cluster, and never forms one.
+    /// The member joins an existing cluster and never bootstraps one.
     Joining,
-    /// The member starts a new one-member cluster from its own data, after a permanent loss of the quorum.
+    /// The member starts a new one-member cluster from its own data, after permanent quorum loss.
     Recovering,
-    /// The member has served in the cluster. If its volume is empty, its data was lost.
+    /// The member has served in the cluster. An empty data directory now means data loss.
     Joined,
 }
 
-/// Reason why a member leaves. It decides whether the member's volume is kept.
+/// Why a member is removed. It determines whether the PVC is retained.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Leaves {
     ScaleDown,
     Replaced,
-    /// The data of a backup replaces the data of the whole cluster.
+    /// The whole cluster is being restored from a backup.
     Restored,
 }

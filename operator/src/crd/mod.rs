@@ -42,7 +42,7 @@ pub use spec::tls;
 
 pub const GROUP: &str = "quorate.io";
 
-/// Returns the custom resource definitions, each with the name of its file in `crds/`.
+/// Returns the CRDs, each with the name of its file in `crds/`.
 pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
     let mut definitions = [
         ("etcdclusters.yaml", EtcdCluster::crd()),
@@ -60,16 +60,16 @@ pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
     definitions
 }
 
-/// Lets a resource begin with a status that describes no generation of it. Without any status, tools that wait for resources would take it
-/// for ready until the operator has looked at it.
+/// Defaults `status.observedGeneration` to -1. Without a status, kstatus-based tools would consider a resource ready
+/// before its first reconcile.
 fn mark_unobserved(schema: &mut JSONSchemaProps) {
     if let Some(status) = schema.properties.as_mut().and_then(|properties| properties.get_mut("status")) {
         status.default = Some(JSON(json!({"observedGeneration": -1})));
     }
 }
 
-/// Fields whose types belong to Kubernetes itself. The descriptions inside these types are removed: with them, the definition would exceed
-/// the size limit of the annotation in which client-side `kubectl apply` stores it.
+/// Fields with built-in Kubernetes types. Their nested descriptions are stripped, or the CRD would exceed the size
+/// limit of `kubectl apply`'s last-applied-configuration annotation.
 const FOREIGN: [&str; 9] = [
     "affinity",
     "containers",
@@ -84,7 +84,7 @@ const FOREIGN: [&str; 9] = [
 
 fn terse(schema: &mut JSONSchemaProps) {
     for (name, property) in schema.properties.iter_mut().flatten() {
-        // `bootstrap.volumes` is an object of ours, and the volumes of a pod are a list.
+        // `bootstrap.volumes` is our own object type, whereas a pod's `volumes` is a list.
         let is_own = name == "volumes" && property.items.is_none();
         if FOREIGN.contains(&name.as_str()) && !is_own {
             mute_inside(property);
@@ -111,7 +111,7 @@ fn mute_inside(schema: &mut JSONSchemaProps) {
     }
 }
 
-/// Returns the text of a definition's file in `crds/`.
+/// Renders a CRD as its file in `crds/`.
 pub fn yaml(definition: &CustomResourceDefinition) -> Result<String, serde_norway::Error> {
     serde_norway::to_string(definition)
 }
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the error of the API server for a resource with this spec. `old` is the spec before an update.
+    /// Returns the CEL validation error for this spec. `old` is the spec before an update.
     fn refusal(spec: Value, old: Option<Value>) -> Option<String> {
         let cluster = |spec: Value| -> EtcdCluster {
             let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": {"name": "a"}, "spec": spec});
@@ -138,17 +138,17 @@ mod tests {
     }
 
     #[test]
-    fn the_generated_files_match_the_types() {
+    fn generated_crds_are_up_to_date() {
         let folder = Path::new("../crds");
         for (file, definition) in definitions() {
             let wanted = yaml(&definition).unwrap();
             let found = std::fs::read_to_string(folder.join(file)).unwrap_or_default();
-            assert!(found == wanted, "crds/{file} is not what the types say; `make fix` writes it");
+            assert!(found == wanted, "crds/{file} is out of date; run `make fix`");
         }
     }
 
     #[test]
-    fn an_empty_spec_is_a_cluster_of_three() {
+    fn empty_spec_defaults_to_three_members_with_auto_tls() {
         assert_eq!(refusal(json!({}), None), None);
         let spec: EtcdClusterSpec = serde_json::from_value(json!({})).unwrap();
         assert_eq!(spec.replicas, 3);
@@ -156,9 +156,9 @@ mod tests {
         assert_eq!(spec.tls.client.mode, tls::Mode::Auto);
     }
 
-    /// Two sources of defaults could come to differ, so a missing part must equal an empty one.
+    /// An omitted section uses `Default` and an empty one uses serde's field defaults. The two must not drift apart.
     #[test]
-    fn defaults_have_one_source() {
+    fn omitted_and_empty_sections_have_same_defaults() {
         let spec: EtcdClusterSpec = serde_json::from_value(json!({})).unwrap();
         let parts = [
             "image",
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused_with_the_names_of_the_fields() {
+    fn conflicting_fields_are_rejected_by_name() {
         for (spec, words) in [
             (json!({"replicas": 0, "storage": {"medium": "Memory"}}), "replicas can't be 0"),
             (
@@ -192,7 +192,7 @@ mod tests {
             (json!({"etcd": {"heartbeatIntervalMs": 100, "electionTimeoutMs": 400}}), "at least 5 times"),
             (json!({"etcd": {"extraArgs": ["--data-dir=/x"]}}), "etcd.extraArgs: the operator sets"),
             (json!({"etcd": {"extraArgs": ["--initial-cluster-state=new"]}}), "etcd.extraArgs: the operator sets"),
-            (json!({"etcd": {"extraArgs": ["--unsafe-no-fsync"]}}), "its data from the disk"),
+            (json!({"etcd": {"extraArgs": ["--unsafe-no-fsync"]}}), "persisting its data"),
             (json!({"etcd": {"extraArgs": ["--version"]}}), "keep a member from serving"),
             (json!({"etcd": {"extraEnv": [{"name": "ETCD_NAME", "value": "x"}]}}), "etcd.extraEnv: a variable"),
             (json!({"etcd": {"autoCompaction": {"mode": "Revision", "retention": "5m"}}}), "a number of revisions"),
@@ -217,7 +217,7 @@ mod tests {
                 "etcd.autoCompaction has to wait",
             ),
         ] {
-            let refusal = refusal(spec.clone(), None).unwrap_or_else(|| panic!("{spec} is taken"));
+            let refusal = refusal(spec.clone(), None).unwrap_or_else(|| panic!("{spec} was accepted"));
             assert!(refusal.contains(words), "{spec}: {refusal}");
         }
         for tag in ["v3.7.3", "3.7.3", "v3.7.3-amd64", "latest"] {
@@ -230,21 +230,21 @@ mod tests {
     }
 
     #[test]
-    fn fields_whose_change_would_lose_data_can_not_be_changed() {
+    fn storage_changes_that_would_lose_data_are_rejected() {
         for (spec, old, words) in [
             (json!({"storage": {"size": "4Gi"}}), json!({}), "storage.size may grow but not shrink"),
             (json!({"storage": {"medium": "Memory"}}), json!({}), "storage.medium can't be changed"),
             (json!({"storage": {"storageClassName": "fast"}}), json!({}), "storage.storageClassName can't be changed"),
             (json!({}), json!({"storage": {"storageClassName": ""}}), "storage.storageClassName can't be changed"),
         ] {
-            let refusal = refusal(spec.clone(), Some(old)).unwrap_or_else(|| panic!("{spec} is taken"));
+            let refusal = refusal(spec.clone(), Some(old)).unwrap_or_else(|| panic!("{spec} was accepted"));
             assert!(refusal.contains(words), "{spec}: {refusal}");
         }
         assert_eq!(refusal(json!({"storage": {"size": "16Gi"}, "replicas": 5}), Some(json!({}))), None);
     }
 
     #[test]
-    fn a_size_that_the_volumes_did_not_reach_can_be_taken_back() {
+    fn failed_storage_expansion_can_be_reverted() {
         let cluster = |size: &str| -> EtcdCluster {
             let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": {"name": "a"},
             "spec": {"storage": {"size": size}}, "status": {"volumeSize": "8Gi"}});
@@ -258,7 +258,7 @@ mod tests {
 
     /// Kubernetes tools read YAML 1.1, in which some unquoted words are booleans or null.
     #[test]
-    fn no_value_is_read_as_a_boolean() {
+    fn no_enum_value_is_yaml_1_1_boolean_or_null() {
         fn values(schema: &Value, found: &mut Vec<String>) {
             match schema {
                 Value::Object(fields) => {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_spans_several_kubernetes_says_how_in_one_way() {
+    fn spanning_cluster_requires_exactly_one_bootstrap_method() {
         let bootstrap = |more: Value| {
             let mut bootstrap = json!({
                 "peerUrl": "https://$(MEMBER).east.test:2380", "clientUrl": "https://$(MEMBER).east.test:2379", "members": ["a"],
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_settings_of_users_and_roles_are_refused() {
+    fn invalid_auth_settings_are_rejected() {
         let role = |permission: Value| json!({"auth": {"roles": [{"name": "r", "permissions": [permission]}]}});
         for (spec, words) in [
             (
@@ -326,7 +326,7 @@ mod tests {
             (role(json!({"access": "Read", "prefix": "a", "rangeEnd": "b"})), "rangeEnd needs key"),
             (role(json!({"access": "Read", "key": "b", "rangeEnd": "a"})), "rangeEnd must come after key"),
         ] {
-            let refusal = refusal(spec.clone(), None).unwrap_or_else(|| panic!("{spec} is taken"));
+            let refusal = refusal(spec.clone(), None).unwrap_or_else(|| panic!("{spec} was accepted"));
             assert!(refusal.contains(words), "{spec}: {refusal}");
         }
         let fine = json!({"auth": {"enabled": true, "roles": [{"name": "r", "permissions": [{"access": "ReadWrite", "prefix": ""}]}],

@@ -1,4 +1,4 @@
-//! `EtcdRestore`: replaces the data of a running cluster by the data of a backup.
+//! `EtcdRestore`: in-place restore of a running cluster from a backup.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -12,8 +12,8 @@ use super::storage::Policy;
 /// Condition: the cluster has the data of the backup.
 pub const RESTORED: &str = "Restored";
 
-/// Replaces all members of a cluster by new ones with the data of a backup. Later writes are lost, except for the copies in the old
-/// members' volumes.
+/// Restores a cluster in place: new members with the backup's data replace all current members. Writes after the backup
+/// survive only in the old members' PVCs.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "quorate.io",
@@ -26,7 +26,7 @@ pub const RESTORED: &str = "Restored";
     status = "EtcdRestoreStatus",
     derive = "PartialEq",
     cel,
-    doc = "Replaces the data of an EtcdCluster by that of a backup.",
+    doc = "Restores an EtcdCluster in place from a backup.",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterName"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
@@ -34,23 +34,24 @@ pub const RESTORED: &str = "Restored";
 )]
 #[x_kube(
     validation = Rule::new("!has(self.origin.snapshot)").message("origin.snapshot: a snapshot file can't be checked beforehand; create another cluster from it, and take a backup of that"),
-    validation = Rule::new("self.clusterName == oldSelf.clusterName && self.origin == oldSelf.origin").message("an EtcdRestore's cluster and origin can't be changed: delete it and make another")
+    validation = Rule::new("self.clusterName == oldSelf.clusterName && self.origin == oldSelf.origin").message("an EtcdRestore's cluster and origin can't be changed: delete it and create a new one")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdRestoreSpec {
-    /// Name of an EtcdCluster in this namespace.
+    /// Name of the EtcdCluster to restore, in this namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster_name: String,
 
-    /// Source of the data.
+    /// The backup to restore.
     pub origin: Origin,
 
-    /// The cluster's `status.clusterId`. It confirms that the data of this cluster may be replaced; without it nothing happens.
+    /// Set this to the cluster's `status.clusterId` to confirm that its data may be replaced. The restore waits until
+    /// then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16))]
     pub confirm: Option<String>,
 
-    /// Whether the old members' volumes are kept or deleted once all new members serve.
+    /// Whether the old members' PVCs are retained or deleted once all new members are ready.
     #[serde(default = "retain")]
     pub old_volumes: Policy,
 }
@@ -63,7 +64,7 @@ fn retain() -> Policy {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdRestoreStatus {
-    /// Generation of the resource that this status describes.
+    /// The `metadata.generation` that this status reflects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
@@ -71,7 +72,7 @@ pub struct EtcdRestoreStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
 
-    /// One sentence that says what is happening, or what prevents the restore and how to fix that.
+    /// Human-readable progress, or what blocks the restore and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
@@ -79,16 +80,15 @@ pub struct EtcdRestoreStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredStatus>,
 
-    /// The EtcdBackup, as JSON, at the time when the operator began to fetch its data. The restore still works if the EtcdBackup is deleted
-    /// later.
+    /// JSON copy of the EtcdBackup, saved when the download started, so that the restore survives its deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
 
-    /// Time at which the old members began to stop.
+    /// Time at which the shutdown of the old members started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
 
-    /// Time at which all new members served.
+    /// Time at which all new members were ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished: Option<Time>,
 
@@ -100,9 +100,9 @@ pub struct EtcdRestoreStatus {
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The cluster is unchanged. The message says what is missing.
+    /// The restore hasn't started, and the cluster is unchanged. `message` gives the reason.
     Pending,
-    /// The operator fetches the backup's data into a new volume. The cluster is unchanged.
+    /// The backup is being downloaded to a new PVC. The cluster is unchanged.
     Checking,
     /// New members replace the old ones.
     Restoring,

@@ -1,4 +1,4 @@
-//! `EtcdBackupSchedule`: regular backups of one cluster.
+//! `EtcdBackupSchedule`: scheduled backups of one cluster.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -9,14 +9,14 @@ use super::backup::{Compression, deadline, retries};
 use super::rehearsal::{Rehearsal, RehearsalStatus};
 use super::store::{Encryption, Store, Worker};
 
-/// Condition: the operator follows the schedule.
+/// Condition: the schedule is valid and active.
 pub const SCHEDULED: &str = "Scheduled";
 /// Condition: the last backup succeeded.
 pub const BACKED_UP: &str = "BackedUp";
-/// Condition: changes between backups are recorded.
+/// Condition: continuous backup is recording changes.
 pub const RECORDING: &str = "Recording";
 
-/// Regular backups of a cluster, and rules for deleting old ones.
+/// Scheduled backups of a cluster, with their retention policy.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "quorate.io",
@@ -34,23 +34,23 @@ pub const RECORDING: &str = "Recording";
     printcolumn(name = "Schedule", type_ = "string", json_path = ".spec.schedule"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Backups", type_ = "integer", json_path = ".status.backups"),
-    printcolumn(name = "Last", type_ = "date", json_path = ".status.lastSuccess.finished", description = "The last good backup"),
+    printcolumn(name = "Last", type_ = "date", json_path = ".status.lastSuccess.finished", description = "The last successful backup"),
     printcolumn(name = "Changes", type_ = "string", json_path = ".status.recorder.phase", description = "Whether changes between backups are recorded"),
     printcolumn(name = "Next", type_ = "string", json_path = ".status.nextTime"),
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
     validation = Rule::new("size(self.metadata.name) <= 40").message("a schedule's name may have 40 characters at most, because backups' names begin with it")
 )]
 #[x_kube(
-    validation = Rule::new("self.clusterName == oldSelf.clusterName").message("clusterName can't be changed: make another schedule")
+    validation = Rule::new("self.clusterName == oldSelf.clusterName").message("clusterName can't be changed: create a new schedule")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdBackupScheduleSpec {
-    /// Name of an EtcdCluster in this namespace.
+    /// Name of the EtcdCluster to back up, in this namespace. Immutable.
     #[schemars(length(min = 1, max = 40))]
     pub cluster_name: String,
 
-    /// Times of the backups: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * *` is every day at
-    /// three. `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` work too.
+    /// Five-field cron expression: minute, hour, day of month, month, day of week. `0 3 * * *` is daily at 03:00.
+    /// `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` also work.
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
 
@@ -59,7 +59,7 @@ pub struct EtcdBackupScheduleSpec {
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
 
-    /// Stops taking backups and recording changes until this is false again.
+    /// Suspends both scheduled and continuous backups.
     #[serde(default)]
     pub suspend: bool,
 
@@ -71,39 +71,39 @@ pub struct EtcdBackupScheduleSpec {
     #[serde(default)]
     pub concurrency_policy: ConcurrencyPolicy,
 
-    /// Seconds after its due time within which a missed backup may still start, for example after an outage of the operator. Only the last
-    /// missed backup is taken.
+    /// Deadline in seconds for starting a backup that missed its scheduled time, for example during an operator outage.
+    /// Only the latest missed backup runs.
     #[serde(default = "starting_deadline")]
     #[schemars(range(min = 10, max = 604_800))]
     pub starting_deadline_seconds: i64,
 
-    /// Store for the backups.
+    /// Where the backups are stored.
     pub store: Store,
 
-    /// Compression of the backups.
+    /// Compression algorithm.
     #[serde(default)]
     pub compression: Compression,
 
-    /// Encryption of the backups before they leave the pod.
+    /// Client-side encryption, applied before a backup leaves the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
 
-    /// Pods that take the backups.
+    /// Settings of the pods that take the backups.
     #[serde(default)]
     pub worker: Worker,
 
-    /// Time limit for all attempts at one backup together, in seconds.
+    /// Timeout for each backup including retries, in seconds.
     #[serde(default = "deadline")]
     #[schemars(range(min = 10, max = 604_800))]
     pub deadline_seconds: i64,
 
-    /// Number of further attempts after the first one fails.
+    /// Number of retries after a failed attempt.
     #[serde(default = "retries")]
     #[schemars(range(min = 0, max = 20))]
     pub retries: i32,
 
-    /// Rules for keeping backups in the store. A backup is kept if any rule keeps it, and the newest one always is. Without rules, all
-    /// backups are kept.
+    /// Retention policy. A backup is kept if any rule matches it, and the newest is always kept. If unset, all backups
+    /// are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
 
@@ -112,11 +112,12 @@ pub struct EtcdBackupScheduleSpec {
     #[schemars(range(min = 0, max = 100))]
     pub failed_history_limit: i32,
 
-    /// Records the changes between backups, so that any revision and any time can be restored.
+    /// Continuous backup for point-in-time recovery (PITR): a recorder pod uploads every change between backups, so
+    /// that any revision or time can be restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorder: Option<Recorder>,
 
-    /// Regular test restores of the newest backup.
+    /// Restore drills: scheduled test restores of the newest backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<Rehearsal>,
 }
@@ -158,11 +159,12 @@ pub struct Retention {
     pub keep_for: Option<String>,
 }
 
-/// A pod that records changes.
+/// Settings of continuous backup.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recorder {
-    /// Milliseconds between two uploads while there are changes. A disaster can cost the changes of this time.
+    /// Upload interval in milliseconds. This is the recovery point objective (RPO): a disaster can lose the changes of
+    /// one interval.
     #[serde(default = "interval")]
     #[schemars(range(min = 500, max = 3_600_000))]
     pub interval_ms: i64,
@@ -176,7 +178,7 @@ fn interval() -> i64 {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdBackupScheduleStatus {
-    /// Generation of the resource that this status describes.
+    /// The `metadata.generation` that this status reflects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
@@ -184,7 +186,7 @@ pub struct EtcdBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
 
-    /// One sentence that says what is happening, or what prevents backups and how to fix that.
+    /// Human-readable progress, or what blocks backups and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
@@ -216,15 +218,15 @@ pub struct EtcdBackupScheduleStatus {
     #[serde(default)]
     pub backups: i64,
 
-    /// Size of all backups in the store together.
+    /// Total size of all backups in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_size: Option<String>,
 
-    /// State of the recorder.
+    /// State of continuous backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorder: Option<RecorderStatus>,
 
-    /// The last rehearsal.
+    /// The last restore drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<RehearsalStatus>,
 
@@ -236,13 +238,13 @@ pub struct EtcdBackupScheduleStatus {
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The next backup isn't due yet, or can't start. The message says why.
+    /// The next backup isn't due yet, or can't start. `message` gives the reason.
     Waiting,
     Running,
     Suspended,
     /// The last backup failed.
     Failing,
-    /// The schedule is invalid. The message says why.
+    /// The schedule is invalid. `message` gives the reason.
     Invalid,
 }
 
@@ -253,7 +255,7 @@ pub struct Success {
     /// Name of the EtcdBackup.
     pub name: String,
 
-    /// Id of the backup in the store.
+    /// ID of the backup in the store.
     pub id: String,
 
     /// Newest revision in the backup.
@@ -279,11 +281,11 @@ pub struct Failure {
     /// Time of the failure.
     pub time: Time,
 
-    /// Reason of the failure.
+    /// Reason for the failure.
     pub message: String,
 }
 
-/// State of the recorder.
+/// State of continuous backup.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecorderStatus {
@@ -294,7 +296,7 @@ pub struct RecorderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
-    /// Revisions that were not recorded and can't be restored. The operator takes a backup at once to end the gap.
+    /// Revisions that were not recorded and can't be restored. The operator takes a backup immediately to close the gap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
 }
@@ -316,9 +318,9 @@ pub struct Gap {
     /// Last recorded revision before the gap.
     pub after: i64,
 
-    /// Revision from which recording continued.
+    /// Revision at which recording resumed.
     pub resumed_at: i64,
 
-    /// Reason of the gap.
+    /// Reason for the gap.
     pub why: String,
 }

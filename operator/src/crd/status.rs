@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::auth::AuthStatus;
 use super::maintenance::{MaintenanceStatus, UpdateStatus};
 
-/// State of the cluster when the operator last checked it. Programs should read the conditions; the phase is a summary for people.
+/// Observed state of the cluster. Automation should read `conditions`; `phase` is a summary for humans.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdClusterStatus {
-    /// Generation of the resource that this status describes.
+    /// The `metadata.generation` that this status reflects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
@@ -20,11 +20,11 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<Phase>,
 
-    /// One sentence that says what is happening, or what is wrong and how to fix it.
+    /// Human-readable progress, or what is wrong and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
-    /// Serving and wanted numbers of voting members, such as `2/3`.
+    /// Ready and desired voting members, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
 
@@ -32,11 +32,11 @@ pub struct EtcdClusterStatus {
     #[serde(default)]
     pub replicas: i32,
 
-    /// Number of voting members that serve.
+    /// Number of ready voting members.
     #[serde(default)]
     pub ready_replicas: i32,
 
-    /// Value of `spec.replicas` before it became 0. Empty if it isn't 0.
+    /// Value of `spec.replicas` before hibernation. Set only while `spec.replicas` is 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas_before_hibernation: Option<i32>,
 
@@ -48,7 +48,7 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
 
-    /// Id of the cluster, in hexadecimal. It is set when the cluster has formed, and changes only after an EtcdRestore.
+    /// Cluster ID in hexadecimal. It is set at bootstrap, and only an EtcdRestore changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 
@@ -56,11 +56,11 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
 
-    /// Oldest etcd release among the members.
+    /// Lowest etcd version among the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 
-    /// Image of new members. This is the image of the resource, or the previous one if the upgrade isn't allowed.
+    /// Image for new members: the one in the spec, or the previous one if the version change was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
 
@@ -68,16 +68,16 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database_size: Option<String>,
 
-    /// Size that each member's volume has at least. `spec.storage.size` can't be set below it.
+    /// Size of the smallest member volume. `spec.storage.size` can't be set below it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
 
-    /// URL of the cluster for clients inside of Kubernetes.
+    /// Client URL inside the Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_endpoint: Option<String>,
 
-    /// Secret with a client certificate, its key, and the authorities to trust.
+    /// Secret with a client certificate, its key and the CA bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
 
@@ -86,19 +86,19 @@ pub struct EtcdClusterStatus {
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub members: Vec<MemberStatus>,
 
-    /// Changes that the operator has made by itself because the database or a disk was full.
+    /// Automatic changes made because the database or a volume was full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<MaintenanceStatus>,
 
-    /// The last update of the members to new defaults of the operator, or the one that waits.
+    /// The pending or last rolling update to the operator's defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateStatus>,
 
-    /// The last recovery from a lost quorum.
+    /// The last disaster recovery after quorum loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
 
-    /// Data of a backup or of another etcd with which the cluster started.
+    /// Origin of the cluster's data, if it was restored or migrated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredStatus>,
 
@@ -106,7 +106,7 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<MigrationStatus>,
 
-    /// Certificates of members and clients, with the authorities that they trust.
+    /// Expiry and trusted CAs of each TLS Secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["secret"]))]
     pub certificates: Vec<CertificateStatus>,
@@ -115,7 +115,7 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthStatus>,
 
-    /// The change that the operator is making.
+    /// The reconcile step in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<Step>,
 
@@ -126,7 +126,7 @@ pub struct EtcdClusterStatus {
 }
 
 impl EtcdClusterStatus {
-    /// Returns the number of members that were wanted when this status was written, or the number of voters if that is 0.
+    /// Returns the desired member count when this status was written, or the number of voters if that was 0.
     pub fn wanted(&self) -> Option<usize> {
         let said = self.ready.as_ref().and_then(|ready| ready.split_once('/')?.1.parse().ok());
         let voters = usize::try_from(self.voters).ok();
@@ -138,18 +138,18 @@ impl EtcdClusterStatus {
 pub enum Phase {
     /// The first member is starting.
     Forming,
-    /// The cluster matches the resource.
+    /// The cluster matches its spec.
     Running,
-    /// The operator is changing the cluster to match the resource.
+    /// The operator is changing the cluster to match its spec.
     Changing,
-    /// The cluster serves, but fewer members serve than are wanted, or something needs the user's attention.
+    /// The cluster is available, but fewer members are ready than desired, or something needs attention.
     Degraded,
-    /// No quorum answers.
+    /// No quorum of members responds.
     Unavailable,
     Hibernated,
     Paused,
     Deleting,
-    /// The resource is invalid. The message says why.
+    /// The resource is invalid. `message` gives the reason.
     Invalid,
 }
 
@@ -160,19 +160,19 @@ pub struct MemberStatus {
     /// Name of the member. Its EtcdMember and its pod have the same name.
     pub name: String,
 
-    /// Id of the member, in hexadecimal. Empty until the cluster lists the member.
+    /// Member ID in hexadecimal. Unset until the member is in the member list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 
-    /// Role of the member. Empty until the cluster lists the member.
+    /// Raft role. Unset until the member is in the member list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Role>,
 
-    /// Whether the member answers and follows a leader.
+    /// Whether the member responds and has a leader.
     #[serde(default)]
     pub ready: bool,
 
-    /// Release of etcd whose API the member serves.
+    /// etcd version whose API the member serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 
@@ -184,8 +184,8 @@ pub struct MemberStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmented: Option<Time>,
 
-    /// Number of log entries that the leader has applied and this member hasn't, rounded down to a power of ten. 0 if there are fewer than
-    /// 1000.
+    /// Lag of the member's applied index relative to the leader's, in Raft entries, rounded down to a power of ten. 0
+    /// if below 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<i64>,
 
@@ -215,8 +215,8 @@ pub struct CertificateStatus {
     /// Expiry time of the certificate, as RFC 3339.
     pub not_after: String,
 
-    /// Authorities that the users of this Secret trust: the first eight bytes of each SHA-256. There are several only while one authority
-    /// replaces another.
+    /// Fingerprints of the CAs in this Secret's `ca.crt`: the first eight bytes of each SHA-256. During a CA rotation,
+    /// both the old and the new CA are listed.
     #[serde(default)]
     pub authorities: Vec<String>,
 }
@@ -225,11 +225,11 @@ pub struct CertificateStatus {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoredStatus {
-    /// Id of the backup in its store. Empty if the data isn't from a backup.
+    /// ID of the backup in its store. Empty if the data isn't from a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 
-    /// Id of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the id.
+    /// ID of the cluster that the data is from, in hexadecimal. Empty for a snapshot file, which doesn't contain the id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 
@@ -260,24 +260,24 @@ pub struct MigrationStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<i64>,
 
-    /// Revision at which this cluster took over.
+    /// Revision at the cutover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 
-    /// etcd's hash of all keys at that revision, which was the same in both clusters.
+    /// HashKV at `revision`, which matched in both clusters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_kv: Option<i64>,
 }
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationPhase {
-    /// The operator makes the first copy of the data.
+    /// The initial copy is in progress.
     Copying,
-    /// New writes are copied from the other etcd to this cluster.
+    /// New writes are being replicated from the source etcd.
     Following,
-    /// This cluster has taken over.
+    /// The cutover is complete.
     Done,
-    /// The data here differs from the data of the other etcd. Delete this cluster and its volumes, and create it again.
+    /// The data differs from the source etcd's. Delete this cluster and its PVCs, and recreate it.
     Diverged,
 }
 
@@ -298,20 +298,20 @@ pub struct RecoveryStatus {
     pub is_done: bool,
 }
 
-/// A change that the operator is making.
+/// A reconcile step in progress.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// Kind of the change.
+    /// Name of the step.
     pub kind: String,
 
-    /// Name of the member that changes.
+    /// Name of the affected member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
 
-    /// Reason of the change.
+    /// Why the step is needed.
     pub reason: String,
 
-    /// Time at which the change started.
+    /// Start time of the step.
     pub since: Time,
 }

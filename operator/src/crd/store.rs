@@ -8,7 +8,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A store for backups: an object store or a volume.
+/// Where backups are stored: an object store or a PVC.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(
     validation = Rule::new("[has(self.s3), has(self.gcs), has(self.azure), has(self.volume)].filter(given, given).size() == 1").message("store: give one of s3, gcs, azure and volume"),
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Store {
-    /// Amazon S3, or another service with the same protocol.
+    /// Amazon S3 or an S3-compatible service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
 
@@ -28,17 +28,18 @@ pub struct Store {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub azure: Option<Azure>,
 
-    /// A volume. Several pods mount it, one after another.
+    /// A PVC, which several pods mount in turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<ClaimedVolume>,
 
-    /// Prefix of all names in the bucket, container or volume. `$(NAMESPACE)` and `$(CLUSTER)` stand for the cluster's namespace and name.
+    /// Key prefix in the bucket or container, or directory in the PVC. `$(NAMESPACE)` and `$(CLUSTER)` expand to the
+    /// cluster's namespace and name.
     #[serde(default = "prefix")]
     #[schemars(length(max = 512), regex(pattern = PREFIX))]
     pub prefix: String,
 }
 
-/// Pattern of a prefix. No part of the path begins or ends with a dot, so that `..` can't lead out of the prefix.
+/// Pattern of a prefix. No segment may start or end with a dot, which rules out path traversal by `..`.
 const PREFIX: &str = r"^/?([A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*(/[A-Za-z0-9_$()-]+([.]+[A-Za-z0-9_$()-]+)*)*/?)?$";
 
 fn prefix() -> String {
@@ -58,39 +59,40 @@ pub struct S3 {
     #[schemars(length(min = 1, max = 64))]
     pub region: Option<String>,
 
-    /// URL of the service, if it isn't Amazon's. With `http://`, the connection isn't encrypted.
+    /// Endpoint URL of an S3-compatible service. With `http://`, the connection isn't encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"), length(max = 255))]
     pub endpoint: Option<String>,
 
-    /// Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the identity of the pod.
+    /// Secret with `accessKeyId`, `secretAccessKey` and optionally `sessionToken`. Defaults to the pod's workload identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret: Option<String>,
 
-    /// Secret with `ca.crt`, the certificate authority of the service.
+    /// Secret with `ca.crt`, the CA that verifies the endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret: Option<String>,
 
-    /// Whether the bucket's name is part of the host name in URLs. It is added to `endpoint`, unless `endpoint` contains it.
+    /// Uses virtual-hosted-style instead of path-style URLs. The bucket name is prepended to the host of `endpoint`,
+    /// unless `endpoint` contains it.
     #[serde(default)]
     pub virtual_hosted_style: bool,
 
-    /// Encryption by the service.
+    /// Server-side encryption (SSE).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_side_encryption: Option<ServerSideEncryption>,
 }
 
-/// Encryption by the service, with keys that it knows.
+/// Server-side encryption (SSE), with keys that the service manages.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[x_kube(validation = Rule::new("has(self.keyId) == (self.algorithm != 'AES256')").message("serverSideEncryption.keyId is required for the algorithms of the key service, and not allowed for AES256"))]
+#[x_kube(validation = Rule::new("has(self.keyId) == (self.algorithm != 'AES256')").message("serverSideEncryption.keyId is required for the KMS algorithms, and not allowed for AES256"))]
 #[serde(rename_all = "camelCase")]
 pub struct ServerSideEncryption {
-    /// Encryption algorithm. `AES256` uses the service's own key, the others a key of the key management service.
+    /// `AES256` uses S3-managed keys (SSE-S3). The others use the KMS key `keyId`.
     pub algorithm: Algorithm,
 
-    /// Id of the key in the key management service.
+    /// ID of the KMS key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2048))]
     pub key_id: Option<String>,
@@ -114,7 +116,7 @@ pub struct Gcs {
     #[schemars(length(min = 1, max = 255))]
     pub bucket: String,
 
-    /// Secret with `credentials.json`, the key of a service account. Defaults to the identity of the pod.
+    /// Secret with `credentials.json`, the key of a service account. Defaults to the pod's workload identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret: Option<String>,
@@ -137,13 +139,13 @@ pub struct Azure {
     #[schemars(regex(pattern = r"^https://"), length(max = 255))]
     pub endpoint: Option<String>,
 
-    /// Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the identity of the pod.
+    /// Secret with `accountKey`, or with `clientId`, `clientSecret` and `tenantId`. Defaults to the pod's workload identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret: Option<String>,
 }
 
-/// An existing volume.
+/// An existing PVC.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClaimedVolume {
@@ -152,13 +154,12 @@ pub struct ClaimedVolume {
     pub claim_name: String,
 }
 
-/// Encryption of the backups in the format of age, before they leave the pod.
+/// Client-side encryption with age, applied before a backup leaves the pod.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(validation = Rule::new("self.recipients.size() > 0 || has(self.identitySecret)").message("encryption: give recipients to encrypt, or identitySecret to decrypt"))]
 #[serde(rename_all = "camelCase")]
 pub struct Encryption {
-    /// Public keys (`age1…`). The private key of any one of them can decrypt the backups. Without public keys, the backups aren't
-    /// encrypted.
+    /// age public keys (`age1…`). Any matching private key decrypts the backups. If empty, backups aren't encrypted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = r"^age1[0-9a-z]+$"), length(max = 128)))]
     pub recipients: Vec<String>,
@@ -174,11 +175,12 @@ pub struct Encryption {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Worker {
-    /// Resources of the container. 64 MiB of memory are enough.
+    /// CPU and memory requests and limits of the container. 64 MiB of memory is enough.
     #[serde(default)]
     pub resources: ResourceRequirements,
 
-    /// Size limit of the temporary space for one snapshot, on the node's disk or on a volume of class `spoolClass`.
+    /// Size limit of the scratch volume that holds one snapshot: an emptyDir, or an ephemeral PVC if `spoolClass` is
+    /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         with = "Option<String>",
@@ -187,21 +189,21 @@ pub struct Worker {
     )]
     pub spool_size: Option<Quantity>,
 
-    /// Storage class of a temporary volume for each snapshot. If not given, the snapshot is stored on the node's disk.
+    /// StorageClass of an ephemeral PVC for the snapshot. If unset, an emptyDir is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub spool_class: Option<String>,
 
-    /// Service account of the pod. It can give the pod an identity at the object store.
+    /// ServiceAccount of the pod, for example for workload identity at the object store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
 
-    /// More labels. The operator's own labels take precedence.
+    /// Additional labels. The operator's own labels take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 
-    /// More annotations.
+    /// Additional annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
@@ -224,7 +226,8 @@ pub struct Worker {
     #[schemars(length(max = 8))]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// More environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. Variables that the tools of Amazon, Google and Azure read work too.
+    /// Additional environment variables, such as `HTTPS_PROXY` and `NO_PROXY`. The usual AWS, Google Cloud and Azure
+    /// variables also work.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub extra_env: Vec<EnvVar>,

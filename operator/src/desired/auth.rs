@@ -1,4 +1,4 @@
-//! Secrets with the password of `root`.
+//! The Secret with the password of `root`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use super::{member, name};
 use crate::crd::EtcdCluster;
 use crate::crd::auth::PASSWORD;
 
-/// Returns the name of the Secret with which the operator logs in as `root`, if users may have enabled authentication by hand.
+/// Returns the Secret for logging in as `root` when authentication isn't managed by the operator, but may have been
+/// enabled manually.
 pub fn login_secret(cluster: &EtcdCluster) -> Option<&str> {
     cluster.spec.auth.root_secret.as_deref().filter(|_| !cluster.spec.auth.enabled)
 }

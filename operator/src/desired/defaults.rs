@@ -1,4 +1,4 @@
-//! Identifies the operator's defaults. If they change, members of all clusters need other pods.
+//! Fingerprint of the operator's defaults. When it changes, every cluster is due for a rolling update.
 
 use serde_json::json;
 
@@ -9,13 +9,13 @@ use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;
 use crate::digest;
 
-/// Returns an id for this release of the operator, the pods that it makes, and its default image.
+/// Hashes the operator's version, default image and default pod spec.
 pub fn id(image: &str) -> String {
     let release = env!("CARGO_PKG_VERSION");
     digest::short(format!("{release} {image} {}", intent(image).unwrap_or_default()))
 }
 
-/// Returns the intent of the pod that a member has if its resource sets nothing.
+/// Returns the pod hash of a member of a cluster with an empty spec.
 fn intent(image: &str) -> Option<String> {
     let cluster = EtcdCluster::new("any", serde_json::from_value(json!({})).ok()?);
     let member = member::joining(&cluster, "any", Mode::Auto);
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_default_image_has_another_id() {
+    fn defaults_id_changes_with_default_image() {
         assert_eq!(id("a:v1"), id("a:v1"));
         assert_ne!(id("a:v1"), id("a:v2"));
         assert!(intent("a:v1").is_some());

@@ -1,4 +1,4 @@
-//! The command line of a member. Environment variables contain the settings for its first start.
+//! A member's command-line flags. Bootstrap settings are passed as environment variables instead.
 
 use kube::ResourceExt;
 
@@ -61,9 +61,9 @@ pub fn of(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, build: &Bu
     typed.chain(settings.extra_args.iter().cloned()).collect()
 }
 
-/// Returns the quota from the resource, in bytes. Without that, returns half of the volume's size, but only if that is below etcd's
-/// default. The other half is for the log, and for the copy that a defragmentation makes. A quota that has grown by itself stays.
-/// `volume_bytes` is the size of the smallest volume.
+/// Returns the value of `--quota-backend-bytes`, or `None` for etcd's default. Unless the spec sets it, it is half the
+/// volume, capped at that default; the other half is for the WAL and defragmentation. An automatically raised quota is
+/// preserved. `volume_bytes` is the size of the smallest PVC.
 fn quota(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> Option<i64> {
     let given = cluster.spec.etcd.quota_backend_bytes;
     if given.is_some() {
@@ -76,7 +76,7 @@ fn quota(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> Option<i64> {
     (quota != DEFAULT_QUOTA).then_some(quota.round_ties_even() as i64)
 }
 
-/// Returns the size of the database in bytes at which the members refuse writes.
+/// Returns the effective backend quota in bytes.
 pub fn quota_bytes(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> i64 {
     quota(cluster, volume_bytes).unwrap_or(DEFAULT_QUOTA as i64)
 }

@@ -1,4 +1,4 @@
-//! Records of new members.
+//! Builds EtcdMembers.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ use crate::crd::member::{Begins, EtcdMember, EtcdMemberSpec};
 use crate::crd::tls::Mode;
 use crate::kubernetes::is_owned_by;
 
-/// Returns the record of the member that forms a cluster. Its initial cluster contains only itself.
+/// Returns the member that bootstraps a cluster. Its initial cluster contains only itself.
 pub fn first(cluster: &EtcdCluster, name: &str) -> EtcdMember {
     let peer_url = name::peer_url(cluster, name, cluster.spec.tls.peer.mode);
     let initial_cluster = format!("{name}={peer_url}");
     record(cluster, name, peer_url, Begins::Forming, Some(initial_cluster))
 }
 
-/// Returns the record of a first member that starts with the data of an EtcdRestore.
+/// Returns the bootstrap member of an EtcdRestore.
 pub fn first_under(cluster: &EtcdCluster, restore_uid: &str) -> EtcdMember {
     let mut member = first(cluster, &name::first_under(&cluster.name_any(), restore_uid));
     member.spec.incarnation = Some(restore_uid.to_owned());
     member
 }
 
-/// Returns the record of a first member in a cluster that spans several Kubernetes clusters. All these members have the same token.
+/// Returns an initial member of a cluster that spans several Kubernetes clusters. All of them share the cluster token.
 pub fn founding(cluster: &EtcdCluster, spanning: &Spanning, name: &str) -> EtcdMember {
     let peer_url = name::peer_url(cluster, name, cluster.spec.tls.peer.mode);
     let list = spanning.static_list.as_ref().map(|list| list.initial_cluster.clone()).unwrap_or_default();
@@ -39,12 +39,13 @@ pub fn founding(cluster: &EtcdCluster, spanning: &Spanning, name: &str) -> EtcdM
     member
 }
 
-/// Returns the record of a member that joins an existing cluster.
+/// Returns a member that joins an existing cluster.
 pub fn joining(cluster: &EtcdCluster, name: &str, peers: Mode) -> EtcdMember {
     record(cluster, name, name::peer_url(cluster, name, peers), Begins::Joining, None)
 }
 
-/// Returns the record of a member of an earlier EtcdCluster of the same name, whose volume has stayed. The cluster's own list has its id.
+/// Returns a member for the retained PVC of an earlier EtcdCluster of the same name. Its ID is read from the member
+/// list later.
 pub fn returning(cluster: &EtcdCluster, name: &str) -> EtcdMember {
     let mut member = first(cluster, name);
     member.spec.begins = Begins::Joined;
@@ -83,7 +84,7 @@ pub fn owner(cluster: &EtcdCluster) -> Option<OwnerReference> {
     cluster.controller_owner_ref(&())
 }
 
-/// Returns whether the record belongs to this cluster, and not to an earlier one of the same name.
+/// Returns whether the EtcdMember belongs to this cluster, and not to an earlier one of the same name.
 pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
     is_owned_by(record, cluster.metadata.uid.as_deref())
 }

@@ -1,9 +1,12 @@
-//! Defines the Kubernetes objects of a cluster as they should be. The functions are pure.
+//! Builds the desired Kubernetes objects of a cluster. The functions are pure.
 //!
 //! - For each [`member`]: a [`pod`] with its [`flags`], and a PVC ([`volume`]).
-//! - For each cluster: [`services`], a [`monitor`], and the Secret with the password of `root` ([`auth`]).
+//! - For each cluster: [`services`], a [`monitor`], and the root password Secret ([`auth`]).
 //! - [`backup`]: everything that runs `quorate-backup`.
-//! - [`name`]: names of all objects. [`quantity`]: sizes. [`platform`], [`defaults`]: the operator's settings for all pods, and their id.
+//! - [`name`]: object names and URLs.
+//! - [`quantity`]: Kubernetes quantities.
+//! - [`platform`]: operator-wide pod settings.
+//! - [`defaults`]: the fingerprint of the operator's defaults.
 
 pub mod auth;
 pub mod backup;
@@ -73,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_combines_the_fields_of_the_resource_with_the_default() {
+    fn image_fields_override_parts_of_default_image() {
         let digest = "sha256:0f";
         for (spec, default, image) in [
             (json!({}), "repo/a:v1", "repo/a:v1"),
@@ -89,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_gets_flags_for_its_identity_and_its_start() {
+    fn pod_has_identity_flags_and_bootstrap_env() {
         let pod = made(json!({}));
         let flags = flags(&pod);
         for flag in [
@@ -116,14 +119,14 @@ mod tests {
         assert_eq!(pod["metadata"]["annotations"][label::STATE], "new");
     }
 
-    /// Returns a variable with the value that the annotation has when the container starts.
+    /// Returns a downward API variable that reads the initial-cluster-state annotation.
     fn state(variable: &str) -> Value {
         let path = "metadata.annotations['quorate.io/initial-cluster-state']";
         json!({"name": variable, "valueFrom": {"fieldRef": {"fieldPath": path}}})
     }
 
     #[test]
-    fn only_the_member_that_forms_the_cluster_begins_as_new() {
+    fn joining_members_have_initial_cluster_state_existing() {
         let cluster = cluster(json!({}));
         for begins in [Begins::Joining, Begins::Joined] {
             let mut member = seed(&cluster);
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_become_flags_and_the_users_own_come_last() {
+    fn settings_become_flags_with_extra_args_last() {
         let pod = made(json!({
             "tls": {"client": {"mode": "Disabled"}, "peer": {"mode": "Disabled"}},
             "etcd": {"quotaBackendBytes": 4294967296i64, "heartbeatIntervalMs": 50, "autoCompaction": {"retention": "1h"},
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_etcds_quota_would_fill_has_a_smaller_one() {
+    fn quota_is_half_of_volume_below_4_gib() {
         for (size, quota) in [("1Gi", Some("536870912")), ("4Gi", None), ("8Gi", None)] {
             let flags = flags(&made(json!({"storage": {"size": size}})));
             let found = flags.iter().find_map(|flag| flag.strip_prefix("--quota-backend-bytes="));
@@ -164,9 +167,9 @@ mod tests {
         }
     }
 
-    /// The storage class may be unable to enlarge the volumes.
+    /// The StorageClass may not support expansion.
     #[test]
-    fn the_quota_grows_only_with_the_volumes() {
+    fn quota_grows_only_after_pvcs_expand() {
         let cluster = cluster(json!({"storage": {"size": "3Gi"}}));
         for (volume_bytes, quota) in [(None, 3 << 29), (Some(1_073_741_824.0), 1 << 29), (Some(5e9), 3 << 29)] {
             let build = pod::Build { volume_bytes, ..BUILD };
@@ -176,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn one_port_serves_both_while_clients_move_to_tls() {
+    fn allow_plaintext_serves_http_and_https_on_one_port() {
         let flags = flags(&made(json!({"tls": {"client": {"allowPlaintext": true}}})));
         let listen = "--listen-client-urls=https://0.0.0.0:2379,http://0.0.0.0:2379";
         assert!(flags.iter().any(|flag| flag == listen), "{flags:?}");
     }
 
     #[test]
-    fn a_pod_fits_the_security_level_restricted() {
+    fn pod_meets_restricted_pod_security_standard() {
         let spec = &made(json!({}))["spec"];
         assert_eq!(spec["securityContext"]["runAsNonRoot"], true);
         assert_eq!(spec["securityContext"]["seccompProfile"]["type"], "RuntimeDefault");
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_have_no_user_ids_if_the_platform_chooses_them_unless_the_resource_has_some() {
+    fn default_uid_and_gid_are_omitted_when_platform_assigns_them() {
         let context = |template: Value| {
             let cluster = cluster(json!({"podTemplate": template}));
             let platform = Platform { assigns_ids: Some(true), ..Platform::default() };
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_autoscaler_may_remove_the_node_of_a_member_whose_data_stays() {
+    fn member_with_pvc_is_safe_to_evict_by_default() {
         let annotation = |spec: Value| made(spec)["metadata"]["annotations"][label::EVICTABLE].clone();
         assert_eq!(annotation(json!({})), "true");
         assert_eq!(annotation(json!({"podTemplate": {"annotations": {label::EVICTABLE: "false"}}})), "false");
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_fetches_data_is_not_moved_by_the_cluster_autoscaler() {
+    fn fetch_pod_is_not_safe_to_evict() {
         for (annotations, left) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))] {
             let cluster = cluster(json!({"podTemplate": {"annotations": annotations}}));
             let template = fetch::alone(pod::pod(&cluster, &seed(&cluster), &BUILD), BTreeMap::new());
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_intent_of_a_pod_is_known_without_the_pod() {
+    fn computed_pod_hash_matches_pod_annotation() {
         let cluster = cluster(json!({"podTemplate": {"labels": {"a": "b"}, "annotations": {"c": "d"}}}));
         let member = seed(&cluster);
         let found = pod::pod(&cluster, &member, &BUILD).annotations()[label::INTENT].clone();
@@ -238,10 +241,11 @@ mod tests {
     }
 
     #[test]
-    fn the_intent_changes_only_with_settings_that_need_another_pod() {
+    fn pod_hash_changes_only_when_restart_is_needed() {
         let same = intent(&made(json!({})));
         assert_eq!(intent(&made(json!({"replicas": 5}))), same);
-        // A new pod is needed for these, because other programs read labels and annotations when a pod is created.
+        // These need a new pod, because tools such as sidecar injectors read labels and annotations only at pod
+        // creation.
         assert_ne!(intent(&made(json!({"podTemplate": {"labels": {"team": "x"}}}))), same);
         assert_ne!(intent(&made(json!({"podTemplate": {"annotations": {"quorate.io/restarted-at": "now"}}}))), same);
         assert_ne!(intent(&made(json!({"etcd": {"logLevel": "debug"}}))), same);
@@ -251,7 +255,7 @@ mod tests {
         let mut joined = seed(&cluster);
         joined.spec.begins = Begins::Joined;
         assert_eq!(intent(&serde_json::to_value(pod::pod(&cluster, &joined, &BUILD)).unwrap()), same);
-        // Members read new certificates by themselves. New authorities require a restart of some members.
+        // Members hot-reload certificates, but some need a restart to load a new CA.
         let build = |build| serde_json::to_value(pod::pod(&cluster, &joined, &build)).unwrap();
         let noted = build(pod::Build { certificates: Some("c0ffee"), ..BUILD });
         assert_eq!(
@@ -262,15 +266,15 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_has_no_owner_and_a_pod_belongs_to_its_member() {
+    fn pvc_has_no_owner_and_pod_is_owned_by_etcd_member() {
         let cluster = cluster(json!({"storage": {"storageClassName": ""}}));
         let member = seed(&cluster);
         let claim = volume::claim(&cluster, &member);
         assert_eq!(claim.name_any(), "data-a-x7k2p");
         assert_eq!(claim.metadata.owner_references, None);
-        assert!(!claim.labels().contains_key(volume::RELEASE), "Argo CD prunes what has it and no owner");
+        assert!(!claim.labels().contains_key(volume::RELEASE), "Argo CD prunes ownerless objects with this label");
         assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=false");
-        assert_eq!(claim.spec.unwrap().storage_class_name.as_deref(), Some(""), "empty and not given are two things");
+        assert_eq!(claim.spec.unwrap().storage_class_name.as_deref(), Some(""), "empty must differ from unset");
         let owners = pod::pod(&cluster, &member, &BUILD).metadata.owner_references.unwrap();
         assert_eq!((owners[0].kind.as_str(), owners[0].uid.as_str()), ("EtcdMember", "member-uid"));
     }
@@ -285,15 +289,15 @@ mod tests {
     }
 
     #[test]
-    fn metrics_keep_their_job_and_their_labels() {
+    fn pod_monitor_defaults_to_member_and_cluster_target_labels() {
         let (endpoint, labels) = monitored("a", json!({}));
         assert_eq!(endpoint, json!({"port": "metrics", "path": "/metrics"}));
         assert_eq!(labels, json!([label::MEMBER, label::CLUSTER]));
     }
 
-    /// The rules select jobs by `.*etcd.*`, and count the members of a job without `instance` and `pod`.
+    /// etcd's alerting rules select jobs by `.*etcd.*`, and aggregate members `without (instance, pod)`.
     #[test]
-    fn etcds_own_rules_find_the_members_of_a_job_and_count_them_together() {
+    fn pod_monitor_omits_member_target_label_for_etcd_alert_rules() {
         for (name, asked, job) in
             [("a", json!({"job": "etcd/a"}), json!("etcd/a")), ("my-etcd", json!({}), Value::Null)]
         {
@@ -313,12 +317,12 @@ mod tests {
     }
 
     #[test]
-    fn a_store_gets_only_options_from_the_resource() {
+    fn store_options_come_only_from_spec() {
         let option = |store: Value, key: &str| {
             let start = format!("--store-option={key}=");
             errand(store, json!({})).0.iter().find_map(|flag| Some(flag.strip_prefix(&start)?.to_owned()))
         };
-        // Amazon's identity service sets the region in the pod's environment.
+        // With IAM workload identity, the region is injected into the pod's environment.
         assert_eq!(option(json!({"s3": {"bucket": "b"}}), "aws_region"), None);
         assert_eq!(option(json!({"s3": {"bucket": "b", "region": "r"}}), "aws_region").as_deref(), Some("r"));
         for (given, is_in_host, endpoint) in [
@@ -326,7 +330,7 @@ mod tests {
             ("https://s3.test:9000", true, "https://b.s3.test:9000"),
             ("https://b.s3.test:9000", true, "https://b.s3.test:9000"),
             ("https://big.test", true, "https://b.big.test"),
-            // Names that the service knows as other names of the bucket.
+            // Endpoints that already contain the bucket name are used unchanged.
             ("https://b:9000", true, "https://b:9000"),
             ("https://eu.b.test", true, "https://eu.b.test"),
         ] {
@@ -340,10 +344,10 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_reaches_its_store_through_a_proxy() {
+    fn backup_container_gets_extra_env_without_duplicates() {
         let proxy = json!([{"name": "HTTPS_PROXY", "value": "http://proxy.test:3128"}]);
         assert_eq!(errand(json!({"s3": {"bucket": "b"}}), json!({"extraEnv": proxy})).1, proxy);
-        // Each name may be there once.
+        // `extraEnv` replaces the operator's variable of the same name.
         let token = json!([{"name": "AWS_SESSION_TOKEN", "value": "t"}]);
         let store = json!({"s3": {"bucket": "b", "credentialsSecret": "keys"}});
         let names = errand(store, json!({"extraEnv": token})).1;
@@ -352,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_medium_is_bounded_by_the_size() {
+    fn memory_medium_uses_storage_size_as_size_limit() {
         let pod = made(json!({"storage": {"medium": "Memory", "size": "2Gi"}}));
         assert_eq!(
             pod["spec"]["volumes"][0],
@@ -361,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_serves_while_clients_learn_that_it_stops() {
+    fn pre_stop_sleep_is_at_most_third_of_grace_period() {
         for (given, seconds) in [(30, json!(3)), (6, json!(2)), (2, Value::Null)] {
             let pod = made(json!({"podTemplate": {"terminationGracePeriodSeconds": given}}));
             assert_eq!(pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"], seconds, "of {given}");
@@ -369,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_reach_voters_alone_and_members_each_other_before_they_are_ready() {
+    fn client_service_selects_voters_and_peer_service_all_pods() {
         let cluster = cluster(json!({}));
         let client = services::client(&cluster).spec.unwrap();
         assert_eq!(client.selector.unwrap()[label::VOTER], "true");
@@ -379,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_both_ip_versions_only_if_the_resource_asks_for_them() {
+    fn service_is_dual_stack_only_when_requested() {
         let policy = |client: Value| {
             let cluster = cluster(json!({"services": {"client": client}}));
             services::client(&cluster).spec.unwrap().ip_family_policy
@@ -389,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_keeps_a_quorum_of_the_larger_of_the_current_and_wanted_sizes() {
+    fn pdb_keeps_quorum_of_larger_of_current_and_desired_size() {
         for (wanted, voting, floor) in [(3, 3, 2), (1, 5, 3), (5, 3, 3), (1, 1, 1), (2, 2, 2)] {
             let budget = services::budget(&cluster(json!({"replicas": wanted})), voting, 0, false);
             let found = serde_json::to_value(budget.spec.unwrap().min_available).unwrap();
@@ -398,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn no_pod_is_evicted_while_each_has_data_that_would_go_with_it() {
+    fn pdb_blocks_eviction_when_it_would_lose_data() {
         let cluster = cluster(json!({"replicas": 3, "disruption": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}}));
         let budget = serde_json::to_value(services::budget(&cluster, 3, 2, true)).unwrap();
         assert_eq!(budget["spec"]["minAvailable"], 3);
@@ -416,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn first_members_of_a_spanning_cluster_get_flags_to_find_the_others() {
+    fn initial_members_of_spanning_cluster_get_discovery_env() {
         let list = "east-1=https://east-1.east.example.test:2380,west-1=https://west-1.west.example.test:2380";
         for (how, expected) in [
             (
@@ -457,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_of_a_part_of_a_cluster_leaves_the_whole_a_quorum() {
+    fn pdb_counts_voters_in_other_kubernetes_clusters() {
         let cluster = cluster(json!({"replicas": 1}));
         for (own, elsewhere, floor) in [(1, 2, 0), (2, 1, 1), (3, 2, 1), (3, 0, 2)] {
             let budget = serde_json::to_value(services::budget(&cluster, own, elsewhere, false)).unwrap();
@@ -466,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn data_with_authentication_is_refused_where_the_operator_has_no_certificate() {
+    fn restore_refuses_auth_enabled_backup_without_client_tls() {
         let arguments = |client: &str| {
             let cluster = cluster(json!({"tls": {"client": {"mode": client}}}));
             let store = json!({"store": {"volume": {"claimName": "c"}, "prefix": ""}});
@@ -477,9 +481,9 @@ mod tests {
         assert!(arguments("Disabled").contains(&flag) && !arguments("Auto").contains(&flag));
     }
 
-    /// The container that fetched the data runs again when the node restarts. The user may have deleted the Secrets by then.
+    /// The init container reruns after a node reboot. The user may have deleted the Secrets by then.
     #[test]
-    fn a_restored_member_starts_again_without_the_secrets_of_its_backup() {
+    fn restored_member_mounts_backup_secrets_as_optional() {
         let cluster = cluster(json!({}));
         let origin = json!({"store": {"s3": {"bucket": "b", "credentialsSecret": "keys", "caSecret": "ca"}},
         "encryption": {"identitySecret": "identity"}});
@@ -497,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restores_data_is_fetched_where_and_as_the_member_will_run() {
+    fn fetch_job_has_same_scheduling_and_identity_as_member() {
         let toleration = |key: &str| json!({"key": key, "operator": "Exists"});
         let cluster = cluster(json!({"podTemplate": {
         "labels": {"team": "storage"}, "nodeSelector": {"disk": "fast"}, "tolerations": [toleration("etcd")],
@@ -526,7 +530,7 @@ mod tests {
         for label in ["azure.workload.identity/use", "team"] {
             assert_eq!(before["metadata"]["labels"][label], member["metadata"]["labels"][label], "{label}");
         }
-        // The pod must not receive clients, and it may run on the node of an old member.
+        // Services must not select the pod, and it may share a node with an old member.
         assert_eq!(before["metadata"]["labels"][label::CLUSTER], Value::Null);
         assert_eq!(before["spec"]["affinity"], json!({}));
         let claim = volume::claim_under(&restore, &cluster, &first).unwrap();

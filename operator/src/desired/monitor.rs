@@ -1,4 +1,4 @@
-//! The PodMonitor of the Prometheus operator. Kubernetes knows this kind only if that operator is installed.
+//! The cluster's PodMonitor. Its CRD exists only if the Prometheus operator is installed.
 
 use kube::ResourceExt;
 use kube::api::{ApiResource, DynamicObject};
@@ -9,7 +9,7 @@ use super::member::{cluster_labels, owner};
 use crate::crd::services::PodMonitor;
 use crate::crd::{EtcdCluster, label};
 
-/// Word in a job's name by which etcd's alerting rules and dashboard find their metrics.
+/// etcd's alerting rules and dashboard select jobs whose name contains this.
 const ETCD: &str = "etcd";
 /// Prometheus' name for [`label::MEMBER`].
 const MEMBER: &str = "quorate_io_member";
@@ -18,11 +18,11 @@ pub fn kind() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PodMonitor"))
 }
 
-/// Returns a PodMonitor that scrapes the plain HTTP metrics port of each member.
+/// Returns a PodMonitor that scrapes each member's plaintext metrics port.
 ///
-/// etcd's rules compare how many targets of a job are up and down, apart from their labels `instance` and `pod`. With another label that
-/// differs, they would take each member for a cluster, and one that restarts for a lost quorum. So in a job of theirs, only the metrics of the
-/// members have the member's name, and not `up`.
+/// etcd's alerting rules aggregate `up` without `instance` and `pod`. A per-member target label would make each member
+/// look like a cluster, and each restart like quorum loss. For jobs that those rules select, the member label is
+/// therefore added by metric relabeling, which doesn't apply to `up`.
 pub fn pod_monitor(cluster: &EtcdCluster, asked: &PodMonitor) -> DynamicObject {
     let name = cluster.name_any();
     let mut labels = asked.labels.clone();

@@ -22,22 +22,21 @@ pub fn client(cluster: &str) -> String {
     format!("{cluster}-client")
 }
 
-/// Returns the name of the first member that an EtcdCluster or an EtcdRestore creates. The name depends only on the uid of that resource. An
-/// EtcdRestore creates the member's volume before the member.
+/// Returns the bootstrap member's name for the EtcdCluster or EtcdRestore with this UID. It is deterministic, because a
+/// restore creates the PVC before the member.
 pub fn first_under(cluster: &str, uid: &str) -> String {
     let suffix: String = digest::short(uid).chars().take(8).collect();
     format!("{cluster}-{suffix}")
 }
 
-/// Returns the first eight letters and digits of a resource's uid.
+/// Returns the first eight letters and digits of a resource's UID.
 pub fn short_uid(resource: &impl ResourceExt) -> String {
     resource.uid().unwrap_or_default().chars().filter(char::is_ascii_alphanumeric).take(8).collect()
 }
 
-/// Limit on the length of a label's value.
 pub const LABEL_VALUE: usize = 63;
 
-/// Returns the name, or its beginning and a hash if it is longer than `limit`.
+/// Truncates a name longer than `limit`, appending a hash to keep it unique.
 pub fn shortened(name: &str, limit: usize) -> String {
     if name.len() <= limit {
         return name.to_owned();
@@ -51,7 +50,7 @@ pub fn volume(member: &str) -> String {
     format!("data-{member}")
 }
 
-/// Returns the DNS name of a member inside of Kubernetes.
+/// Returns a member's in-cluster DNS name.
 pub fn host(member: &EtcdMember) -> String {
     host_of(&member.name_any(), &member.spec.cluster, &member.namespace().unwrap_or_default())
 }
@@ -87,27 +86,23 @@ pub fn client_url(cluster: &EtcdCluster, member: &EtcdMember) -> String {
     format!("{}://{}:{CLIENT_PORT}", scheme(cluster.spec.tls.client.mode), host(member))
 }
 
-/// Returns the name of the Secret with the certificate that members show to clients.
 pub fn server_secret(cluster: &str) -> String {
     format!("{cluster}-server-tls")
 }
 
-/// Returns the name of the Secret with the certificate that members show to each other.
 pub fn peer_secret(cluster: &str) -> String {
     format!("{cluster}-peer-tls")
 }
 
-/// Returns the name of the Secret with the client certificate.
 pub fn client_secret(cluster: &str) -> String {
     format!("{cluster}-client-tls")
 }
 
-/// Returns the name of the Secret with the password of `root`, unless the resource names another one.
+/// Returns the default name of the root password Secret.
 pub fn root_secret(cluster: &str) -> String {
     format!("{cluster}-root")
 }
 
-/// Returns the name of the Secret with the cluster's certificate authority.
 pub fn authority_secret(cluster: &str) -> String {
     format!("{cluster}-ca")
 }

@@ -1,4 +1,4 @@
-//! Adapts the pods of all clusters to the place where they run.
+//! Operator-wide pod settings: OpenShift UIDs, pull secrets, HTTP proxies and registry mirrors.
 
 use clap::ValueEnum;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, Pod, PodSecurityC
 use super::backup::worker;
 use super::pod::{restricted, variable};
 
-/// Registry of the images that no setting names.
+/// Registry of the default images.
 const REGISTRY: &str = "ghcr.io/";
-/// Addresses that no proxy can reach for a pod: the Services of its Kubernetes, and the services that give it an identity of its cloud.
+/// Hosts that always bypass the proxy: in-cluster Services and cloud metadata endpoints.
 const DIRECT: &str = ".svc,.cluster.local,169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
 
 /// Setting of [`Platform::assigns_ids`].
@@ -23,7 +23,7 @@ pub enum AssignsIds {
 }
 
 impl AssignsIds {
-    /// Returns `None` if the operator has to find out.
+    /// Returns `None` for autodetection.
     pub fn given(self) -> Option<bool> {
         match self {
             Self::Auto => None,
@@ -33,19 +33,19 @@ impl AssignsIds {
     }
 }
 
-/// Settings of the operator for all pods that it makes. A change restarts no member.
+/// Settings for all pods that the operator creates. Changing them restarts no member.
 #[derive(Clone, Debug, Default)]
 pub struct Platform {
-    /// Whether the platform chooses the user and group ids of all pods in a namespace, as OpenShift does. It refuses pods with other ids.
-    /// `None` until the operator has found that out.
+    /// Whether the platform assigns UIDs and GIDs per namespace and rejects others, as OpenShift does. `None` until
+    /// detected.
     pub assigns_ids: Option<bool>,
-    /// Names of the Secrets for pulling images, for pods whose resource names no such Secret.
+    /// Default image pull secrets, for pods whose spec has none.
     pub pull_secrets: Vec<String>,
-    /// Variables of the containers that use a store. [`proxy`] returns them.
+    /// Proxy variables for backup containers, from [`proxy`].
     pub proxy: Vec<EnvVar>,
 }
 
-/// Returns the variables by which programs find their proxies: for `https://`, for `http://`, and the hosts that need no proxy.
+/// Returns `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, or nothing if no proxy is set.
 pub fn proxy(https: Option<String>, http: Option<String>, exceptions: Option<String>) -> Vec<EnvVar> {
     let is_given = |text: &String| !text.is_empty();
     let proxies = [("HTTPS_PROXY", https.filter(is_given)), ("HTTP_PROXY", http.filter(is_given))];
@@ -57,7 +57,7 @@ pub fn proxy(https: Option<String>, http: Option<String>, exceptions: Option<Str
     variables
 }
 
-/// An object that contains the description of a pod.
+/// An object that contains a pod spec.
 pub trait HasPod {
     fn pod(&mut self) -> Option<&mut PodSpec>;
 }
@@ -81,7 +81,7 @@ impl HasPod for Deployment {
 }
 
 impl Platform {
-    /// Adapts a pod. What its resource says stays as it is.
+    /// Applies these settings to a pod, without overriding the user's.
     pub fn fit<T: HasPod>(&self, mut object: T) -> T {
         let Some(spec) = object.pod() else { return object };
         let own = restricted();
@@ -104,7 +104,7 @@ impl Platform {
     }
 }
 
-/// Returns the name of an image in the registry that has copies of all images.
+/// Rewrites an image from the default registry to the registry mirror.
 pub fn mirrored(image: String, mirror: Option<&str>) -> String {
     match (mirror, image.strip_prefix(REGISTRY)) {
         (Some(mirror), Some(rest)) => format!("{mirror}/{rest}"),
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_that_name_no_pull_secrets_get_those_of_the_operator() {
+    fn default_pull_secrets_apply_only_to_pods_without_any() {
         let platform = Platform { pull_secrets: vec!["all".to_owned()], ..Platform::default() };
         let names = |given: serde_json::Value| {
             let pod: Pod =
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn only_containers_that_use_a_store_get_the_proxy_and_their_own_settings_come_first() {
+    fn proxy_env_goes_only_to_backup_containers_and_never_overrides() {
         let url = "http://proxy.test:3128".to_owned();
         let platform = Platform { proxy: proxy(Some(url.clone()), Some(String::new()), None), ..Platform::default() };
         let pod = json!({"spec": {"containers": [{"name": "etcd"}], "initContainers": [
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn services_of_kubernetes_and_of_the_cloud_are_reached_without_a_proxy() {
+    fn no_proxy_includes_cluster_services_and_cloud_metadata() {
         let exceptions = |given: Option<&str>| {
             let variables = proxy(Some("http://p.test".to_owned()), None, given.map(str::to_owned));
             variables.last().unwrap().value.clone().unwrap()
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_has_all_images_that_come_from_the_default_registry() {
+    fn mirror_replaces_only_default_registry() {
         for (image, found) in [
             ("ghcr.io/quorate/quorate:v1", "r.test:5000/copies/quorate/quorate:v1"),
             ("quay.io/coreos/etcd:v3.6.1", "quay.io/coreos/etcd:v3.6.1"),

@@ -25,10 +25,10 @@ use crate::digest;
 
 /// Name of the container in which the server runs.
 pub const CONTAINER: &str = "etcd";
-/// User id in the operator's images. Any other id works too.
+/// UID in the operator's images. Any other UID works too.
 const USER: i64 = 65532;
 const FORCE: &str = "ETCD_FORCE_NEW_CLUSTER";
-/// Time for which a stopping member continues to serve. kube-proxy needs one or two seconds to send clients elsewhere.
+/// How long a terminating member keeps serving. kube-proxy needs one or two seconds to remove the endpoint.
 const FAREWELL_SECONDS: i64 = 3;
 /// Values of the annotation [`label::STATE`], and of etcd's flag `--initial-cluster-state`.
 pub const NEW: &str = "new";
@@ -37,20 +37,20 @@ const SKIP_ADDRESSES: &str = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
 /// Directory in which the data volume is mounted.
 pub const DATA: &str = "/var/lib/etcd";
 
-/// Input for a pod that isn't part of the resource.
+/// Pod inputs that don't come from the EtcdCluster spec.
 pub struct Build<'a> {
     pub image: &'a str,
-    /// Hash of the certificate authorities, if members must restart to read them.
+    /// Hash of the CAs, if members must restart to read them.
     pub restart_for: Option<&'a str>,
     /// Hash of the certificates in the member's Secrets.
     pub certificates: Option<&'a str>,
-    /// Whether the member gets certificates to reach other members by TLS.
+    /// Whether to mount the peer certificate.
     pub has_peer_certificates: bool,
     /// Data that the first member starts from.
     pub from: &'a From,
     /// Image of the container that fetches this data.
     pub worker_image: &'a str,
-    /// Size of the smallest volume, if there are any. It is smaller than the resource says if the storage class can't enlarge it.
+    /// Size of the smallest PVC, if any. It is below `storage.size` if the StorageClass can't expand it.
     pub volume_bytes: Option<f64>,
 }
 
@@ -62,7 +62,7 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Pod
     let mut spec = spec(cluster, member, build);
     let mut annotations = annotations(cluster, build);
     annotations.insert(label::INTENT.to_owned(), hash(cluster, &spec, &annotations));
-    // Members read new certificates without a restart, so this hash isn't part of the intent.
+    // Members hot-reload certificates, so this annotation is excluded from the pod hash.
     annotations.extend(build.certificates.map(|hash| (label::CERTIFICATES.to_owned(), hash.to_owned())));
     if may_move(cluster) {
         annotations.entry(label::EVICTABLE.to_owned()).or_insert_with(|| "true".to_owned());
@@ -70,7 +70,7 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Pod
     if member.spec.begins == Begins::Forming {
         annotations.insert(label::STATE.to_owned(), NEW.to_owned());
     }
-    // These variables matter only at the member's first start, so they aren't part of the intent either.
+    // Bootstrap variables matter only at the first start, so they are excluded from the pod hash too.
     if let Some(container) = spec.containers.first_mut() {
         container.env.get_or_insert_default().extend(beginning(cluster, member));
     }
@@ -94,12 +94,13 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Pod
     pod
 }
 
-/// Returns whether members may be evicted to empty a node. The PodDisruptionBudget then keeps a quorum. Data in memory would be lost.
+/// Returns whether the cluster autoscaler may evict members. The PDB preserves quorum, but in-memory data would be
+/// lost.
 pub fn may_move(cluster: &EtcdCluster) -> bool {
     cluster.spec.storage.medium == Medium::Disk
 }
 
-/// Returns the value of the pod's annotation [`label::INTENT`]. It changes if the resource requires another pod.
+/// Returns the pod hash, stored in [`label::INTENT`]. It changes when the pod must be recreated.
 pub fn intent(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> String {
     hash(cluster, &spec(cluster, member, build), &annotations(cluster, build))
 }
@@ -109,7 +110,7 @@ fn hash(cluster: &EtcdCluster, spec: &PodSpec, annotations: &BTreeMap<String, St
     digest::short(text)
 }
 
-/// Returns the annotations with which another pod is needed if they change.
+/// Returns the annotations that are part of the pod hash.
 fn annotations(cluster: &EtcdCluster, build: &Build<'_>) -> BTreeMap<String, String> {
     let mut annotations = cluster.spec.pod_template.annotations.clone();
     annotations.extend(build.restart_for.map(|hash| (label::TRUST.to_owned(), hash.to_owned())));
@@ -125,7 +126,8 @@ fn beginning(cluster: &EtcdCluster, member: &EtcdMember) -> Vec<EnvVar> {
     let key = "ETCD_INITIAL_CLUSTER_STATE";
     let mut variables = vec![
         variable("ETCD_INITIAL_CLUSTER", member.spec.initial_cluster.clone().unwrap_or_default()),
-        // The first member's server may start again in the same pod. If its volume is empty then, it must not form another cluster.
+        // The bootstrap member's container may restart in the same pod. If its volume is empty by then, it must not
+        // bootstrap a second cluster, so the state comes from a mutable annotation.
         if member.spec.begins == Begins::Forming { state(key) } else { variable(key, EXISTING.to_owned()) },
         variable("ETCD_INITIAL_CLUSTER_TOKEN", member.spec.token.clone()),
     ];
@@ -135,7 +137,7 @@ fn beginning(cluster: &EtcdCluster, member: &EtcdMember) -> Vec<EnvVar> {
     variables
 }
 
-/// Returns the variables with which a first member finds the others, by a discovery service or by DNS service records.
+/// Returns the variables for bootstrapping by a discovery service or DNS SRV records.
 fn searching(spanning: &Spanning, member: &EtcdMember) -> Vec<EnvVar> {
     let mut pairs = Vec::new();
     if let Some(discovery) = &spanning.discovery {
@@ -153,15 +155,15 @@ fn searching(spanning: &Spanning, member: &EtcdMember) -> Vec<EnvVar> {
     pairs.into_iter().filter_map(|(key, value)| Some(variable(key, value?))).collect()
 }
 
-/// Returns whether the pod's member starts a new one-member cluster from its data.
+/// Returns whether the pod runs with `--force-new-cluster`.
 pub fn is_forced(pod: &Pod) -> bool {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     containers.flat_map(|container| container.env.iter().flatten()).any(|variable| variable.name == FORCE)
 }
 
 fn environment(cluster: &EtcdCluster) -> Vec<EnvVar> {
-    // Between Kubernetes clusters, addresses are translated, so members can't compare them with certificates. They trust each other only by
-    // the authority. etcd has this flag since release 3.6; earlier releases ignore the variable.
+    // NAT between Kubernetes clusters defeats the check of a peer's address against its SANs, so peers are
+    // authenticated by the CA alone. etcd has this flag since 3.6; earlier versions ignore the variable.
     let translated = cluster.spec.spanning().is_some().then(|| variable(SKIP_ADDRESSES, "true".to_owned()));
     translated.into_iter().chain(cluster.spec.etcd.extra_env.iter().cloned()).collect()
 }
@@ -170,7 +172,7 @@ pub fn variable(key: &str, value: String) -> EnvVar {
     EnvVar { name: key.to_owned(), value: Some(value), value_from: None }
 }
 
-/// Returns a variable with the value that the annotation [`label::STATE`] has when the container starts.
+/// Returns a downward API variable that reads the annotation [`label::STATE`] at each container start.
 pub fn state(key: &str) -> EnvVar {
     let field_path = format!("metadata.annotations['{}']", label::STATE);
     let field = ObjectFieldSelector { api_version: None, field_path };
@@ -224,19 +226,19 @@ fn container(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> C
         ]),
         resources: Some(cluster.spec.resources.clone()),
         volume_mounts: Some(mounts(cluster, build)),
-        // A member with a long log needs much time to start, which is no failure.
+        // Allow 30 minutes, because replaying a long WAL is slow.
         startup_probe: Some(probe("/livez", name::METRICS_PORT, 1, 1800)),
         liveness_probe: Some(probe("/livez", name::METRICS_PORT, 10, 6)),
         readiness_probe: Some(probe("/readyz", name::METRICS_PORT, 2, 2)),
         lifecycle: farewell(cluster.spec.pod_template.termination_grace_period_seconds),
         security_context: Some(confined()),
-        // The operator's own server writes its reason to stop there. For other images, the last lines of the log are used.
+        // Quorate writes its own termination message. For other images, fall back to the last log lines.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
     }
 }
 
-/// Returns a hook that delays the stop, by at most a third of the grace period. The server needs the rest.
+/// Returns a preStop sleep of at most a third of the grace period. The server needs the rest to shut down.
 fn farewell(grace_period_seconds: i64) -> Option<Lifecycle> {
     let seconds = FAREWELL_SECONDS.min(grace_period_seconds / 3);
     let sleep = LifecycleHandler { sleep: Some(SleepAction { seconds }), ..LifecycleHandler::default() };
@@ -328,7 +330,7 @@ pub fn restricted() -> PodSecurityContext {
     }
 }
 
-/// Returns rules that keep members on different nodes and zones, so that they don't fail together.
+/// Returns anti-affinity rules that keep members on different nodes and zones, so that they don't fail together.
 fn affinity(cluster: &EtcdCluster) -> Option<Affinity> {
     let labels = BTreeMap::from([(label::CLUSTER.to_owned(), cluster.name_any())]);
     let term = |key: &str| PodAffinityTerm {
@@ -352,7 +354,7 @@ fn affinity(cluster: &EtcdCluster) -> Option<Affinity> {
     Some(Affinity { pod_anti_affinity: Some(anti), ..Affinity::default() })
 }
 
-/// Returns the image that the resource asks for. Missing parts come from the default image.
+/// Returns the image from the spec. Unset parts come from the default image.
 pub fn image(cluster: &EtcdCluster, default: &str) -> String {
     let image = &cluster.spec.image;
     let version = cluster.spec.version.as_ref().map(|version| format!("v{}", version.trim_start_matches('v')));
@@ -361,7 +363,7 @@ pub fn image(cluster: &EtcdCluster, default: &str) -> String {
     match (&image.digest, image.tag.as_ref().or(version.as_ref())) {
         (Some(digest), _) => format!("{repository}@{digest}"),
         (None, Some(tag)) => format!("{repository}:{tag}"),
-        // The default may have a digest, which is worth nothing in another repository.
+        // The default image's digest applies only to the default repository.
         (None, None) if image.repository.is_none() && default.contains('@') => default.to_owned(),
         (None, None) => format!("{repository}:{}", default_tag.unwrap_or("latest")),
     }

@@ -1,4 +1,4 @@
-//! Reads and writes sizes in the notation of Kubernetes.
+//! Parses and formats Kubernetes storage quantities.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -16,27 +16,27 @@ const SUFFIXES: [(&str, f64); 11] = [
     ("", 1.0),
 ];
 
-/// Returns the size in bytes, or `None` if the text isn't a valid size.
+/// Returns the size in bytes, or `None` if the quantity is invalid.
 pub fn bytes(quantity: &Quantity) -> Option<f64> {
     let (number, unit) = SUFFIXES.iter().find_map(|(suffix, unit)| Some((quantity.0.strip_suffix(suffix)?, unit)))?;
     let number: f64 = number.parse().ok()?;
     (number.is_finite() && number >= 0.0).then_some(number * unit)
 }
 
-/// Returns a size of at least so many bytes, in GiB or MiB without a fraction.
+/// Rounds up to whole MiB, written in GiB if that is exact.
 pub fn of(bytes: f64) -> Quantity {
     let mib = (bytes / 1_048_576.0).ceil();
     let gib = mib / 1024.0;
     Quantity(if gib.fract() > 0.0 { format!("{mib:.0}Mi") } else { format!("{gib:.0}Gi") })
 }
 
-/// Returns the largest of these sizes, or the last one of several. Invalid ones don't count.
+/// Returns the largest valid quantity, the last one in a tie.
 pub fn largest(sizes: impl IntoIterator<Item = Quantity>) -> Option<Quantity> {
     let known = sizes.into_iter().filter_map(|size| Some((bytes(&size)?, size)));
     known.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, size)| size)
 }
 
-/// Returns the size in the largest unit that gives a number of at least one.
+/// Formats a size for display, such as `1.5Gi`.
 pub fn shown(bytes: i64) -> String {
     let units = [("Pi", 1_i64 << 50), ("Ti", 1 << 40), ("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
     let unit = units.into_iter().find(|(_, size)| bytes >= *size);
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_whole_and_compared_by_their_bytes() {
+    fn quantities_round_up_to_mib_and_compare_by_bytes() {
         for (bytes, text) in [(1.0, "1Mi"), (1.5 * 1_073_741_824.0, "1536Mi"), (12.0 * 1_073_741_824.0, "12Gi")] {
             assert_eq!(of(bytes).0, text);
         }

@@ -109,9 +109,11 @@ fn exposed(
     }
 }
 
-/// Returns the PodDisruptionBudget. It keeps a quorum of all voters, including those in other Kubernetes clusters, for the current or the
-/// wanted number of members, whichever is larger. With `must_all_run`, it allows no eviction at all, because a pod's data would be deleted
-/// with it. The budget is a whole number: Kubernetes computes a percentage again whenever the resource is scaled.
+/// Returns the PDB. It preserves a quorum of all voters, including those in other Kubernetes clusters, for the current
+/// or desired member count, whichever is larger. `must_all_run` blocks all evictions, for when deleting a pod would
+/// delete its data.
+///
+/// `minAvailable` is an integer, because Kubernetes would recompute a percentage whenever the resource is scaled.
 pub fn budget(cluster: &EtcdCluster, voting: usize, elsewhere: usize, must_all_run: bool) -> PodDisruptionBudget {
     let own = voting.max(usize::try_from(cluster.spec.replicas).unwrap_or_default());
     let all = own + elsewhere;

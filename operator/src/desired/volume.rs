@@ -1,4 +1,4 @@
-//! The claim for a member's volume.
+//! A member's PVC.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,17 @@ use super::{member, name, quantity};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 
-/// Returns the owners of a claim. This is the cluster, if volumes are to be deleted with it. Otherwise a claim has no owner, so that it
+/// Returns the owners of a PVC. This is the cluster, if volumes are to be deleted with it. Otherwise a PVC has no owner, so that it
 /// outlives its member and the cluster.
 pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
     let owner = || cluster.owner_ref(&());
     (cluster.spec.storage.reclaim.on_delete == Policy::Delete).then(owner).flatten().into_iter().collect()
 }
 
-/// A label that a claim must not have. Argo CD takes an object with this label and without an owner for a leftover of a release, and
-/// deletes it.
+/// A label that PVCs must not have: Argo CD prunes ownerless objects that carry it.
 pub const RELEASE: &str = "app.kubernetes.io/instance";
 
-/// Returns the claim for the first member of an EtcdRestore, before that member exists. Until then, the EtcdRestore owns the claim. Returns
+/// Returns the PVC for the first member of an EtcdRestore, before that member exists. Until then, the EtcdRestore owns the PVC. Returns
 /// `None` if the data is kept in memory.
 pub fn claim_under(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember) -> Option<PersistentVolumeClaim> {
     let mut claim = claim(cluster, member);
@@ -31,17 +30,17 @@ pub fn claim_under(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMe
     (cluster.spec.storage.medium == Medium::Disk).then_some(claim)
 }
 
-/// Returns whether the claim would be deleted together with the EtcdRestore that created it.
+/// Returns whether the PVC would be deleted together with the EtcdRestore that created it.
 pub fn goes_with_restore(claim: &PersistentVolumeClaim) -> bool {
     claim.owner_references().iter().any(|owner| owner.kind == EtcdRestore::kind(&()))
 }
 
-/// Returns whether the claim has the operator's finalizer: a deleted claim then keeps its data.
+/// Returns whether the PVC has the operator's finalizer, which preserves its data after a delete request.
 pub fn is_held(claim: &PersistentVolumeClaim) -> bool {
     claim.finalizers().iter().any(|holder| holder == label::HELD)
 }
 
-/// Returns the size of a new volume. If volumes grow by themselves, it is as large as those that the cluster has.
+/// Returns the size of a new PVC. With automatic expansion, it is at least as large as the existing ones.
 pub fn size(cluster: &EtcdCluster) -> Quantity {
     let storage = &cluster.spec.storage;
     let present = cluster.status.as_ref().and_then(|status| status.volume_size.clone()).map(Quantity);

@@ -1,4 +1,4 @@
-//! Requests about users, roles and authentication.
+//! RPCs of the Auth service.
 
 use quorate_proto::authpb::{Permission, UserAddOptions};
 use quorate_proto::etcdserverpb::auth_client::AuthClient;

@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_tls::Pem;
 use rustls::ClientConfig;
 
-/// Returns the settings for the PEM data of a Secret. An error is a sentence about this data.
+/// Builds the configuration from a Secret's PEM data. Errors are user-facing.
 pub fn config(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<ClientConfig, String> {
     let authority = Pem { name: Path::new("ca.crt"), text: authority };
     let certificate = Pem { name: Path::new("tls.crt"), text: certificate };

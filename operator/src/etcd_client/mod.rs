@@ -1,4 +1,4 @@
-//! Sends requests to the members of a cluster. Requests about users and roles are in [`auth`].
+//! The operator's etcd client. The Auth RPCs are in [`auth`].
 
 mod auth;
 pub mod client_tls;
@@ -27,11 +27,12 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// Time limit for connecting and for reading requests.
+/// Timeout for connecting and for reads.
 const QUESTION: Duration = Duration::from_secs(3);
-/// Time limit for changes. It exceeds etcd's own limit, which is 7 s with the default election timeout.
+/// Timeout for RPCs that go through Raft. It exceeds etcd's own request timeout, which is 7 s with the default election
+/// timeout.
 const CHANGE: Duration = Duration::from_secs(10);
-/// Time limit for requests for which the member reads or copies all its data. It finishes its work after that.
+/// Timeout for RPCs that scan or rewrite the whole database. The member continues the work after it expires.
 const THOROUGH: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -40,12 +41,12 @@ pub enum Error {
     Address { member: String, source: address::Error },
     #[error("{member} can't be reached")]
     Connect { member: String, source: tonic::transport::Error },
-    #[error("{member} answers: {}", status.message())]
+    #[error("{member} responded: {}", status.message())]
     Refused { member: String, status: Box<Status> },
 }
 
 impl Error {
-    /// Returns whether the member serves, but doesn't accept the operator as a user.
+    /// Returns whether the member is up but failed to authenticate or authorize the operator.
     pub fn is_denied(&self) -> bool {
         self.etcd_error().is_some_and(|error| error.is_denial() || error == EtcdError::UserNotFound)
     }
@@ -55,7 +56,8 @@ impl Error {
         EtcdError::of(status.message())
     }
 
-    /// Returns whether the member may serve others: no connection was possible, but nothing refused it. The network may be the cause.
+    /// Returns true if connecting failed for a reason other than ECONNREFUSED. The member may then be healthy but
+    /// partitioned from the operator.
     pub fn leaves_doubt(&self) -> bool {
         let Self::Connect { source, .. } = self else { return false };
         let first: &(dyn std::error::Error + 'static) = source;
@@ -74,12 +76,12 @@ pub struct Target {
     pub address: IpAddr,
     pub port: u16,
     pub host: String,
-    /// Whether clients must use TLS. `has_secured_peers` is the same for other members.
+    /// Whether the client port uses TLS. `has_secured_peers` is the same for the peer port.
     pub is_secured: bool,
     pub has_secured_peers: bool,
 }
 
-/// The token that a user gets by logging in.
+/// An auth token from the Authenticate RPC.
 pub type Token = AsciiMetadataValue;
 
 /// A connection to one member.
@@ -122,7 +124,7 @@ impl Client {
         }
     }
 
-    /// Returns whether the connection uses TLS, so that the member knows the operator's user name.
+    /// Returns whether the connection uses TLS, in which case the certificate's CN authenticates the operator.
     pub fn is_secured(&self) -> bool {
         self.is_secured
     }
@@ -141,7 +143,7 @@ impl Client {
         call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
     }
 
-    /// Returns the member list, after a quorum has confirmed it.
+    /// Returns the member list, read linearizably.
     pub async fn members(&self) -> Result<MemberListResponse, Error> {
         let request = self.within(QUESTION, MemberListRequest { linearizable: true });
         let call = ClusterClient::new(self.channel.clone()).member_list(request).await;
@@ -172,8 +174,8 @@ impl Client {
         call.map(drop).map_err(|status| self.refused(status))
     }
 
-    /// Returns the hash of all keys at `revision`, for a member that is compacted up to `compacted`. Compacts the member first if
-    /// necessary, because the hash depends on that.
+    /// Returns HashKV at `revision`. The hash depends on the compact revision, so this first compacts to `compacted` if
+    /// necessary.
     pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<i64, Error> {
         let ask = async |revision| {
             let request = self.within(THOROUGH, HashKvRequest { revision });
@@ -190,21 +192,21 @@ impl Client {
         Ok(ask(if compacted == revision { 0 } else { revision }).await?.hash.into())
     }
 
-    /// Removes what was overwritten or deleted before `revision`, and waits until its space in the databases is free.
+    /// Compacts history before `revision`, and waits for the physical compaction.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
         let request = self.within(THOROUGH, CompactionRequest { revision, physical: true });
         let call = KvClient::new(self.channel.clone()).compact(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
-    /// Defragments this member. It may answer nothing else until then.
+    /// Defragments this member, which may block its other requests meanwhile.
     pub async fn defragment(&self) -> Result<(), Error> {
         let request = self.within(THOROUGH, DefragmentRequest {});
         let call = MaintenanceClient::new(self.channel.clone()).defragment(request).await;
         call.map(drop).map_err(|status| self.refused(status))
     }
 
-    /// Ends the alarm of the member `id` that its database is full.
+    /// Disarms the NOSPACE alarm of member `id`.
     pub async fn clear_alarm(&self, id: u64) -> Result<(), Error> {
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Nospace.into());
         let request = self.within(CHANGE, AlarmRequest { action, member_id: id, alarm });

@@ -10,12 +10,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tower::util::MapRequestLayer;
 
-/// Time in which the API server has to answer a request. If its machine or the way to it fails, neither a response nor an error ever comes.
-/// Webhooks may take 30 s.
+/// Read timeout for requests. Without it, a host or network failure would hang them forever. Admission webhooks may
+/// take 30 s.
 const ANSWER: Duration = Duration::from_secs(35);
-/// The same for the next event of a watch. The API server ends each watch after 290 s.
+/// Read timeout for watches. The API server closes each watch after 290 s.
 const EVENT: Duration = Duration::from_secs(320);
-/// Name of the operator in the API server's logs. Without it, `metadata.managedFields` has the manager `unknown`.
+/// The User-Agent. Without it, `metadata.managedFields` shows the manager `unknown`.
 const AGENT: &str = concat!("quorate-operator/", env!("CARGO_PKG_VERSION"));
 
 /// Counters of requests, by their HTTP method.
@@ -34,11 +34,11 @@ impl Clients {
     }
 }
 
-/// Returns a client whose requests fail if the API server sends nothing for this long.
+/// Builds a client with a read timeout and request metrics.
 fn within(config: &Config, silence: Duration, counters: &Requests) -> kube::Result<Client> {
     let mut config = config.clone();
     config.read_timeout = Some(silence);
-    // Otherwise the time since the last response on the same connection would count too.
+    // Otherwise a pooled connection's idle time would count towards the timeout.
     config.reset_reader_on_write = true;
     config.headers.push((USER_AGENT, HeaderValue::from_static(AGENT)));
     let counters = counters.clone();
@@ -55,9 +55,9 @@ mod tests {
 
     use super::*;
 
-    /// Kubernetes takes the name of the manager in `managedFields` from it.
+    /// Kubernetes derives the field manager's name from the User-Agent.
     #[tokio::test]
-    async fn requests_name_the_operator_and_are_counted() {
+    async fn requests_carry_user_agent_and_are_counted() {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new(format!("http://{}", server.local_addr().unwrap()).parse().unwrap());
         config.root_cert = Some(Vec::new());
@@ -76,8 +76,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_api_server_that_falls_silent_is_not_waited_for_forever() {
-        // The kernel accepts connections, but no program answers.
+    async fn request_to_unresponsive_api_server_times_out() {
+        // The kernel accepts connections, but nothing responds.
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new(format!("http://{}", silent.local_addr().unwrap()).parse().unwrap());
         config.root_cert = Some(Vec::new());

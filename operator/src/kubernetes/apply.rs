@@ -20,7 +20,7 @@ impl<K> Objects for K where
 {
 }
 
-/// Applies the object. Fields that other managers own stay as they are.
+/// Applies the object, forcing conflicts. Fields that it doesn't set keep their other managers' values.
 pub async fn apply<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<K> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await

@@ -1,5 +1,5 @@
-//! Remembers which objects the operator has applied without watching them. Kinds that may not exist in Kubernetes can't be watched. These
-//! objects are applied again when they should change, and once an hour.
+//! Tracks applied objects that aren't watched because their CRD may be missing. They are reapplied when the desired
+//! object changes, and hourly to correct drift.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 const OFTEN: Duration = Duration::from_secs(3600);
 
-/// The last applied object or its digest, and the time, by the uid of the owner and by kind.
+/// The last applied object or its hash, and when it was applied, by owner UID and kind.
 #[derive(Default)]
 pub struct Unwatched {
     made: Mutex<HashMap<Key, Made>>,
@@ -27,7 +27,7 @@ impl Unwatched {
         self.made.lock().insert((uid.to_owned(), kind), (wanted, Instant::now()));
     }
 
-    /// Forgets all clusters except these.
+    /// Drops the entries of all owners not in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
         self.made.lock().retain(|(uid, _), _| uids.contains(uid));
     }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_is_applied_again_when_another_one_is_wanted() {
+    fn object_is_reapplied_when_desired_state_changes() {
         let unwatched = Unwatched::default();
         assert!(unwatched.is_due("a", "PodMonitor", "x"));
         unwatched.made("a", "PodMonitor", "x".to_owned());

@@ -1,4 +1,5 @@
-//! Lets the API server refuse values that our types can't hold. The schemas of Kubernetes' own types have no limits.
+//! Adds schema bounds, so that the API server rejects values that the operator couldn't deserialize. The schemas of
+//! built-in Kubernetes types have none.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
@@ -7,10 +8,10 @@ use serde_json::json;
 
 /// Pattern of a quantity, such as `500m` or `1.5Gi`.
 const QUANTITY: &str = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$";
-/// Pattern of the end of a time. The API server accepts any two digits as the hours of an offset.
+/// Pattern of a timestamp's UTC offset. The API server alone would accept any two digits as its hours.
 const OFFSET: &str = r"([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$";
 
-/// Adds the limits to the `spec` of a definition.
+/// Adds the bounds to a CRD's `spec`.
 pub(crate) fn add(definition: &mut JSONSchemaProps) {
     if let Some(spec) = definition.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
         bound(spec);
@@ -40,8 +41,8 @@ fn bound(schema: &mut JSONSchemaProps) {
     }
 }
 
-/// Returns the schema of a string or a number, as pods accept `cpu: 0.5`. A definition can't name two types, so this has no type and excludes
-/// the others.
+/// Returns a schema for a string or a number, since pods accept `cpu: 0.5`. A CRD schema can't list two types, so this
+/// one is untyped and excludes all others.
 fn quantity() -> JSONSchemaProps {
     let others = [json!(true), json!(false), json!([]), json!({})].map(JSON);
     JSONSchemaProps {

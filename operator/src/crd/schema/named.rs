@@ -1,4 +1,4 @@
-//! Details that a definition's schema can't hold: the names of Kubernetes' own types, and the meaning of each value of an enum.
+//! Field metadata that a CRD schema loses: the names of built-in Kubernetes types, and the descriptions of enum values.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-/// Limit on nested schemas, larger than the depth of any field here. It ends the search in a schema that contains itself.
+/// Recursion limit for self-referential schemas. It exceeds the depth of every real field.
 const DEPTH: usize = 12;
 
 /// Details of one field.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Named {
-    /// Full name of the field's type, if it is one of Kubernetes' own types.
+    /// Full name of the field's type, if it is a built-in Kubernetes type.
     pub(crate) foreign: Option<String>,
     /// One sentence for each described value of an enum.
     pub(crate) values: Vec<String>,

@@ -1,4 +1,4 @@
-//! Generates the reference page of all resources from their schemas, as Markdown.
+//! Generates the Markdown API reference from the CRD schemas.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,15 +9,15 @@ use serde_json::Value;
 use super::named::{self, Named};
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore, definitions};
 
-/// Release of Kubernetes to whose reference the page links.
+/// Version of the Kubernetes API reference to link to.
 const KUBERNETES: &str = "v1.33";
 
 const INTRODUCTION: &str = "\
-# Reference of the resources
+# CRD reference
 
-Every field of `quorate.io/v1alpha1`, printed from the types by `quorate-operator reference`; `make fix` writes this page. `kubectl explain
-etcdcluster.spec` shows the same. Fields without a default may be left out unless they are marked as required. Types of Kubernetes itself are
-links to its own reference.
+Every field of `quorate.io/v1alpha1`, generated from the types by `quorate-operator reference`; `make fix` writes this page. `kubectl explain
+etcdcluster.spec` shows the same. Fields without a default may be left out unless they are marked as required. Built-in Kubernetes types
+link to the Kubernetes API reference.
 ";
 
 /// Returns the whole page.
@@ -54,7 +54,7 @@ fn kind(definition: &CustomResourceDefinition, named: &BTreeMap<String, Named>) 
         }
         let _ = write!(
             text,
-            "\n### {} {part}\n\n| field | type | default | bounds | |\n|---|---|---|---|---|\n",
+            "\n### {} {part}\n\n| field | type | default | bounds | description |\n|---|---|---|---|---|\n",
             names.kind
         ); // Writing to a `String` never fails.
         for field in fields {
@@ -66,7 +66,7 @@ fn kind(definition: &CustomResourceDefinition, named: &BTreeMap<String, Named>) 
     if !page.rules.is_empty() {
         let _ = write!(
             text,
-            "\n### {} rules\n\nThe API server refuses a resource that breaks one.\n\n| of | rule | in CEL |\n|---|---|---|\n",
+            "\n### {} rules\n\nThe API server rejects a resource that violates any of these rules.\n\n| field | rule | CEL |\n|---|---|---|\n",
             names.kind
         );
         for Rule { path, message, expression } in &page.rules {
@@ -93,7 +93,7 @@ pub(crate) struct Field {
     pub(crate) values: String,
 }
 
-/// A validation rule that compares several fields, or the old and the new resource.
+/// A CEL validation rule.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Rule {
     pub(crate) path: String,
@@ -189,7 +189,7 @@ fn link(name: &str) -> String {
     format!("[{kind}](https://kubernetes.io/docs/reference/generated/kubernetes-api/{KUBERNETES}/#{anchor})")
 }
 
-/// Returns the default of a field, or an empty text for objects and lists: the fields inside of an object show their own defaults.
+/// Returns the default of a field, or an empty string for objects and lists: the fields inside of an object show their own defaults.
 fn default_of(schema: &Value) -> String {
     match schema.get("default") {
         None | Some(Value::Null | Value::Object(_) | Value::Array(_)) => String::new(),
@@ -241,10 +241,10 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_matches_the_types() {
+    fn generated_reference_is_up_to_date() {
         let file = Path::new("../docs/operator/reference.md");
         let found = std::fs::read_to_string(file).unwrap_or_default();
-        assert!(found == markdown(), "docs/operator/reference.md is not what the types say; `make fix` writes it");
+        assert!(found == markdown(), "docs/operator/reference.md is out of date; run `make fix`");
     }
 
     #[test]
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_everything_that_the_schema_says() {
+    fn row_shows_type_default_and_bounds() {
         let replicas = field("spec.replicas");
         assert_eq!(
             (replicas.type_.as_str(), replicas.default.as_str(), replicas.bounds.as_str()),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn types_of_kubernetes_are_links_and_are_not_unfolded() {
+    fn builtin_kubernetes_types_are_linked_not_expanded() {
         let affinity = field("spec.podTemplate.affinity");
         assert!(affinity.type_.starts_with("[Affinity](https://"), "{}", affinity.type_);
         assert!(affinity.type_.ends_with("#affinity-v1-core)"), "{}", affinity.type_);
@@ -286,12 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn values_are_listed_with_their_meaning() {
-        assert!(field("status.phase").values.contains("`Unavailable`: No quorum answers."));
+    fn enum_values_are_listed_with_descriptions() {
+        assert!(field("status.phase").values.contains("`Unavailable`: No quorum of members responds."));
     }
 
     #[test]
-    fn every_rule_is_there() {
+    fn cel_rules_are_listed_with_messages() {
         let [cluster, ..] = pages();
         let of = |path: &str| cluster.rules.iter().filter(|rule| rule.path == path).count();
         assert_eq!(of("metadata"), 2);
@@ -315,7 +315,7 @@ mod tests {
 
     /// Condition, reason and step names are read from the source of one file each. The phases come from the schema.
     #[test]
-    fn every_condition_reason_phase_and_step_is_explained() {
+    fn every_condition_reason_phase_and_step_is_documented() {
         let page = std::fs::read_to_string("../docs/operator/conditions.md").unwrap();
         let named = |code: &str, before: &str| {
             let names = code.lines().filter_map(|line| Some(line.split_once(before)?.1.split_once('"')?.0.to_owned()));

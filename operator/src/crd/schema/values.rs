@@ -1,10 +1,11 @@
-//! The schema of the values of the chart `etcd-cluster`. By it, Helm refuses misspelt fields. Kubernetes would ignore them.
+//! Generates `values.schema.json` of the `etcd-cluster` chart, so that Helm rejects misspelled fields that Kubernetes
+//! would silently prune.
 
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-/// Limits that the chart repeats. They don't apply to null, which means that a field isn't given. The API server checks everything else.
+/// Keywords copied from the CRD. They don't apply to null, which means unset. The API server validates everything else.
 const LIMITS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
 
 pub fn schema() -> Value {
@@ -33,13 +34,14 @@ pub fn schema() -> Value {
     })
 }
 
-/// Returns the schema of a client in a NetworkPolicy. Kubernetes would take a selector with a misspelt field for one that admits all pods.
+/// Returns the schema of a NetworkPolicy peer. A selector with a misspelled field would be pruned to an empty one,
+/// which matches all pods.
 fn client() -> Value {
     let settings = SchemaSettings::openapi3().with(|settings| settings.inline_subschemas = true);
     strict(settings.into_generator().root_schema_for::<NetworkPolicyPeer>().as_value())
 }
 
-/// Returns a schema that allows only the fields of this one.
+/// Converts a CRD schema into one that rejects unknown fields.
 fn strict(schema: &Value) -> Value {
     let limits = LIMITS.iter().filter_map(|limit| Some(((*limit).to_owned(), schema.get(limit)?.clone())));
     let mut strict: Map<String, Value> = limits.collect();
@@ -64,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_chart_has_the_schema_that_the_types_give() {
+    fn chart_values_schema_is_up_to_date() {
         let file = std::fs::read_to_string("../charts/etcd-cluster/values.schema.json").unwrap();
         let found: Value = serde_json::from_str(&file).unwrap();
-        assert!(found == schema(), "the schema of etcd-cluster is not what the types say; `make fix` writes it");
+        assert!(found == schema(), "the schema of etcd-cluster is out of date; run `make fix`");
     }
 
     #[test]
-    fn only_known_fields_are_allowed_at_every_depth_and_any_of_them_may_be_empty() {
+    fn strict_schema_rejects_unknown_fields_and_allows_null() {
         let resource = json!({"type": "object", "properties": {
             "labels": {"type": "object", "additionalProperties": {"type": "string"}},
             "list": {"type": "array", "items": {"type": "object", "required": ["mode"], "properties": {

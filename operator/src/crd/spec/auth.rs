@@ -4,18 +4,18 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Users and roles of etcd. The operator doesn't delete users and roles that were created by other means.
+/// Authentication and etcd RBAC. The operator never deletes users or roles that it didn't create.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(
     validation = Rule::new("!has(self.users) || self.users.all(user, !has(user.roles) || user.roles.all(role, role == 'root' || (has(self.roles) && self.roles.exists(declared, declared.name == role))))").message("auth.users: a role that a user has must be declared in auth.roles, or be root")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
-    /// Whether clients must authenticate, either by the common name of their certificate or by user name and password.
+    /// Whether clients must authenticate, by the common name (CN) of their certificate or by user name and password.
     #[serde(default)]
     pub enabled: bool,
 
-    /// Secret with the password of the user `root` under the key `password`. If not given, the operator creates one. If
+    /// Secret with the password of the user `root` under the key `password`. If unset, the operator creates one. If
     /// `enabled` is false and you have enabled authentication by hand, the operator and its backups log in with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -41,7 +41,7 @@ pub struct AuthRole {
     #[schemars(length(min = 1, max = 64))]
     pub name: String,
 
-    /// Permissions on keys. Several permissions on the same keys add up.
+    /// Permissions on keys. Overlapping permissions are additive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub permissions: Vec<AuthPermission>,
@@ -56,7 +56,7 @@ pub struct AuthRole {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct AuthPermission {
-    /// Allowed kind of access.
+    /// Type of access granted.
     pub access: Access,
 
     /// A single key, or the first key of a range.
@@ -69,7 +69,7 @@ pub struct AuthPermission {
     #[schemars(length(max = 1024))]
     pub prefix: Option<String>,
 
-    /// End of the range. The range doesn't include this key.
+    /// End of the key range, exclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub range_end: Option<String>,
@@ -109,7 +109,7 @@ pub struct PasswordSecret {
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 
-    /// Key in the Secret. A line break at the end of the value isn't part of the password.
+    /// Key in the Secret. A trailing newline in the value is ignored.
     #[serde(default = "password_key")]
     #[schemars(length(min = 1, max = 253))]
     pub key: String,
@@ -124,7 +124,7 @@ fn password_key() -> String {
     PASSWORD.to_owned()
 }
 
-/// Users and roles that the operator has created. It deletes them when `spec.auth` doesn't declare them any more.
+/// Users and roles that the operator manages. It deletes them when they are removed from `spec.auth`.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthStatus {
@@ -136,17 +136,17 @@ pub struct AuthStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_secret: Option<String>,
 
-    /// Id of the cluster in which the passwords were set, in hexadecimal. Restored data contains other passwords, so the operator sets them
-    /// again when the id changes.
+    /// ID of the cluster in which the passwords were set, in hexadecimal. Restored data contains other passwords, so the operator sets them
+    /// again when the ID changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 
-    /// Roles that the operator deletes when they aren't declared any more.
+    /// Managed roles, which the operator deletes when they are removed from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "set"))]
     pub roles: Vec<String>,
 
-    /// Users that the operator deletes when they aren't declared any more, and `root`.
+    /// `root` and the managed users, which the operator deletes when they are removed from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub users: Vec<AuthUserStatus>,
@@ -159,7 +159,7 @@ pub struct AuthUserStatus {
     /// Name of the user.
     pub name: String,
 
-    /// Source of the password: uid, resource version and key of the Secret. `none` means that the user has no password.
+    /// Source of the password: UID, resource version and key of the Secret. `none` means that the user has no password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Settings for the start of a cluster that doesn't begin as one empty member.
+//! Bootstrap modes: restore, migration, retained PVCs, and spanning several Kubernetes clusters.
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
@@ -6,36 +6,37 @@ use serde::{Deserialize, Serialize};
 use crate::crd::backup::Selection;
 use crate::crd::store::{Encryption, Store, Worker};
 
-/// Settings for the start of the cluster. Without them, one empty member forms the cluster and the others join it.
+/// How the cluster bootstraps. By default, one empty member starts it and the others join.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[x_kube(
     validation = Rule::new("[has(self.spanning), has(self.restore), has(self.migrate), has(self.volumes)].filter(given, given).size() == 1").message("bootstrap: give one of spanning, restore, migrate and volumes")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Bootstrap {
-    /// Lets the first members find each other, for a cluster with members in several Kubernetes clusters.
+    /// Bootstraps one etcd cluster across several Kubernetes clusters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spanning: Option<Spanning>,
 
-    /// Backup to start from.
+    /// Restores the initial data from a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Origin>,
 
-    /// Another etcd to migrate from. All its data and later writes are copied to this cluster until `cutOver` is set.
+    /// Migrates from a running etcd. Its data and all later writes are replicated to this cluster until `cutOver` is
+    /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migrate: Option<Migrate>,
 
-    /// Volumes that a deleted EtcdCluster of the same name has left. Its members come back with their data, and no write is lost if a quorum
-    /// of them has volumes. `tls.peer` must be as it was.
+    /// Adopts the retained PVCs of a deleted EtcdCluster of the same name. No write is lost if a quorum of its members
+    /// still has PVCs. `tls.peer` must match the deleted cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volumes: Option<Volumes>,
 }
 
-/// Volumes that a deleted EtcdCluster has left.
+/// The retained PVCs of a deleted EtcdCluster.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Volumes {
-    /// Names of the PersistentVolumeClaims. Not needed if all of them are of one cluster.
+    /// Names of the PVCs to adopt. Optional if all retained PVCs belong to the same cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(regex(pattern = r"^data-"), length(max = 253)))]
     pub claims: Vec<String>,
@@ -55,8 +56,8 @@ pub struct Origin {
     #[schemars(length(min = 1, max = 253))]
     pub backup_name: Option<String>,
 
-    /// Store of the backup, for use without an EtcdBackup. `$(CLUSTER)` in `prefix` stands for this cluster: write the name of the
-    /// backed-up cluster in its place.
+    /// Backup store, for restoring without an EtcdBackup. `$(CLUSTER)` in `prefix` expands to this cluster's name, so
+    /// spell out the name of the backed-up cluster instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<Store>,
 
@@ -64,23 +65,22 @@ pub struct Origin {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
 
-    /// Backup to restore, and the point up to which it is restored. Defaults to the newest backup.
+    /// Selects the backup, and the target for point-in-time recovery (PITR). Defaults to the newest backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<Selection>,
 
-    /// File below the prefix of `store` that `etcdctl snapshot save` of any etcd has written, to restore in place of a backup. An
-    /// EtcdRestore can't use it.
+    /// Restores a file written by `etcdctl snapshot save` instead of a backup. The path is relative to the prefix of
+    /// `store`. Not supported in an EtcdRestore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub snapshot: Option<String>,
 
-    /// Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower revisions count as
-    /// compacted, which makes watchers and caches start again. 0 keeps the backup's revision.
+    /// Number added to the backup's revision, so that it exceeds every revision that clients have seen. All lower revisions are marked compacted, which forces watchers and caches to resync. 0 keeps the backup's revision.
     #[serde(default = "bump")]
     #[schemars(range(min = 0, max = 1_000_000_000_000_i64))]
     pub bump_revision: i64,
 
-    /// Container that fetches the data.
+    /// Settings of the container that downloads the data.
     #[serde(default)]
     pub worker: Worker,
 }
@@ -89,20 +89,20 @@ fn bump() -> i64 {
     1_000_000_000
 }
 
-/// A running etcd of release 3.4 or newer.
+/// The source of a migration: a running etcd 3.4 or newer.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Migrate {
-    /// Client URLs of the other etcd's members, such as `https://10.0.0.1:2379`.
+    /// Client URLs of the source etcd's members, such as `https://10.0.0.1:2379`.
     #[schemars(length(min = 1, max = 16), inner(regex(pattern = r"^https?://[^/]+:[0-9]{1,5}$"), length(max = 255)))]
     pub endpoints: Vec<String>,
 
-    /// Secret with `ca.crt`, `tls.crt` and `tls.key` for connections to the other etcd.
+    /// Secret with `ca.crt`, `tls.crt` and `tls.key` for connections to the source etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub tls_secret: Option<String>,
 
-    /// Containers that copy the data and later writes.
+    /// Settings of the containers that copy the data and replicate later writes.
     #[serde(default)]
     pub worker: Worker,
 }
@@ -117,36 +117,36 @@ pub struct Migrate {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Spanning {
-    /// URL at which all other members reach a member of this resource. `$(MEMBER)` stands for the member's name. The certificate of
-    /// `tls.peer` must be valid for the URL's host, see `extraNames`.
+    /// Template of the advertised peer URL. `$(MEMBER)` expands to the member's name. The peer certificate must be
+    /// valid for its host; see `tls.peer.extraNames`.
     #[schemars(regex(pattern = r"^https?://.*\$\(MEMBER\).*:[0-9]{1,5}$"), length(max = 255))]
     pub peer_url: String,
 
-    /// URL at which clients, and operators in other Kubernetes clusters, reach a member of this resource. `$(MEMBER)` stands for the
-    /// member's name.
+    /// Template of the advertised client URL, used by clients and by operators in the other Kubernetes clusters.
+    /// `$(MEMBER)` expands to the member's name.
     #[schemars(regex(pattern = r"^https?://.*\$\(MEMBER\).*:[0-9]{1,5}$"), length(max = 255))]
     pub client_url: String,
 
-    /// Names of this resource's first members, as many as the first value of `replicas`. Each name is used once. Members that join later
-    /// get generated names.
+    /// Unique names of this EtcdCluster's initial members, one per initial replica. Members that join later get
+    /// generated names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9), inner(regex(pattern = r"^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$"), length(max = 52)))]
     pub members: Vec<String>,
 
-    /// List of the first members in all Kubernetes clusters.
+    /// List of the initial members in all Kubernetes clusters.
     #[serde(default, rename = "static", skip_serializing_if = "Option::is_none")]
     pub static_list: Option<StaticList>,
 
-    /// Discovery service through which the first members find each other.
+    /// Discovery service through which the initial members find each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discovery: Option<Discovery>,
 
-    /// DNS service records through which the first members find each other.
+    /// DNS SRV records through which the initial members find each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<Dns>,
 }
 
-/// A list of the first members in all Kubernetes clusters.
+/// A list of the initial members in all Kubernetes clusters.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StaticList {
@@ -154,7 +154,8 @@ pub struct StaticList {
     #[schemars(length(min = 1, max = 4096))]
     pub initial_cluster: String,
 
-    /// Token of the cluster, the same in all its EtcdClusters. No other cluster may have it: it keeps out members of other clusters.
+    /// Value of `--initial-cluster-token`. It must be the same in all EtcdClusters of this cluster, and unique to it,
+    /// to keep out members of other clusters.
     #[schemars(length(min = 1, max = 128))]
     pub token: String,
 }
@@ -182,7 +183,7 @@ pub struct Discovery {
     pub endpoints: Vec<String>,
 }
 
-/// DNS service records of a domain.
+/// DNS SRV records of a domain.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Dns {
@@ -195,7 +196,7 @@ pub struct Dns {
     #[schemars(length(min = 1, max = 63))]
     pub service_name: Option<String>,
 
-    /// Token of the cluster, the same in all its EtcdClusters. No other cluster may have it.
+    /// Value of `--initial-cluster-token`. It must be the same in all EtcdClusters of this cluster, and unique to it.
     #[schemars(length(min = 1, max = 128))]
     pub token: String,
 }

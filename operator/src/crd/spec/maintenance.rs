@@ -1,30 +1,30 @@
-//! Work that the operator does by itself: maintenance of the databases, and updates of the members.
+//! Automatic maintenance: defragmentation, compaction and rolling updates.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Work that the operator does by itself, and the times for it.
+/// Automatic maintenance and maintenance windows.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Maintenance {
-    /// Work that the operator does by itself when a database has much free space, or has reached its quota.
+    /// What the operator does when a database is fragmented or reaches its quota.
     #[serde(default)]
     pub auto: Auto,
 
-    /// Whether updates wait for your approval. An update restarts the members because the operator has another default image, or makes
-    /// their pods differently.
+    /// Whether updates need approval. An update is a rolling restart caused by the operator itself: its default image
+    /// or the pod spec it generates has changed.
     #[serde(default)]
     pub updates: Updates,
 
-    /// Id of the update that you approve. `status.update.id` has the id of the one that waits.
+    /// Approves the update with this ID. The pending update's ID is in `status.update.id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub approved_update: Option<String>,
 
-    /// Times at which updates and regular defragmentations may begin. Without windows, they can begin at any time. The operator
-    /// finishes work that has begun.
+    /// Maintenance windows in which updates and routine defragmentation may start. If empty, they start at any time.
+    /// Work in progress continues after a window closes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub windows: Vec<Window>,
@@ -39,87 +39,89 @@ pub struct Maintenance {
 pub enum Auto {
     /// Only reports a full database.
     Disabled,
-    /// Defragments one member at a time, and lets clients write again when there is room. Old revisions stay.
+    /// Defragments one member at a time, and disarms the NOSPACE alarm once there is free space. Never compacts.
     #[default]
     Defragment,
-    /// Does the same, and also removes all old revisions if a database is full of them. Clients can't read or watch from one then.
+    /// Like `Defragment`, and also compacts all history if it fills the database. Clients then can't read or watch from
+    /// older revisions.
     All,
 }
 
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Updates {
-    /// An update begins by itself when it is this cluster's turn.
+    /// The update starts automatically when the operator's rollout reaches this cluster.
     #[default]
     Automatic,
-    /// An update begins only if `approvedUpdate` has its id.
+    /// The update starts only when `approvedUpdate` matches its ID.
     Approved,
 }
 
-/// A regular time for maintenance.
+/// A recurring maintenance window.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Window {
-    /// Times at which the window opens: five cron fields for minute, hour, day of the month, month and day of the week. `0 3 * * 6` is every
-    /// Saturday at three.
+    /// When the window opens, as a five-field cron expression: minute, hour, day of month, month, day of week. `0 3 * *
+    /// 6` is every Saturday at 03:00.
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
 
-    /// Minutes until the window closes.
+    /// Length of the window in minutes.
     #[schemars(range(min = 10, max = 10_080))]
     pub minutes: i32,
 }
 
-/// Changes that the operator has made by itself because the database or a disk was full.
+/// Automatic changes made because the database or a volume was full.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceStatus {
-    /// Quota of the database in bytes, if it has grown by itself.
+    /// Backend quota in bytes, if the operator has raised it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_backend_bytes: Option<i64>,
 
-    /// Time at which the operator last asked for larger volumes.
+    /// Time of the last automatic PVC expansion request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volumes_grown: Option<Time>,
 
-    /// Revision up to which the operator has removed all old revisions.
+    /// Revision of the operator's last compaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compacted_revision: Option<i64>,
 }
 
-/// The last update of the members.
+/// The pending or last rolling update to the operator's defaults.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UpdateStatus {
-    /// Id of the update. It is the same for all clusters, and stands for the operator's release and default image.
+    /// ID of the update, derived from the operator's release and default image. It is the same for all clusters.
     pub id: String,
 
     /// Phase of the update. Empty if this cluster doesn't need it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<UpdatePhase>,
 
-    /// Reason why the update waits or has failed.
+    /// Why the update is pending or failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 
-    /// Default image of the members. It changes when an update begins.
+    /// Default image of the members. It changes when an update starts.
     pub default_image: String,
 
-    /// Hash of the pods that the operator would make. Members keep their pods while only the operator's own changes are in it.
+    /// Hash of the desired pods. Pods aren't restarted for differences caused only by the operator's new defaults until
+    /// the update starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pods: Option<String>,
 
-    /// Time at which the update began. Empty when it has ended.
+    /// Start time of the update in progress. Unset after it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
 }
 
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdatePhase {
-    /// The members run as before until it is this cluster's turn.
+    /// The update hasn't started, and the members run unchanged.
     Waiting,
-    /// The members restart one by one.
+    /// The members restart one at a time.
     Running,
-    /// A member doesn't serve after its restart. No other cluster begins the update.
+    /// A member isn't ready after its restart. The rollout to other clusters is halted.
     Failed,
     Done,
 }

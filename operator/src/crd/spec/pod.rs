@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTemplate {
-    /// More labels. The operator's own labels take precedence. A change of `labels` or `annotations` restarts the members.
+    /// Additional labels. The operator's own labels take precedence. A change of `labels` or `annotations` triggers a rolling restart.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 
-    /// More annotations. A new value of `quorate.io/restarted-at` restarts the members one by one.
+    /// Additional annotations. A new value of `quorate.io/restarted-at` triggers a rolling restart.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
@@ -30,7 +30,7 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
 
-    /// Rules for spreading the members over zones and nodes.
+    /// Topology spread constraints, to distribute members across zones and nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
@@ -53,25 +53,25 @@ pub struct PodTemplate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security_context: Option<PodSecurityContext>,
 
-    /// Containers that run to completion before the member starts, for example to prepare its volume. The member's volume is named `data`.
+    /// Init containers, for example to prepare the data volume, which is named `data`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
-    #[x_kube(validation = Rule::new("self.all(c, c.name != 'etcd')").message("podTemplate.initContainers: the name etcd is the member's"))]
+    #[x_kube(validation = Rule::new("self.all(c, c.name != 'etcd')").message("podTemplate.initContainers: the name etcd is reserved"))]
     pub init_containers: Vec<Container>,
 
-    /// Containers that run beside the member.
+    /// Sidecar containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
-    #[x_kube(validation = Rule::new("self.all(c, c.name != 'etcd')").message("podTemplate.containers: the name etcd is the member's"))]
+    #[x_kube(validation = Rule::new("self.all(c, c.name != 'etcd')").message("podTemplate.containers: the name etcd is reserved"))]
     pub containers: Vec<Container>,
 
     /// Volumes for `initContainers` and `containers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.all(v, !(v.name in ['data', 'server-tls', 'peer-tls']))").message("podTemplate.volumes: the names data, server-tls and peer-tls are the member's"))]
+    #[x_kube(validation = Rule::new("self.all(v, !(v.name in ['data', 'server-tls', 'peer-tls']))").message("podTemplate.volumes: the names data, server-tls and peer-tls are reserved"))]
     pub volumes: Vec<Volume>,
 
-    /// Seconds that a member has to transfer leadership and stop.
+    /// Grace period in seconds for a member to transfer leadership and shut down.
     #[serde(default = "grace")]
     #[schemars(range(min = 1, max = 3600))]
     pub termination_grace_period_seconds: i64,

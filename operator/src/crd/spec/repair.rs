@@ -1,15 +1,15 @@
-//! Settings for the replacement of failed members, and for the recovery from a lost quorum.
+//! Replacement of failed members, and disaster recovery after quorum loss.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Rules for the replacement of failed members. A member is replaced only while the other members have a quorum.
+/// Automatic replacement of failed members. A member is replaced only while the other members have a quorum.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Repair {
-    /// Members that the operator replaces. `DataLoss`: members whose volume is lost or damaged. `All`: also members that were unreachable
-    /// for too long.
+    /// Which failed members are replaced. `DataLoss`: members whose data is lost or corrupt. `All`: also members
+    /// unreachable for `memberUnreachableAfterSeconds`. `Disabled`: none.
     #[serde(default)]
     pub auto: Auto,
 
@@ -18,7 +18,7 @@ pub struct Repair {
     #[schemars(range(min = 10, max = 86400))]
     pub member_unreachable_after_seconds: i64,
 
-    /// Seconds that a new member has to catch up before another one replaces it. It gets one more second for every 10 MiB of the database.
+    /// Seconds that a learner has to catch up before it is replaced, plus one second per 10 MiB of database.
     #[serde(default = "learner_timeout")]
     #[schemars(range(min = 30, max = 86400))]
     pub learner_timeout_seconds: i64,
@@ -42,16 +42,18 @@ impl Default for Repair {
     }
 }
 
-/// Consent to start a new cluster after a permanent loss of the quorum. The surviving member with the most up-to-date log starts it from
-/// its own data, and the others are created again. Data that only the others had is lost.
+/// Approves disaster recovery after permanent quorum loss. The surviving member with the most up-to-date Raft log
+/// restarts with `--force-new-cluster`, and the others are recreated. Writes that it doesn't have are lost.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
-    /// Text that `status.message` asks for: the cluster's id and a number. The number makes each consent valid for one recovery.
+    /// The confirmation string shown in `status.message`: the cluster ID and a counter, which makes it valid for one
+    /// recovery only.
     #[schemars(length(min = 1, max = 64))]
     pub consent: String,
 
-    /// Name of the member to start from. Needed only if no member answers, because the operator can't compare their logs then.
+    /// Name of the member to recover from. Required only if no member responds, because the operator then can't compare
+    /// their Raft logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub survivor: Option<String>,

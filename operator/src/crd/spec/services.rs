@@ -1,4 +1,4 @@
-//! Access to the cluster, its protection against evictions, and its monitoring.
+//! Settings of a cluster's Services, PDB and PodMonitor.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,7 @@ pub struct Services {
     #[serde(default)]
     pub client: Exposure,
 
-    /// One more Service for each member, for clients and members outside of this Kubernetes cluster. If not given, members have no Services
-    /// of their own.
+    /// Creates one Service per member, for clients and peers outside this Kubernetes cluster. Off if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_member: Option<Exposure>,
 }
@@ -33,7 +32,7 @@ pub struct Exposure {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
-    /// More labels. The operator's own labels take precedence.
+    /// Additional labels. The operator's own labels take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 
@@ -42,12 +41,13 @@ pub struct Exposure {
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
 
-    /// Networks that may reach the load balancer, such as `10.0.0.0/8`.
+    /// CIDR ranges that may reach the load balancer, such as `10.0.0.0/8`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 49)))]
     pub load_balancer_source_ranges: Vec<String>,
 
-    /// IP versions of the Service, if this Kubernetes has IPv4 and IPv6. Defaults to the first version of this Kubernetes alone.
+    /// IP family policy of the Service in a dual-stack Kubernetes cluster. Defaults to `SingleStack`, with the primary
+    /// IP family.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_family_policy: Option<IpFamilyPolicy>,
 }
@@ -67,16 +67,16 @@ pub enum ServiceKind {
     LoadBalancer,
 }
 
-/// Protection of the members against evictions.
+/// Settings of the PodDisruptionBudget (PDB).
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Disruption {
-    /// `Auto` creates a PodDisruptionBudget that keeps a quorum, counted from the current or the wanted number of members, whichever is
-    /// larger.
+    /// `Auto` creates a PodDisruptionBudget (PDB) that preserves quorum, based on the current or desired member count,
+    /// whichever is larger.
     #[serde(default)]
     pub budget: Budget,
 
-    /// Policy for the eviction of members that aren't ready.
+    /// When members that aren't ready may be evicted.
     #[serde(default)]
     pub unhealthy_pod_eviction_policy: Eviction,
 }
@@ -90,14 +90,14 @@ pub enum Budget {
 
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Eviction {
-    /// Only while the budget is met by other members.
+    /// Only while the other members satisfy the PDB.
     #[default]
     IfHealthyBudget,
     /// Always, so that a node with a broken member can be drained.
     AlwaysAllow,
 }
 
-/// Collection of the members' metrics.
+/// Prometheus scraping of the members.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Monitoring {
@@ -110,16 +110,16 @@ pub struct Monitoring {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PodMonitor {
-    /// Labels by which a Prometheus selects the PodMonitor.
+    /// Labels of the PodMonitor, to match Prometheus's `podMonitorSelector`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 
-    /// Time between two scrapes, such as `30s`. Defaults to the setting of Prometheus.
+    /// Scrape interval, such as `30s`. Defaults to Prometheus's global interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^([0-9]+(ms|s|m|h))+$"), length(max = 16))]
     pub interval: Option<String>,
 
-    /// Name of the job. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only jobs whose names contain `etcd`.
+    /// Value of the `job` label. Defaults to `NAMESPACE/CLUSTER`. etcd's own alerting rules and dashboard find only jobs whose names contain `etcd`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub job: Option<String>,

@@ -13,28 +13,28 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
-    /// Size limit of the database in bytes; above it, writes are refused. Defaults to half of `storage.size`, but at most to etcd's default
-    /// of 2 GiB. If `storage.size` is below 4 GiB, a larger size therefore restarts the members. With `storage.maxSize`, the default grows
-    /// when the data needs it.
+    /// Backend quota in bytes. A larger database raises the NOSPACE alarm, which rejects writes. Defaults to half of
+    /// `storage.size`, capped at etcd's default of 2 GiB, so increasing a `storage.size` below 4 GiB restarts the
+    /// members. With `storage.maxSize`, the default grows with the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 16777216, max = 107374182400i64))]
     pub quota_backend_bytes: Option<i64>,
 
-    /// Automatic compaction of old revisions.
+    /// Automatic compaction of old revisions. Off by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction: Option<AutoCompaction>,
 
-    /// Milliseconds between two heartbeats of the leader. Defaults to 100.
+    /// Raft heartbeat interval in milliseconds. Defaults to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10000))]
     pub heartbeat_interval_ms: Option<i32>,
 
-    /// Milliseconds without a heartbeat after which a member starts an election. Defaults to 1000.
+    /// Raft election timeout in milliseconds. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 5, max = 50000))]
     pub election_timeout_ms: Option<i32>,
 
-    /// Number of log entries between two snapshots. Defaults to etcd's 10,000.
+    /// Number of Raft log entries between snapshots. Defaults to etcd's 10,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100000000))]
     pub snapshot_count: Option<i64>,
@@ -44,24 +44,25 @@ pub struct Settings {
     #[schemars(range(min = 1024, max = 104857600))]
     pub max_request_bytes: Option<i32>,
 
-    /// Lowest level of the messages that are logged. Defaults to `info`.
+    /// Log level. Defaults to `info`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_level: Option<LogLevel>,
 
-    /// More flags, each as `--flag=value`. Flags that the operator sets itself are refused.
+    /// Additional flags, each as `--flag=value`. Flags that the operator manages are rejected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(regex(pattern = r"^--[a-z0-9-]+(=.*)?$"), length(max = 512)))]
-    #[x_kube(validation = Rule::new(OWNED_FLAGS).message("etcd.extraArgs: the operator sets names, directories, URLs, certificates, and how members find each other (use the typed fields), and refuses flags that keep a member from serving or its data from the disk"))]
+    #[x_kube(validation = Rule::new(OWNED_FLAGS).message("etcd.extraArgs: the operator sets names, directories, URLs, certificates, and how members find each other (use the typed fields), and rejects flags that keep a member from serving or from persisting its data"))]
     pub extra_args: Vec<String>,
 
-    /// More environment variables. Names that begin with `ETCD_` are refused, because etcd reads them as flags.
+    /// Additional environment variables. Names that begin with `ETCD_` are rejected, because etcd reads them as flags.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     #[x_kube(validation = Rule::new("self.all(e, !e.name.startsWith('ETCD_'))").message("etcd.extraEnv: a variable that begins with ETCD_ is a flag; use the typed fields or etcd.extraArgs"))]
     pub extra_env: Vec<EnvVar>,
 }
 
-/// CEL rule that refuses flags that the operator sets, or that would stop a member from serving or from writing to its disk.
+/// CEL rule that rejects flags that the operator manages, or that would stop a member from serving or from persisting
+/// its data.
 const OWNED_FLAGS: &str = "!self.exists(a, a.matches('^--(name|data-dir|wal-dir|listen-.*|advertise-.*|initial-.*|discovery.*|force-new-cluster|cert-file|key-file|trusted-ca-file|client-.*|auto-tls|peer-.*|config-file|quota-backend-bytes|auto-compaction-.*|heartbeat-interval|election-timeout|snapshot-count|max-request-bytes|log-level|version|help|unsafe-no-fsync|proxy|gateway|v2-.*)(=|$)'))";
 
 /// When old revisions are compacted.
@@ -75,7 +76,7 @@ pub struct AutoCompaction {
     #[serde(default)]
     pub mode: CompactionMode,
 
-    /// Amount of history to keep: for `Periodic` a time such as `5m` or `1h`, or a number of hours; for `Revision` a number of revisions.
+    /// Amount of history to keep: for `Periodic` a duration such as `5m` or `1h`, or a number of hours; for `Revision` a number of revisions.
     #[schemars(regex(pattern = r"^([0-9]+|([0-9]+(ms|s|m|h))+)$"), length(max = 16))]
     pub retention: String,
 }

@@ -1,4 +1,4 @@
-//! Storage of the members, and policies for volumes that aren't needed any more.
+//! Member storage and PVC reclaim policies.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::KubeSchema;
@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// Size of each volume, from 64Mi to 64Ti. It must hold the database, the log and a snapshot. It can grow while the members run.
+    /// Size of each member's volume, from 64Mi to 64Ti. It must hold the database, the WAL and a snapshot. Increasing
+    /// it expands the PVCs while the cluster runs.
     #[serde(default = "size")]
     #[schemars(with = "String", length(min = 1, max = 32), regex(pattern = r"^[0-9]+(\.[0-9]+)?([KMGTP]i?|k)?$"))]
     pub size: Quantity,
 
-    /// Size up to which the volumes grow by themselves, when a disk is full or the database needs a larger quota. The quota grows up to half
-    /// of it, unless `etcd.quotaBackendBytes` is given. If not given, neither grows.
+    /// Enables automatic PVC expansion up to this size, when a volume fills up or the database needs a larger quota.
+    /// The quota grows to at most half of it, unless `etcd.quotaBackendBytes` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         with = "Option<String>",
@@ -28,17 +29,17 @@ pub struct Storage {
     )]
     pub max_size: Option<Quantity>,
 
-    /// Storage class of the volumes. If not given, Kubernetes uses its default class; an empty name means no class.
+    /// StorageClass of the PVCs. If unset, the default class applies; an empty string means no class. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class_name: Option<String>,
 
-    /// Medium that stores the data. With `Memory`, a member loses its data when its pod ends, and the cluster loses everything when all
-    /// pods end.
+    /// `Disk` stores data in PVCs. With `Memory`, a member loses its data when its pod is deleted, and losing all pods
+    /// loses everything. Immutable.
     #[serde(default)]
     pub medium: Medium,
 
-    /// Policies for volumes that aren't needed any more: keep or delete them.
+    /// Whether PVCs that are no longer needed are retained or deleted.
     #[serde(default)]
     pub reclaim: Reclaim,
 }
@@ -66,19 +67,19 @@ pub enum Medium {
     Memory,
 }
 
-/// Policies for volumes that aren't needed any more: keep or delete them.
+/// Whether PVCs that are no longer needed are retained or deleted.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Reclaim {
-    /// Whether the members' volumes are kept or deleted when the cluster is deleted.
+    /// What happens to the members' PVCs when the EtcdCluster is deleted.
     #[serde(default = "retain")]
     pub on_delete: Policy,
 
-    /// Whether a member's volume is kept or deleted when the member is removed because `replicas` was lowered.
+    /// What happens to the PVC of a member removed by lowering `replicas`.
     #[serde(default = "delete")]
     pub on_scale_down: Policy,
 
-    /// Whether a member's volume is kept or deleted when the member is replaced after a failure.
+    /// What happens to the PVC of a failed member when it is replaced.
     #[serde(default = "retain")]
     pub on_replace: Policy,
 }

@@ -1,23 +1,23 @@
-//! Certificates of clients and members.
+//! Client and peer TLS settings.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// TLS for clients and among members. Each side has its own settings.
+/// Client and peer TLS, configured independently.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
-    /// TLS between clients and members. Both sides show a certificate.
+    /// mTLS between clients and members.
     #[serde(default)]
     pub client: ClientTls,
 
-    /// TLS among members. Both sides show a certificate.
+    /// mTLS between members.
     #[serde(default)]
     pub peer: PeerTls,
 
-    /// Seconds that clients have to read their Secret again when the certificate authority changes. The operator waits this long before
-    /// members show certificates of the new authority, and again before members refuse the old one.
+    /// Seconds that clients get to reload their Secret during a CA rotation. The operator waits this long before
+    /// members present certificates from the new CA, and again before it removes the old CA.
     #[serde(default = "grace")]
     #[schemars(range(min = 0, max = 604800))]
     pub client_grace_seconds: i64,
@@ -47,7 +47,8 @@ pub struct ClientTls {
     #[serde(default)]
     pub mode: Mode,
 
-    /// More host names and addresses for the members' certificate. Write names with non-ASCII letters as `xn--…`.
+    /// Additional DNS names and IP addresses (SANs) for the server certificate. Write non-ASCII names in Punycode
+    /// (`xn--…`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -58,23 +59,24 @@ pub struct ClientTls {
     )]
     pub extra_names: Vec<String>,
 
-    /// Whether members also serve plain text on the same port, so that clients can switch to TLS one by one. Not allowed with mode
-    /// `Disabled`, which is always plain text.
+    /// Also serves plaintext on the client port, so that clients can move to TLS one at a time. Not allowed with mode
+    /// `Disabled`.
     #[serde(default)]
     pub allow_plaintext: bool,
 
-    /// Secret with `tls.crt` and `tls.key`, which members show to clients, and `ca.crt`, the authority of the client certificates that they
-    /// accept.
+    /// For mode `Secret`: Secret with the server certificate (`tls.crt`, `tls.key`) and the CA that verifies client
+    /// certificates (`ca.crt`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub server_secret: Option<String>,
 
-    /// Secret with `tls.crt` and `tls.key`, which the operator uses as a client, and `ca.crt`, the authority of the members' certificates.
+    /// For mode `Secret`: Secret with the operator's client certificate (`tls.crt`, `tls.key`) and the CA that verifies
+    /// the server certificate (`ca.crt`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub client_secret: Option<String>,
 
-    /// Issuer of cert-manager, for mode `CertManager`.
+    /// For mode `CertManager`: the cert-manager issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
 }
@@ -91,7 +93,8 @@ pub struct PeerTls {
     #[serde(default)]
     pub mode: Mode,
 
-    /// More host names and addresses for the certificate. Write names with non-ASCII letters as `xn--…`.
+    /// Additional DNS names and IP addresses (SANs) for the peer certificate. Write non-ASCII names in Punycode
+    /// (`xn--…`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 32),
@@ -102,17 +105,17 @@ pub struct PeerTls {
     )]
     pub extra_names: Vec<String>,
 
-    /// Secret with `tls.crt` and `tls.key`, which members show to each other, and `ca.crt`, the authority of these certificates.
+    /// For mode `Secret`: Secret with the peer certificate (`tls.crt`, `tls.key`) and its CA (`ca.crt`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub secret: Option<String>,
 
-    /// Issuer of cert-manager, for mode `CertManager`.
+    /// For mode `CertManager`: the cert-manager issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
 }
 
-/// A reference to an issuer of cert-manager.
+/// A reference to a cert-manager issuer.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct IssuerRef {
@@ -141,13 +144,13 @@ fn issuer_group() -> String {
 
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// The operator creates a certificate authority for the cluster, and issues and renews its certificates.
+    /// The operator creates a CA for the cluster, and issues and renews its certificates.
     #[default]
     Auto,
     /// Certificates in Secrets that the user provides and renews.
     Secret,
     /// Certificates issued by cert-manager.
     CertManager,
-    /// No TLS: connections are plain text.
+    /// No TLS: connections are plaintext.
     Disabled,
 }

@@ -1,5 +1,5 @@
-//! The container that fetches a cluster's first data into the first member's volume. It runs as an init container of the member, or in a
-//! pod of its own before the member exists. That pod runs on the same nodes as the member and has the same identity.
+//! The fetch container, which seeds the bootstrap member's volume from a backup or another etcd. It runs as an init
+//! container, or in a standalone pod before the member exists, with the same scheduling constraints and identity.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +37,8 @@ fn fill(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, String>) {
     }
 }
 
-/// Returns a pod with the fetching container of the member's pod, but without the member. `labels` replace the labels by which members are
-/// found. The pod may run on the node of another member, because all other members stop before the new one starts.
+/// Turns a member's pod into a standalone pod that runs only the fetch container. `labels` replace the member selector
+/// labels. Anti-affinity is dropped, because all old members stop before the new one starts.
 pub fn alone(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
     let Pod { metadata, spec, .. } = member;
     let spec = spec.unwrap_or_default();
@@ -60,7 +60,7 @@ pub fn alone(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
     all.retain(|key, _| !of_members.contains_key(key));
     all.extend(labels);
     let mut annotations = metadata.annotations.unwrap_or_default();
-    // Members may move to other nodes while they serve. This pod would have to begin anew.
+    // Unlike a member, this pod isn't safe to evict: the download would start over.
     annotations.retain(|key, value| !key.starts_with(OWN) && (key != label::EVICTABLE || value.as_str() == "false"));
     PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(all), annotations: Some(annotations), ..ObjectMeta::default() }),

@@ -1,4 +1,4 @@
-//! Deployments that run beside a cluster: a recorder of its changes, or a mirror of another etcd.
+//! Deployments that stream changes: the recorder for continuous backup, and the mirror for a migration.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ pub fn mirror(cluster: &EtcdCluster, migrate: &Migrate, to: &EtcdMember, image: 
     deployment(errand, &migrate.worker, name, namespace, labels, owner, image)
 }
 
-/// Returns the Secret with the token. A client that knows it can make the mirror cut over.
+/// Returns the Secret with the token that authorizes a cutover.
 pub fn token(cluster: &EtcdCluster, token: &str) -> Secret {
     Secret {
         metadata: ObjectMeta {
@@ -119,7 +119,7 @@ fn deployment(
         spec: Some(DeploymentSpec {
             replicas: Some(1),
             selector,
-            // Two pods at the same time would do no harm, but have no use.
+            // Overlapping pods would be harmless but useless.
             strategy: Some(DeploymentStrategy { type_: Some("Recreate".to_owned()), rolling_update: None }),
             template,
             ..DeploymentSpec::default()

@@ -19,11 +19,11 @@ use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 use crate::desired::{member, name, pod};
 
-/// Time for which a finished Job is kept, with the logs of its pods.
+/// How long a finished Job and its pods' logs are retained.
 const KEPT_SECONDS: i32 = 24 * 3600;
 const CLUSTER_TLS: &str = "/etc/quorate/cluster-tls";
 
-/// Returns the id of the backup in the store: the time of its creation and eight characters of its uid.
+/// Returns the ID of the backup in the store: the time of its creation and eight characters of its UID.
 pub fn id(backup: &EtcdBackup) -> String {
     let made = backup.metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
     format!("{}-{}", made.strftime("%Y%m%dT%H%M%SZ"), name::short_uid(backup))
@@ -41,7 +41,7 @@ pub fn name_of_fetch(restore: &str) -> String {
     name_of(restore, "fetch")
 }
 
-/// Returns the name of a Job. Kubernetes puts it into a label.
+/// Returns a Job name that fits in a label value, because Kubernetes copies it into the `job-name` label.
 fn name_of(owner: &str, work: &str) -> String {
     format!("{}-{work}", name::shortened(owner, name::LABEL_VALUE - work.len() - 1))
 }
@@ -59,13 +59,14 @@ pub fn credentials(errand: &mut Errand, cluster: &EtcdCluster) {
     if let Some(secret) =
         crate::desired::auth::login_secret(cluster).filter(|_| cluster.spec.tls.client.mode == Mode::Disabled)
     {
-        // Without the Secret, Kubernetes leaves the reference as it is. A wrong password does no harm while authentication is off.
+        // If the Secret is missing, Kubernetes leaves `$(ROOT_PASSWORD)` unexpanded. A wrong password is harmless while
+        // authentication is off.
         errand.secret_variable("ROOT_PASSWORD", secret, PASSWORD, true);
         errand.variable("ETCDCTL_USER", format!("{ROOT}:$(ROOT_PASSWORD)"));
     }
 }
 
-/// The id of a cluster, and its branch if it may be the copy of another one.
+/// A cluster ID, and a branch name that tells this cluster's backups apart if it may be a clone with the same ID.
 pub type Lineage<'a> = (u64, Option<&'a str>);
 
 pub fn lineage(errand: &mut Errand, (cluster_id, branch): Lineage<'_>) {
@@ -123,7 +124,7 @@ pub fn delete(backup: &EtcdBackup, image: &str) -> Job {
     let spec = &backup.spec;
     let namespace = backup.namespace().unwrap_or_default();
     let mut errand = Errand::new("delete");
-    // A restored resource has another uid than the one that took the backup.
+    // Prefer the recorded ID: an EtcdBackup recreated from a backup of Kubernetes has a new UID.
     errand.flag("id", backup.status.as_ref().and_then(|status| status.id.clone()).unwrap_or_else(|| id(backup)));
     errand.store(&spec.store, &namespace, &spec.cluster_name);
     let owner = backup.controller_owner_ref(&());
@@ -131,13 +132,13 @@ pub fn delete(backup: &EtcdBackup, image: &str) -> Job {
     job(errand, &spec.worker, about, image, spec.retries, DELETE_SECONDS)
 }
 
-/// Time limit for all attempts to delete a backup. The deletion of the resource, and perhaps of its namespace, waits for it.
+/// Timeout of the delete Job including retries. It blocks deletion of the EtcdBackup, and possibly of its namespace.
 const DELETE_SECONDS: i64 = 300;
 const FETCH_SECONDS: i64 = 24 * 3600;
 const FETCH_RETRIES: i32 = 3;
 
-/// Returns the Job that fetches a backup's data for a new first member before any old member is replaced. Its pod does what the member's
-/// own pod would do.
+/// Returns the Job that downloads a backup for the new bootstrap member before any old member is stopped. It runs the
+/// same container as that member's init container.
 pub fn fetch(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember, source: Source, image: &str) -> Job {
     let from = From::Backup(Box::new(source));
     let build = pod::Build {

@@ -1,7 +1,9 @@
 //! Objects that run `quorate-backup` ([`worker`]).
 //!
-//! - [`job`]: Jobs that take, delete or fetch a backup. [`follower`]: Deployments that record changes or mirror another etcd.
-//! - [`fetch`]: the container that gets a first member's data from its [`origin`]. [`rehearsal`]: the cluster that tests a backup.
+//! - [`job`]: Jobs that take, delete or fetch a backup.
+//! - [`follower`]: Deployments for continuous backup and migration.
+//! - [`fetch`]: the container that seeds the bootstrap member from its [`origin`].
+//! - [`rehearsal`]: the temporary cluster of a restore drill.
 
 pub mod fetch;
 pub mod follower;

@@ -1,4 +1,4 @@
-//! The data that a cluster's first member starts from. A container fetches it before the member starts.
+//! The bootstrap source: where a cluster's first member gets its initial data.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::VolumeMount;
@@ -15,7 +15,7 @@ use crate::desired::pod::{DATA, state};
 
 const OTHER_TLS: &str = "/etc/quorate/other-tls";
 
-/// Location of a backup, and the point up to which its data is restored.
+/// Location of a backup, and the PITR target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Source {
     pub store: Store,
@@ -45,12 +45,11 @@ pub enum From {
     Missing(Lack),
 }
 
-/// Reason why data isn't available.
+/// Why the bootstrap source is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lack {
     pub why: String,
-    /// Time after which the data counts as missing for good. `None` if it becomes available as soon as the user creates what the reason
-    /// names.
+    /// How long to wait before the failure is permanent. `None` waits indefinitely.
     patience: Option<SignedDuration>,
 }
 
@@ -58,8 +57,8 @@ pub struct Lack {
 const TOGETHER: SignedDuration = SignedDuration::from_mins(1);
 
 impl Lack {
-    /// Returns a reason that becomes final after a minute. The missing resource may be applied shortly after the one that refers to it;
-    /// otherwise its name is probably wrong.
+    /// A reference to a missing resource, which fails permanently after a minute. The resource may be part of the same
+    /// `kubectl apply`; otherwise its name is probably wrong.
     pub fn misspelt(why: String) -> Self {
         Self { why, patience: Some(TOGETHER) }
     }
@@ -68,7 +67,7 @@ impl Lack {
         Self { why, patience: None }
     }
 
-    /// Returns whether waiting any longer is useless. `since` is the creation time of the resource that needs the data.
+    /// Returns true once the timeout has expired. `since` is the creation time of the resource that needs the data.
     pub fn is_final(&self, since: Option<&Time>, now: Timestamp) -> bool {
         let waited = since.map_or(SignedDuration::ZERO, |since| now.duration_since(since.0));
         self.patience.is_some_and(|patience| waited >= patience)
@@ -182,13 +181,13 @@ pub fn errand(from: &From, member: &EtcdMember) -> Option<(Errand, Worker)> {
     errand.environment.push(state("QUORATE_MEMBER_STATE"));
     let mount = VolumeMount { name: "data".to_owned(), mount_path: DATA.to_owned(), ..VolumeMount::default() };
     errand.mounts.push(mount);
-    // The container runs again after each restart of the node, and does nothing then. The operator has checked that the Secrets exist
-    // before the first run.
+    // The init container reruns as a no-op after a node reboot, when the Secrets may be gone. The operator checks that
+    // they exist before the first run.
     errand.make_secrets_optional();
     Some((errand, worker))
 }
 
-/// Adds the endpoints and certificates of the other etcd to the command line.
+/// Adds the endpoints and certificates of the source etcd to the command line.
 pub fn other(errand: &mut Errand, migrate: &Migrate, endpoints: &str, side: &str) {
     errand.flag(endpoints, migrate.endpoints.join(","));
     if let Some(secret) = &migrate.tls_secret {

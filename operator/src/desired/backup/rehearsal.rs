@@ -1,4 +1,4 @@
-//! The temporary cluster into which a rehearsal restores a backup.
+//! The temporary cluster of a restore drill.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub fn name(schedule: &EtcdBackupSchedule) -> String {
     format!("{PREFIX}{}", digest::short(schedule.uid().unwrap_or_default()))
 }
 
-/// Returns a cluster with one member that runs like those of the backed-up cluster `of`. Its volume is deleted with it.
+/// Returns a one-member cluster modelled on the backed-up cluster `of`. Its PVC is deleted with it.
 pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, of: &EtcdCluster) -> EtcdCluster {
     let spec = &of.spec;
     let every = Reclaim { on_delete: Policy::Delete, on_scale_down: Policy::Delete, on_replace: Policy::Delete };
@@ -53,7 +53,7 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, of: &EtcdCluster) ->
         storage: Storage { reclaim: every, size: volume::size(of), max_size: None, ..spec.storage.clone() },
         resources: spec.resources.clone(),
         bootstrap: Some(Bootstrap { restore: Some(origin), ..Bootstrap::default() }),
-        // The user's labels and containers are left out, so that other programs don't confuse the two clusters.
+        // Omit the user's labels and sidecars, so that other tools don't mistake this for the real cluster.
         pod_template: PodTemplate {
             node_selector: spec.pod_template.node_selector.clone(),
             tolerations: spec.pod_template.tolerations.clone(),

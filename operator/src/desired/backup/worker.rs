@@ -14,9 +14,8 @@ use crate::crd::label;
 use crate::crd::store::{Encryption, S3, Store, Worker};
 use crate::desired::pod::{confined, restricted, variable};
 
-/// Name of the container.
 pub const CONTAINER: &str = "quorate-backup";
-/// File from which the kubelet reads a container's last message.
+/// The kubelet reads the container's termination message from this file.
 pub const REPORT: &str = "/dev/termination-log";
 pub const SPOOL: &str = "/var/lib/quorate/spool";
 const STORE: &str = "/var/lib/quorate/store";
@@ -195,7 +194,7 @@ impl Errand {
 
     /// Returns the container that runs the command.
     pub fn container(&self, image: &str, worker: &Worker) -> Container {
-        // Kubernetes refuses to apply a list with two variables of one name. The user's takes precedence.
+        // Server-side apply rejects duplicate variable names. The user's value wins.
         let is_only = |own: &&EnvVar| worker.extra_env.iter().all(|given| given.name != own.name);
         let own = self.environment.iter().filter(is_only);
         let environment: Vec<EnvVar> = own.chain(&worker.extra_env).cloned().collect();
@@ -232,7 +231,7 @@ impl Errand {
                 priority_class_name: worker.priority_class_name.clone(),
                 service_account_name: worker.service_account_name.clone(),
                 image_pull_secrets: (!worker.image_pull_secrets.is_empty()).then(|| worker.image_pull_secrets.clone()),
-                // Tokens for an identity at an object store are mounted separately, so they still work.
+                // Workload identity tokens are projected separately, so they still work.
                 automount_service_account_token: Some(false),
                 enable_service_links: Some(false),
                 security_context: Some(restricted()),
@@ -242,7 +241,8 @@ impl Errand {
     }
 }
 
-/// Returns the URL of a service that isn't Amazon's. The client uses it as it is, so it has to contain the bucket's name if hosts do.
+/// Returns the custom S3 endpoint. The S3 client uses it verbatim, so with virtual-hosted style it must contain the
+/// bucket name.
 fn endpoint(s3: &S3) -> Option<String> {
     let endpoint = s3.endpoint.as_ref()?;
     let is_edge = |next: Option<char>| next.is_none_or(|next| matches!(next, '.' | '/' | ':'));
@@ -270,7 +270,7 @@ pub fn url(store: &Store, namespace: &str, cluster: &str) -> String {
     if prefix.is_empty() { base } else { format!("{base}/{prefix}") }
 }
 
-/// Returns the location of a backup in a form for people.
+/// Returns a backup's human-readable location.
 pub fn location(store: &Store, namespace: &str, cluster: &str, id: &str) -> String {
     let url = url(store, namespace, cluster);
     let url = match &store.volume {
