@@ -16,10 +16,10 @@ use serde_json::Value;
 use crate::Error;
 use crate::arguments::Site;
 
-/// Name of the plugin as the manager of the fields that it sets.
+/// The plugin's name in `managedFields`.
 const FIELD_MANAGER: &str = "kubectl-quorate";
 
-/// A namespace of a Kubernetes cluster, and the connection to its API server.
+/// A Kubernetes client bound to one namespace.
 #[derive(Clone)]
 pub struct Access {
     pub client: Client,
@@ -71,13 +71,13 @@ impl Access {
             Err(kube::Error::Api(status)) if status.is_not_found() => return Err(Error::NotInstalled),
             Err(_) => Vec::new(),
         };
-        // Looks for the cluster in other namespaces too. Many users aren't allowed to do that, so a failure is ignored.
+        // Best effort: search other namespaces too, which RBAC often forbids.
         let all: Api<Decoded<EtcdCluster>> = Api::all(self.client.clone());
         let elsewhere = match all.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await {
             Ok(list) => list.items.iter().filter_map(ResourceExt::namespace).collect(),
             Err(_) => Vec::new(),
         };
-        // A right may be missing for this too.
+        // Also best effort: list PVCs retained from a deleted cluster.
         let kept = self.list_of::<PersistentVolumeClaim>(name).await.unwrap_or_default();
         let kept = kept.iter().map(ResourceExt::name_any).collect();
         Err(Error::NoCluster { name: name.to_owned(), namespace: self.namespace.clone(), there, elsewhere, kept })
@@ -108,14 +108,14 @@ impl Access {
         self.list(&ListParams::default().labels(&format!("{}={cluster}", label::CLUSTER))).await
     }
 
-    /// Returns the error that a failed request means for the user.
+    /// Converts a failed request into a user-facing error.
     pub fn failed<K: Kind>(&self, verb: &'static str, error: kube::Error) -> Error {
         let (plural, group) = (K::plural(&()), K::group(&()));
         let resource = if group.is_empty() { plural.into_owned() } else { format!("{plural}.{group}") };
         self.failed_at(verb, resource, error)
     }
 
-    /// Does the same for a subresource, such as `pods/exec`.
+    /// Like [`Self::failed`], for a subresource such as `pods/exec`.
     pub fn failed_at(&self, verb: &'static str, resource: impl Into<String>, error: kube::Error) -> Error {
         let resource = resource.into();
         match error {
@@ -144,9 +144,9 @@ mod tests {
 
     use super::*;
 
-    /// Kubernetes notes in `metadata.managedFields` which program has set a field.
+    /// Kubernetes records the field manager in `metadata.managedFields`.
     #[tokio::test]
-    async fn every_write_names_the_plugin_and_a_refusal_is_explained() {
+    async fn writes_set_field_manager_and_map_403_to_forbidden() {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", server.local_addr().unwrap());
         let mut config = Config::new(url.parse().unwrap());

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use jiff::SignedDuration;
 
-/// Shows etcd clusters on Kubernetes, and makes changes that need more than an edit of the resource.
+/// Inspects and operates etcd clusters on Kubernetes.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "kubectl-quorate", version)]
 pub struct Arguments {
@@ -42,7 +42,7 @@ pub enum Command {
     /// Shows the state of a cluster.
     Status {
         name: String,
-        /// Output format: text for people, or JSON for programs.
+        /// Output format.
         #[arg(short, long, value_enum, default_value_t = Output::Text)]
         output: Output,
         /// Updates the output every two seconds, until Ctrl-C.
@@ -51,16 +51,16 @@ pub enum Command {
     },
     /// Transfers leadership to a member.
     PromoteLeader { name: String, member: String },
-    /// Restarts all members one by one, the leader last.
+    /// Performs a rolling restart of all members, the leader last.
     Restart {
         name: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Stops all members and keeps their volumes.
+    /// Stops all members and keeps their PVCs.
     Hibernate {
         name: String,
-        /// Doesn't ask for confirmation.
+        /// Skips the confirmation prompt.
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
@@ -81,13 +81,13 @@ pub enum Command {
         #[command(flatten)]
         selection: Selection,
     },
-    /// Shows the cluster in a browser on this machine, until Ctrl-C.
+    /// Opens the cluster's web console in a local browser, until Ctrl-C.
     Console {
         name: String,
         #[command(flatten)]
         viewing: Viewing,
     },
-    /// Takes a backup, into the store of one of the cluster's schedules.
+    /// Takes an on-demand backup, using the store of an EtcdBackupSchedule.
     Backup {
         name: String,
         /// EtcdBackupSchedule whose store gets the backup. Needed only if the cluster has several.
@@ -103,18 +103,18 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true, value_name = "COMMAND")]
         arguments: Vec<String>,
     },
-    /// Writes status, events, logs and objects to a text file for a bug report, without secrets.
+    /// Writes a support bundle with status, events, logs and objects to one file, with secrets redacted.
     Report {
         name: String,
         /// File to write. Defaults to NAME-report.txt in the current directory.
         #[arg(long)]
         file: Option<PathBuf>,
     },
-    /// Approves a waiting update of a cluster.
+    /// Approves a cluster's pending update.
     Approve { name: String },
-    /// Stops the operator from changing or repairing a cluster.
+    /// Pauses reconciliation: the operator stops changing or repairing the cluster.
     Pause { name: String },
-    /// Lets the operator change and repair a cluster again.
+    /// Resumes reconciliation of a paused cluster.
     Unpause { name: String },
     /// Manages certificates.
     #[command(subcommand)]
@@ -133,7 +133,7 @@ pub struct Patience {
     /// Waits until the operation is complete, and prints its progress.
     #[arg(short, long)]
     pub wait: bool,
-    /// Longest time to wait, such as 90s or 10m.
+    /// Timeout for --wait, such as 90s or 10m.
     #[arg(long, default_value = "10m", requires = "wait")]
     pub timeout: SignedDuration,
 }
@@ -153,7 +153,7 @@ pub struct Selection {
     /// Prints only the log of this member.
     #[arg(long)]
     pub member: Option<String>,
-    /// Prints the logs of the previous containers, which have ended.
+    /// Prints the logs of the previous, terminated containers.
     #[arg(short, long, conflicts_with = "follow")]
     pub previous: bool,
 }
@@ -161,23 +161,23 @@ pub struct Selection {
 /// Flags of the console.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Viewing {
-    /// Refuses all changes of the cluster.
+    /// Rejects all changes to the cluster.
     #[arg(long)]
     pub read_only: bool,
     /// Port on 127.0.0.1 to serve on. Defaults to any free one.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub port: u16,
-    /// Only prints the address, and opens no browser.
+    /// Prints the URL without opening a browser.
     #[arg(long)]
     pub no_browser: bool,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum Certs {
-    /// Replaces the cluster's certificate authority and all certificates that it has signed.
+    /// Rotates the cluster's CA and all certificates that it issued.
     Rotate {
         name: String,
-        /// Changes nothing, because this command doesn't ask for confirmation. Scripts may give it to all commands.
+        /// Has no effect, because this command doesn't prompt. Accepted for the convenience of scripts.
         #[arg(short, long, hide = true)]
         yes: bool,
     },
@@ -188,12 +188,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_contradicts_itself_nowhere() {
+    fn clap_configuration_is_valid() {
         <Arguments as CommandFactory>::command().debug_assert();
     }
 
     #[test]
-    fn namespace_and_context_may_stand_anywhere() {
+    fn namespace_and_context_flags_are_global() {
         for line in ["-n db --context c status sample", "status sample -n db --context c"] {
             let words = std::iter::once("kubectl-quorate").chain(line.split(' '));
             let Site { context, namespace, .. } = Arguments::parse_from(words).site;
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_change_much_take_the_same_confirmation() {
+    fn disruptive_commands_accept_yes_flag() {
         for line in ["hibernate sample --yes", "certs rotate sample --yes"] {
             let words = std::iter::once("kubectl-quorate").chain(line.split(' '));
             assert!(Arguments::try_parse_from(words).is_ok(), "{line}");
@@ -210,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_follows_the_name_goes_to_etcdctl() {
+    fn ctl_passes_trailing_arguments_to_etcdctl() {
         for line in ["ctl sample get --prefix -w json app/", "-n db ctl sample -- get --prefix -w json app/"] {
             let words = std::iter::once("kubectl-quorate").chain(line.split(' '));
             let Command::Ctl { name, arguments } = Arguments::parse_from(words).command else {
-                unreachable!("etcdctl was asked for")
+                unreachable!("expected the ctl command")
             };
             assert_eq!(
                 (name.as_str(), arguments.join(" ").as_str()),
@@ -225,12 +225,12 @@ mod tests {
     }
 
     #[test]
-    fn times_have_the_form_that_kubectl_accepts() {
+    fn durations_use_kubectl_syntax() {
         for (text, seconds) in [("90s", 90), ("10m", 600), ("1h30m", 5400)] {
             let Command::Logs { selection, .. } =
                 Arguments::parse_from(["kubectl-quorate", "logs", "sample", "--since", text]).command
             else {
-                unreachable!("logs were asked for")
+                unreachable!("expected the logs command")
             };
             assert_eq!(selection.since, Some(SignedDuration::from_secs(seconds)), "{text}");
         }

@@ -1,6 +1,8 @@
-//! Reaches a cluster from this machine, with the certificate in its Secret for clients. With authentication, that is the user `root`.
+//! Connects to a cluster from this machine, by port-forward and with the cluster's client certificate, which
+//! authenticates as `root`.
 //!
-//! The pods of members have no certificate of a user, and a password in a command for a pod would appear in the API server's audit log.
+//! Running etcdctl in a pod wouldn't do: member pods have no user certificate, and a password in an exec command would
+//! appear in the API server's audit log.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -18,10 +20,10 @@ use crate::Error;
 use crate::access::Access;
 use crate::tunnel::Tunnel;
 
-/// If this program is started under this name, it is etcdctl.
+/// This binary acts as etcdctl when started with this `argv[0]`.
 pub const ETCDCTL: &str = "etcdctl";
 
-/// Returns whether the members may refuse clients that are no user.
+/// Returns whether authentication is enabled in the spec or in the status.
 pub fn is_needed(cluster: &EtcdCluster) -> bool {
     let status = cluster.status.as_ref().and_then(|status| status.auth.as_ref());
     cluster.spec.auth.enabled || status.is_some_and(|auth| auth.enabled)
@@ -30,7 +32,7 @@ pub fn is_needed(cluster: &EtcdCluster) -> bool {
 /// Tunnels to members, and the files that a client needs.
 pub struct Connection {
     tunnels: Vec<Tunnel>,
-    /// Paths of the client's certificate, its key, and the authority of the members. `None` if they serve plain text.
+    /// Paths of the client certificate, its key and the CA. `None` without client TLS.
     pub certificates: Option<[String; 3]>,
     _folder: TempDir,
 }
@@ -45,8 +47,8 @@ impl Connection {
             tunnels.extend(Tunnel::open(&folder.path().join(tunnels.len().to_string()), &host, pod)?);
         }
         if tunnels.is_empty() {
-            let remedy = format!("`kubectl quorate status {cluster}` shows what its members do");
-            return Err(Error::situation(format!("{cluster} has no member that runs"), remedy));
+            let remedy = format!("`kubectl quorate status {cluster}` shows the state of its members");
+            return Err(Error::situation(format!("{cluster} has no running member"), remedy));
         }
         let certificates = match tunnels.iter().any(Tunnel::is_secured) {
             true => Some(certificates(access, cluster, folder.path()).await?),
@@ -71,7 +73,7 @@ impl Connection {
         files.map(|(flag, file)| format!("--{flag}={file}")).chain([endpoints]).collect()
     }
 
-    /// Keeps the tunnels open until a client has finished.
+    /// Serves the tunnels until `client` completes.
     pub async fn during<T>(&self, access: &Access, client: impl Future<Output = T>) -> T {
         let pods = access.api::<Pod>();
         let serving = async {
@@ -84,7 +86,7 @@ impl Connection {
         }
     }
 
-    /// Runs etcdctl on this machine. `output` says where its standard output and its errors go.
+    /// Runs etcdctl locally. `output` configures its stdout and stderr.
     pub async fn etcdctl(
         &self,
         access: &Access,
@@ -94,14 +96,14 @@ impl Connection {
         let failed = |source| Error::Preparation { what: ETCDCTL.to_owned(), source };
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.arg0(ETCDCTL).args(arguments).stdout(output()).stderr(output()).kill_on_drop(true);
-        // Like the etcdctl in a pod, this one must not follow the user's variables for another cluster.
+        // The user's `ETCDCTL_*` variables may be meant for another cluster. etcdctl in a pod wouldn't see them either.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
             command.env_remove(name);
         }
         let running = command.spawn().map_err(failed)?.wait_with_output();
         tokio::select! {
             ended = self.during(access, running) => ended.map_err(failed),
-            // Without this, Ctrl-C would leave the key in its directory.
+            // Catch Ctrl-C, so that the temporary directory with the private key is removed.
             _ = tokio::signal::ctrl_c() => Err(Error::Exit(130)),
         }
     }
@@ -111,7 +113,7 @@ fn unprepared(source: io::Error) -> Error {
     Error::Preparation { what: "a directory for certificates and sockets".to_owned(), source }
 }
 
-/// Writes the client's certificate, its key and the authority of the members to files that only this user can read.
+/// Writes the client certificate, its key and the CA to files with mode 0600.
 async fn certificates(access: &Access, cluster: &str, folder: &Path) -> Result<[String; 3], Error> {
     let secret = access.api::<Secret>().get(&name::client_secret(cluster)).await;
     let data = secret.map_err(|error| access.failed::<Secret>("get", error))?.data.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Errors, each with advice for the user.
+//! User-facing errors, with hints.
 
 use quorate_format::short_error_chain;
 
@@ -12,7 +12,7 @@ pub enum Error {
     Credentials { url: String, said: String },
     #[error("you may not {verb} {resource} in namespace {namespace}")]
     Forbidden { verb: &'static str, resource: String, namespace: String },
-    #[error("this Kubernetes doesn't know EtcdCluster")]
+    #[error("the EtcdCluster CRD is not installed in this Kubernetes cluster")]
     NotInstalled,
     #[error("there is no EtcdCluster {name} in namespace {namespace}")]
     NoCluster { name: String, namespace: String, there: Vec<String>, elsewhere: Vec<String>, kept: Vec<String> },
@@ -24,14 +24,14 @@ pub enum Error {
     Situation { what: String, remedy: String },
     #[error("{command} failed for the member {pod}: {said}")]
     Command { pod: String, command: String, said: String },
-    #[error("{what} took longer than {limit_s} s; last, the operator said: {last}")]
+    #[error("{what} took longer than {limit_s} s; last status from the operator: {last}")]
     TooLate { what: String, limit_s: i64, last: String },
     #[error("{what} can't be prepared")]
     Preparation { what: String, source: std::io::Error },
     #[error("{0}")]
     Console(String),
-    /// The command has reported its error itself.
-    #[error("the command has ended with the exit code {0}")]
+    /// The subprocess has already printed its error.
+    #[error("the command exited with code {0}")]
     Exit(u8),
     #[error("writing the output failed")]
     Output(#[source] std::io::Error),
@@ -40,12 +40,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns an error for a command that isn't possible in the current state. `remedy` says what to do instead.
+    /// Returns an error for a command that isn't possible in the current state. `remedy` is the suggested fix.
     pub fn situation(what: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Situation { what: what.into(), remedy: remedy.into() }
     }
 
-    /// Returns the error with its causes, and the advice on the next line.
+    /// Returns the error with its causes, and the hint on the next line.
     pub fn explained(&self) -> String {
         let text = short_error_chain(self);
         match self.remedy() {
@@ -63,14 +63,14 @@ impl Error {
             Self::Credentials { .. } => "log in again; `kubectl auth whoami` shows your user name".into(),
             Self::Forbidden { verb, resource, namespace } => {
                 format!(
-                    "ask for a role with this right; check with `kubectl auth can-i {verb} {resource} -n {namespace}`"
+                    "request an RBAC role with this permission; check with `kubectl auth can-i {verb} {resource} -n {namespace}`"
                 )
             }
             Self::NotInstalled => {
-                "install the operator with its custom resource definitions, or choose another --context".into()
+                "install the operator with its CRDs, or choose another --context".into()
             }
             Self::NoCluster { name, kept, .. } if !kept.is_empty() => format!(
-                "a deleted one has left its volumes ({}): an EtcdCluster {name} with bootstrap.volumes starts from them, see \
+                "a deleted one has left its PVCs ({}): an EtcdCluster {name} with bootstrap.volumes starts from them, see \
                  docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
                 kept.join(", ")
             ),
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_error_says_what_and_what_to_do() {
+    fn errors_include_cause_and_hint() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let no_cluster = |there: &[&str], elsewhere: &[&str]| Error::NoCluster {
             name: "smaple".into(),
@@ -138,7 +138,7 @@ mod tests {
                     elsewhere: Vec::new(),
                     kept: names(&["data-sample-x", "data-sample-y"]),
                 },
-                "there is no EtcdCluster sample in namespace db\n  a deleted one has left its volumes (data-sample-x, data-sample-y): an \
+                "there is no EtcdCluster sample in namespace db\n  a deleted one has left its PVCs (data-sample-x, data-sample-y): an \
                  EtcdCluster sample with bootstrap.volumes starts from them, see \
                  docs/operator/restore.md#from-the-volumes-of-a-deleted-cluster",
             ),
@@ -148,7 +148,7 @@ mod tests {
             ),
             (
                 Error::Forbidden { verb: "create", resource: "pods/exec".into(), namespace: "db".into() },
-                "you may not create pods/exec in namespace db\n  ask for a role with this right; check with \
+                "you may not create pods/exec in namespace db\n  request an RBAC role with this permission; check with \
                  `kubectl auth can-i create pods/exec -n db`",
             ),
             (Error::situation("sample is paused", "unpause it first"), "sample is paused\n  unpause it first"),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_is_printed_once() {
+    fn error_source_is_printed_once() {
         let cause = std::io::Error::other("disk full");
         assert_eq!(Error::Output(cause).explained(), "writing the output failed: disk full");
     }

@@ -12,10 +12,10 @@ use tokio::sync::mpsc::{self, Receiver};
 use crate::Error;
 use crate::access::Access;
 
-/// Limit on the output that is read, in bytes.
+/// Maximum bytes captured from each of stdout and stderr.
 const OUTPUT_LIMIT: u64 = 1 << 20;
 const ETCDCTL: &str = "/usr/local/bin/etcdctl";
-/// Size of the parts in which input and output are passed on, in bytes.
+/// Buffer size for forwarding stdin and output, in bytes.
 const PART: usize = 1 << 14;
 
 /// Output and result of a command.
@@ -34,7 +34,7 @@ pub async fn etcdctl(access: &Access, pod: &str, arguments: Vec<String>) -> Resu
     Ok(Ended { out, errors, is_success })
 }
 
-/// Starts etcdctl in a pod. `reads` says whether it gets an input.
+/// Starts etcdctl in a pod, attaching stdin if `reads` is true.
 async fn start(access: &Access, pod: &str, arguments: Vec<String>, reads: bool) -> Result<AttachedProcess, Error> {
     let parameters = AttachParams::default().container(CONTAINER).stdin(reads).stdout(true).stderr(true);
     let command: Vec<String> = std::iter::once(ETCDCTL.to_owned()).chain(arguments).collect();
@@ -42,7 +42,7 @@ async fn start(access: &Access, pod: &str, arguments: Vec<String>, reads: bool) 
     access.api::<Pod>().exec(pod, command, &parameters).await.map_err(refused)
 }
 
-/// Waits for the end of the command. Returns `None` if the connection breaks before.
+/// Waits for the command to exit. Returns `None` if the connection breaks first.
 async fn end(process: &mut AttachedProcess) -> Option<Status> {
     process.take_status()?.await
 }
@@ -56,7 +56,7 @@ async fn read(stream: Option<impl AsyncRead + Unpin>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Runs etcdctl in a pod with this process's output and, if `reads` is true, its input. Returns the exit code.
+/// Runs etcdctl in a pod, forwarding its output, and stdin if `reads` is true. Returns the exit code.
 pub async fn attach(access: &Access, pod: &str, arguments: Vec<String>, reads: bool) -> Result<u8, Error> {
     let mut process = start(access, pod, arguments, reads).await?;
     let (input, out, errors) = (process.stdin(), process.stdout(), process.stderr());
@@ -72,7 +72,7 @@ pub async fn attach(access: &Access, pod: &str, arguments: Vec<String>, reads: b
     status.map(|status| exit_code(&status)).ok_or_else(|| Error::Command {
         pod: pod.to_owned(),
         command: "etcdctl".to_owned(),
-        said: "the connection has ended before the command".to_owned(),
+        said: "the connection closed before the command exited".to_owned(),
     })
 }
 
@@ -86,7 +86,7 @@ fn exit_code(status: &Status) -> u8 {
     code.and_then(|code| code.parse().ok()).unwrap_or(1)
 }
 
-/// Writes everything that the command prints.
+/// Copies the command's output until EOF.
 async fn pass(from: Option<impl AsyncRead + Unpin>, mut to: impl Write) -> Result<(), Error> {
     let Some(mut from) = from else { return Ok(()) };
     let mut part = vec![0; PART];
@@ -100,7 +100,7 @@ async fn pass(from: Option<impl AsyncRead + Unpin>, mut to: impl Write) -> Resul
     }
 }
 
-/// Sends this process's input to the command. Never returns, because the command may continue after its input has ended.
+/// Forwards stdin to the command. Never returns, because the command may keep running after EOF.
 async fn feed(to: Option<impl AsyncWrite + Unpin>) {
     if let Some(mut to) = to {
         let mut parts = input();
@@ -109,13 +109,13 @@ async fn feed(to: Option<impl AsyncWrite + Unpin>) {
                 break;
             }
         }
-        // The command may have ended already.
+        // The command may have exited already.
         let _ = to.shutdown().await;
     }
     std::future::pending::<()>().await;
 }
 
-/// Reads the standard input in a thread, which ends with the process: a read from a terminal can't be cancelled.
+/// Reads stdin on a detached thread, because a terminal read can't be cancelled.
 fn input() -> Receiver<Vec<u8>> {
     let (sender, parts) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exit_code_is_that_of_the_command() {
+    fn exit_code_is_parsed_from_exec_status() {
         let causes = json!([{"reason": "ExitCode", "message": "5"}]);
         for (status, code) in [
             (json!({"status": "Success"}), 0),

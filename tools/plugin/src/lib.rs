@@ -1,11 +1,14 @@
-//! The plugin `kubectl quorate`. It shows clusters, and makes changes that take more than an edit of the resource.
+//! The `kubectl quorate` plugin, which inspects and operates etcd clusters.
 //!
-//! - [`arguments`]: the command line. [`access`]: the connection to the API server. [`command`]: the commands, one in each file.
-//! - [`observe`]: reads everything that `status` shows. [`mod@report`]: turns that into a report, which [`report::text`] prints. Both parts
-//!   of `report` are pure.
-//! - [`exec`]: runs commands in a member's pod. [`member_url`]: the address and the certificates for that. [`merge`]: sorts the lines of
-//!   several logs by time. [`redact`]: removes secrets from what users publish. [`tunnel`]: connects this machine with members.
-//!   [`as_root`]: uses such tunnels with the certificate of the user `root`.
+//! - [`arguments`]: the command line.
+//! - [`access`]: the Kubernetes client.
+//! - [`command`]: one module per subcommand.
+//! - [`observe`]: collects the data for `status`.
+//! - [`mod@report`]: builds and renders the status report, without I/O.
+//! - [`exec`], [`member_url`]: run etcdctl in a member's pod.
+//! - [`tunnel`], [`as_root`]: run it locally through port-forwards, as the user `root`.
+//! - [`merge`]: merges logs by timestamp.
+//! - [`redact`]: removes secrets from support bundles.
 //!
 //! This crate is internal to Quorate's binaries.
 

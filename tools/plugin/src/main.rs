@@ -1,4 +1,4 @@
-//! The program `kubectl-quorate`.
+//! The `kubectl-quorate` binary.
 
 use std::process::ExitCode;
 

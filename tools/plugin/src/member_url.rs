@@ -8,8 +8,8 @@ pub fn of(pod: &Pod) -> Option<String> {
     flag(pod, "advertise-client-urls")
 }
 
-/// Returns etcdctl's flags for the certificates in the member's own command line. The resource may have changed since the pod was created,
-/// so it isn't used here. Returns no flags if the member serves plain text.
+/// Returns etcdctl's TLS flags, or none for a plaintext member. They come from the pod's command line, because the
+/// EtcdCluster may have changed since the pod was created.
 pub fn certificates(pod: &Pod) -> Vec<String> {
     let pairs = [("cert-file", "cert"), ("key-file", "key"), ("trusted-ca-file", "cacert")];
     pairs.iter().filter_map(|(theirs, ours)| Some(format!("--{ours}={}", flag(pod, theirs)?))).collect()
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_those_that_clients_see_and_not_those_of_peers() {
+    fn tls_flags_use_server_certificate_not_peer_certificate() {
         let secured = pod(&[
             "--name=a",
             "--peer-cert-file=/p/tls.crt",
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_needs_no_certificates() {
+    fn plaintext_member_needs_no_tls_flags() {
         let plain = pod(&["--advertise-client-urls=http://a.s-peers.db.svc:2379", "--peer-cert-file=/p/tls.crt"]);
         assert_eq!(certificates(&plain), [""; 0]);
     }

@@ -1,4 +1,4 @@
-//! Merges the lines of several logs, sorted by time.
+//! K-way merge of log streams by timestamp.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
-/// Time for which a line is held back while older lines of other members may still arrive. Applies only to logs that are followed.
+/// With `--follow`, how long a line is held back in case an older line from another member arrives.
 const PATIENCE: Duration = Duration::from_millis(300);
 
 /// A line of a member's log.
@@ -20,7 +20,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Parses a line that begins with its timestamp, as the API server returns it on request. Returns `None` for any other line.
+    /// Parses a line with the prefix that `timestamps=true` adds. Returns `None` if it has none.
     pub fn parse(member: &str, line: &str) -> Option<Self> {
         let (time, text) = line.split_once(' ').unwrap_or((line, ""));
         Some(Self { time: time.parse().ok()?, member: member.to_owned(), text: text.to_owned() })
@@ -35,7 +35,7 @@ struct Source {
 }
 
 impl Source {
-    /// Waits for the next line. This can be cancelled at any time without losing a line.
+    /// Waits for the next line. Cancel safe.
     async fn fill(&mut self) {
         match self.lines.recv().await {
             Some(line) => self.head = Some((line, Instant::now())),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_member_does_not_hold_the_others_back_for_long() {
+    async fn idle_log_delays_other_logs_only_by_reorder_window() {
         let (senders, _more, mut merge) = merge(2, true);
         senders[0].send(line("a", 5)).await.unwrap();
         let begun = Instant::now();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_line_that_comes_in_time_is_first() {
+    async fn older_line_within_reorder_window_comes_first() {
         let (senders, _more, mut merge) = merge(2, true);
         senders[0].send(line("a", 5)).await.unwrap();
         let other = senders[1].clone();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_begins_later_takes_part() {
+    async fn log_added_later_is_merged() {
         let (senders, more, mut merge) = merge(1, true);
         let (new, lines) = mpsc::channel(1);
         more.send(lines).await.unwrap();
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_begins_with_its_time() {
+    fn line_parse_requires_timestamp_prefix() {
         let parsed = Line::parse("a", "2026-11-23T12:00:00.123456789Z {\"level\":\"info\"} more").unwrap();
         assert_eq!(parsed.text, "{\"level\":\"info\"} more");
         assert_eq!(parsed.time.subsec_nanosecond(), 123_456_789);

@@ -1,15 +1,16 @@
-//! Removes secrets from the objects that users publish in bug reports. Secrets themselves are never read into a report, so this is about
-//! values that users have put elsewhere: variables and arguments.
+//! Redacts objects for support bundles. Secret objects are never included, so this targets credentials placed
+//! elsewhere, such as in environment variables and arguments.
 
 use quorate_format::secret::{self, HIDDEN};
 use serde_json::Value;
 
 /// Annotation with a copy of the whole object.
 const COPY: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// Start of the names of etcd's variables. The names of others don't show whether their values are secret.
+/// etcd's variables are redacted by name. All others are always redacted, because their names don't reveal whether they
+/// are sensitive.
 const KNOWN: &str = "ETCD_";
 
-/// Removes secrets from a Kubernetes object, and what only makes it longer.
+/// Redacts an object in place, and drops `managedFields` and the last-applied annotation.
 pub fn object(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -43,7 +44,7 @@ fn variable(variable: &mut Value) {
     variable["value"] = shown.into();
 }
 
-/// Returns whether a field with this name has the name of a Secret.
+/// Returns whether the field refers to a Secret by name, rather than holding a secret value.
 fn names_object(field: &str) -> bool {
     field.to_ascii_lowercase().contains("secret")
 }
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_can_be_secret_are_removed_wherever_they_are() {
+    fn secrets_are_redacted_in_args_env_and_fields() {
         let mut found = json!({
             "metadata": {"managedFields": [{"manager": "x"}], "annotations": {COPY: "{\"password\": \"hunter2\"}", "a": "b"}},
             "spec": {"containers": [{

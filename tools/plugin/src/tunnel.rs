@@ -1,7 +1,7 @@
-//! Connects sockets on this machine with the client ports of members, through the API server.
+//! Port-forwards from local Unix sockets to the members' client ports.
 //!
-//! A socket's file is named after the cluster's Service, because clients expect a certificate for the name of the file. Only this user can
-//! open the directory.
+//! Each socket file is named after the cluster's Service, because etcd clients use the file name as the TLS server
+//! name.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::{Error, member_url};
 
-/// Delays after a client couldn't be accepted, for example because there are too many open files.
+/// Backoff after a failed `accept`, for example with EMFILE.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// A socket for one member.
@@ -29,8 +29,8 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Opens a socket for the member in this pod. Returns `None` if the pod's command line has no address for clients. Creates the directory,
-    /// whose name should be short: the path of a socket has 107 bytes at most.
+    /// Creates `folder` and binds a socket in it for this pod's member. Returns `None` if the pod advertises no client
+    /// URL. Keep `folder` short: socket paths are limited to 107 bytes.
     pub fn open(folder: &Path, host: &str, pod: &Pod) -> Result<Option<Self>, Error> {
         let Some((is_secured, port)) = member_url::of(pod).and_then(|url| parts(&url)) else { return Ok(None) };
         let pod = pod.name_any();
@@ -45,7 +45,6 @@ impl Tunnel {
         format!("{}://{}", if self.is_secured { "unixs" } else { "unix" }, self.path.display())
     }
 
-    /// Returns the name of the member's pod.
     pub fn pod(&self) -> &str {
         &self.pod
     }
@@ -54,7 +53,7 @@ impl Tunnel {
         self.is_secured
     }
 
-    /// Connects clients until the future is dropped.
+    /// Forwards connections until the future is dropped.
     pub async fn serve(&self, pods: &Api<Pod>) {
         let mut backoff = BACKOFF;
         loop {
@@ -66,7 +65,7 @@ impl Tunnel {
     }
 }
 
-/// Connects a client with a pod. If that fails, the client's connection is closed, and the client tries again.
+/// Forwards one connection to a pod. On failure it is closed, and the client reconnects.
 async fn connect(mut client: UnixStream, pods: Api<Pod>, pod: String, port: u16) -> io::Result<()> {
     let mut forwarder = pods.portforward(&pod, &[port]).await.map_err(io::Error::other)?;
     if let Some(mut member) = forwarder.take_stream(port) {
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn long_names_fit_into_the_path_of_a_socket() {
+    async fn long_cluster_name_fits_in_socket_path() {
         let pod = serde_json::from_value(json!({
             "metadata": { "name": "a-cluster-with-a-rather-long-name-x7k2p" },
             "spec": { "containers": [{ "name": "etcd", "args": ["--advertise-client-urls=https://a:2379"] }] },
@@ -100,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_is_that_of_the_members_url() {
+    fn tls_and_port_are_parsed_from_client_url() {
         assert_eq!(parts("https://a.s-peers.db.svc:2379"), Some((true, 2379)));
         assert_eq!(parts("http://[::1]:1/"), Some((false, 1)));
         assert_eq!(parts("https://a"), None);

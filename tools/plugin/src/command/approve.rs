@@ -1,4 +1,4 @@
-//! `approve`: lets an update begin that waits for it.
+//! `approve`: approves a pending update.
 
 use quorate_operator::crd::EtcdCluster;
 use quorate_operator::crd::maintenance::{UpdatePhase, Updates};
@@ -14,10 +14,10 @@ pub async fn run(access: &Access, name: &str) -> Result<(), Error> {
         return say::line(&format!("no update of {name} waits for an approval"));
     };
     access.patch(name, json!({"spec": {"maintenance": {"approvedUpdate": id}}})).await?;
-    say::line(&format!("the update {id} of {name} begins when it is this cluster's turn"))
+    say::line(&format!("the update {id} of {name} starts when the rollout reaches this cluster"))
 }
 
-/// Returns the id of the update that waits for its approval.
+/// Returns the ID of the update that awaits approval.
 fn waiting(cluster: &EtcdCluster) -> Option<String> {
     let update = cluster.status.as_ref()?.update.as_ref()?;
     let maintenance = &cluster.spec.maintenance;
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_waiting_update_is_approved() {
+    fn only_pending_unapproved_update_is_approved() {
         for (maintenance, phase, wanted) in [
             (json!({"updates": "Approved"}), "Waiting", Some("b")),
             (json!({"updates": "Approved", "approvedUpdate": "a"}), "Waiting", Some("b")),

@@ -1,11 +1,11 @@
-//! Asks for confirmation before a command that interrupts the service.
+//! The confirmation prompt for disruptive commands.
 
 use std::io::{BufRead as _, IsTerminal as _};
 
 use super::say;
 use crate::Error;
 
-/// Returns an error unless the user answers yes. Without a terminal it can't ask, and returns an error too.
+/// Fails unless the user confirms. Also fails if stdin isn't a terminal.
 pub fn confirm(what_happens: &str) -> Result<(), Error> {
     let refused = |what: &str| Err(Error::situation(what, "--yes does it without asking"));
     if !std::io::stdin().is_terminal() {
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_yes_is_a_yes() {
+    fn only_y_or_yes_confirms() {
         for (answer, yes) in
             [("y\n", true), ("YES\n", true), ("\n", false), ("", false), ("no\n", false), ("yo\n", false)]
         {

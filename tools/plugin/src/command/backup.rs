@@ -1,4 +1,4 @@
-//! `backup`: takes a backup at once, into the store of one of the cluster's schedules.
+//! `backup`: takes an on-demand backup, using the store of one of the cluster's schedules.
 
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
@@ -31,7 +31,7 @@ fn choose(all: Vec<EtcdBackupSchedule>, cluster: &str, asked: Option<&str>) -> R
     let names = own.iter().map(ResourceExt::name_any).collect::<Vec<_>>().join(", ");
     if own.is_empty() {
         let remedy = "create one, or an EtcdBackup that names its store: docs/operator/backups.md has both";
-        return Err(Error::situation(format!("{cluster} has no EtcdBackupSchedule, which knows the store"), remedy));
+        return Err(Error::situation(format!("{cluster} has no EtcdBackupSchedule, so its backup store is unknown"), remedy));
     }
     let remedy = format!("choose one by --schedule: {names}");
     if let Some(asked) = asked {
@@ -44,14 +44,14 @@ fn choose(all: Vec<EtcdBackupSchedule>, cluster: &str, asked: Option<&str>) -> R
     }
 }
 
-/// Waits until the backup is complete, and prints what the operator says about it.
+/// Waits until the backup is complete, and prints its status messages.
 async fn wait(access: &Access, id: &str, limit: SignedDuration) -> Result<(), Error> {
     let look = async || {
         let backup = access.api::<EtcdBackup>().get(id).await;
         let status = backup.map_err(|error| access.failed::<EtcdBackup>("get", error))?.status.unwrap_or_default();
         let message = status.message.unwrap_or_default();
         if status.phase == Some(Phase::Failed) {
-            let remedy = "correct what the message names, and take another backup";
+            let remedy = "fix the cause, then take another backup";
             return Err(Error::situation(format!("EtcdBackup {id} has failed: {message}"), remedy));
         }
         Ok(Progress { message, is_done: status.phase == Some(Phase::Completed) })
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_is_that_of_the_clusters_own_schedule() {
+    fn schedule_is_chosen_by_cluster_and_flag() {
         let all = || vec![schedule("nightly", "a"), schedule("hourly", "b"), schedule("weekly", "b")];
         for (cluster, asked, wanted) in [
             ("a", None, Ok("nightly")),
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backup_counts_among_those_of_its_schedule() {
+    fn on_demand_backup_has_schedule_label() {
         let backup = new_backup(&schedule("nightly", "a"), "nightly-1".to_owned());
         assert_eq!(backup.labels()["quorate.io/schedule"], "nightly");
         assert_eq!(backup.spec.cluster_name, "a");

@@ -1,4 +1,4 @@
-//! `certs rotate`: replaces the certificate authority.
+//! `certs rotate`: triggers a CA rotation.
 
 use jiff::Timestamp;
 use quorate_operator::crd::tls::Mode;
@@ -8,7 +8,7 @@ use super::say;
 use crate::Error;
 use crate::access::Access;
 
-/// Annotation on the cluster. With each new value, the operator replaces the authority once.
+/// Each new value of this EtcdCluster annotation triggers one CA rotation.
 const ROTATE: &str = "quorate.io/rotate-ca";
 
 pub async fn rotate(access: &Access, name: &str) -> Result<(), Error> {
@@ -16,17 +16,17 @@ pub async fn rotate(access: &Access, name: &str) -> Result<(), Error> {
     let tls = &cluster.spec.tls;
     if tls.client.mode != Mode::Auto && tls.peer.mode != Mode::Auto {
         let what = format!(
-            "{name} has no certificate authority of its own: neither spec.tls.client.mode nor spec.tls.peer.mode is Auto"
+            "{name} has no CA of its own: neither spec.tls.client.mode nor spec.tls.peer.mode is Auto"
         );
         return Err(Error::situation(
             what,
-            "to replace the authority, change the Secrets or the issuer that spec.tls names",
+            "to rotate the CA, change the Secrets or the issuer that spec.tls names",
         ));
     }
     access.patch(name, json!({"metadata": {"annotations": {ROTATE: Timestamp::now().to_string()}}})).await?;
     say::line(&format!(
-        "{name} gets a new certificate authority and new certificates; `kubectl quorate status {name}` shows when they end.\n\
-         Clients have {} s to read their Secret again, and {} s more until the old authority is refused.",
+        "{name} gets a new CA and new certificates; `kubectl quorate status {name}` shows when they expire.\n\
+         Clients have {} s to read their Secret again, and {} s more until the old CA is no longer trusted.",
         tls.client_grace_seconds, tls.client_grace_seconds
     ))
 }

@@ -1,4 +1,4 @@
-//! `console`: shows the pages of `etcdctl console` for a cluster, through tunnels to its members.
+//! `console`: runs `etcdctl console` through port-forwards to the members.
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_client::globals::Globals;

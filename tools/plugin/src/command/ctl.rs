@@ -1,5 +1,4 @@
-//! `ctl`: runs etcdctl in the pod of a member, with the endpoints of all members and the member's certificates. If the cluster
-//! has users and the command names no user, it runs on this machine as `root`.
+//! `ctl`: runs etcdctl in the pod of a member, with the endpoints of all members and the member's certificates. If authentication is enabled and `--user` isn't given, it runs locally as `root`.
 
 use std::process::Stdio;
 
@@ -39,7 +38,7 @@ fn flags(pod: &Pod, pods: &[Pod]) -> Vec<String> {
     member_url::certificates(pod).into_iter().chain([format!("--endpoints={}", endpoints.join(","))]).collect()
 }
 
-/// Puts the flags that the user hasn't given before the user's arguments.
+/// Prepends the default flags that the user hasn't overridden.
 fn complete(mut flags: Vec<String>, given: Vec<String>) -> Vec<String> {
     flags.retain(|flag| !has_flag(&given, flag.split('=').next().unwrap_or(flag)));
     [flags, given].concat()
@@ -56,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_and_certificates_are_set_unless_the_user_sets_them() {
+    fn user_flags_override_default_endpoints_and_certificates() {
         let pod = |name: &str| -> Pod {
             let url = format!("--advertise-client-urls=https://{name}:2379");
             let container = json!({"name": "etcd", "args": [url, "--cert-file=/s/tls.crt"]});

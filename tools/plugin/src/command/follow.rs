@@ -1,4 +1,4 @@
-//! Waits for the operator, and prints the messages of the cluster's status.
+//! `--wait`: polls until the operator is done, printing its status messages.
 
 use std::time::Duration;
 
@@ -11,10 +11,9 @@ use super::say;
 use crate::Error;
 use crate::access::Access;
 
-/// Time between two checks.
 const STEP: Duration = Duration::from_secs(1);
 
-/// State of something that the operator works on.
+/// Progress of an operation.
 #[derive(Default)]
 pub struct Progress {
     /// Last message of the operator. Empty before the first one.
@@ -22,7 +21,7 @@ pub struct Progress {
     pub is_done: bool,
 }
 
-/// Waits until the work is done, and prints each new message. `look` returns the present state.
+/// Waits until the work is done, and prints each new message. `look` returns the current state.
 pub async fn progress(
     what: &str,
     limit: SignedDuration,
@@ -47,7 +46,7 @@ pub async fn progress(
     }
 }
 
-/// Waits until the operator has seen the last change of the resource and `is_done` returns true.
+/// Waits until the operator has observed the latest generation and `is_done` returns true.
 pub async fn until(
     access: &Access,
     name: &str,
@@ -73,7 +72,7 @@ fn is_seen(cluster: &EtcdCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.observed_generation >= cluster.metadata.generation)
 }
 
-/// Returns whether the cluster matches the resource and no change is in progress.
+/// Returns whether the cluster matches its spec and no step is in progress.
 pub fn is_at_rest(cluster: &EtcdCluster) -> bool {
     let status = cluster.status.as_ref();
     status.is_some_and(|status| status.phase == Some(Phase::Running) && status.step.is_none())
@@ -84,7 +83,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn if_no_operator_says_anything_the_error_asks_for_it() {
+    async fn timeout_without_status_hints_at_missing_operator() {
         let told = progress("the backup", SignedDuration::ZERO, async || Ok(Progress::default())).await;
         assert!(told.unwrap_err().to_string().contains("is an operator running?"));
     }

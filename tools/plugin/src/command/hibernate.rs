@@ -24,7 +24,7 @@ pub async fn hibernate(access: &Access, name: &str, yes: bool, patience: Patienc
     if !yes {
         let namespace = &access.namespace;
         ask::confirm(&format!(
-            "All {replicas} members of {namespace}/{name} stop, and clients can't use the cluster. The volumes are kept."
+            "All {replicas} members of {namespace}/{name} stop, and clients can't use the cluster. The PVCs are kept."
         ))?;
     }
     let annotations = json!({REPLICAS: replicas.to_string()});
@@ -52,7 +52,7 @@ pub async fn resume(access: &Access, name: &str, replicas: Option<i32>, patience
     say::line(&format!("{name} serves with {replicas} members"))
 }
 
-/// Returns whether all pods have ended.
+/// Returns whether all pods have terminated.
 fn is_asleep(cluster: &EtcdCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.phase == Some(Phase::Hibernated) && status.replicas == 0)
 }
@@ -66,7 +66,8 @@ fn wanted(cluster: &EtcdCluster, name: &str, asked: Option<i32>) -> Result<i32, 
     }
     let status = cluster.status.as_ref();
     let noted = || cluster.annotations().get(REPLICAS).and_then(|text| text.parse().ok());
-    // Release 0.1 of the operator doesn't write the number, but the status still has that of the voters.
+    // Operators that predate `replicasBeforeHibernation` don't record the count, but the status still has the number of
+    // voters.
     let voters = || i32::try_from(status?.wanted()?).ok();
     let before = status.and_then(|status| status.replicas_before_hibernation).or_else(noted).or_else(voters);
     let unknown = || Error::situation(format!("the number of members that {name} had is unknown"), "give --replicas");
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_come_back_as_there_were() {
+    fn resume_restores_previous_replica_count() {
         let mut scaled = cluster(0, Some("5"));
         scaled.status = serde_json::from_value(json!({"replicasBeforeHibernation": 3})).unwrap();
         assert_eq!(wanted(&scaled, "sample", None).unwrap(), 3, "the annotation may be from an earlier hibernation");

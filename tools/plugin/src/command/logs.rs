@@ -17,15 +17,15 @@ use crate::access::Access;
 use crate::arguments::Selection;
 use crate::merge::{Line, Merge};
 
-/// Limit on the lines of one member that are read but not printed yet.
+/// Maximum number of buffered lines per member.
 const BACKLOG: usize = 256;
-/// Time between two checks for new members and containers.
+/// How often to check for new members and containers.
 const STEP: Duration = Duration::from_secs(1);
 
-/// Position at which the reading of a container's log begins.
+/// Where to start reading a container's log.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Begin {
-    /// The position that the arguments select.
+    /// As selected by `--since` and `--tail`.
     Selected,
     /// The time at which this command was called, for a container that didn't exist then.
     Since(Instant),
@@ -64,7 +64,7 @@ async fn members(access: &Access, name: &str, selection: &Selection) -> Result<B
     Ok(names.filter(|name| selection.member.as_ref().is_none_or(|only| only == name)).collect())
 }
 
-/// Looks for members that join while logs are printed, until the printing ends.
+/// With `--follow`, adds the logs of members that join later.
 async fn look_for_more(
     access: Access,
     name: String,
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resumed_log_continues_where_it_ended() {
+    fn reconnect_resumes_after_last_line() {
         let selection = Selection {
             follow: true,
             since: Some(SignedDuration::from_mins(5)),

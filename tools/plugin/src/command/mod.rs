@@ -22,7 +22,7 @@ use crate::Error;
 use crate::access::Access;
 use crate::arguments::{Arguments, Certs, Command};
 
-/// Runs the command. The future is boxed, so that it is compiled only in this crate and not again in the program.
+/// Runs the command. The future is boxed so that the binary crate doesn't compile it again.
 pub fn run(arguments: Arguments) -> LocalBoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
         let access = Access::open(&arguments.site).await?;

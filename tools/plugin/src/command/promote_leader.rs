@@ -1,4 +1,4 @@
-//! `promote-leader`: runs `etcdctl move-leader` at the leader.
+//! `promote-leader`: transfers leadership with `etcdctl move-leader`.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -15,13 +15,12 @@ use crate::as_root::{self, Connection};
 use crate::exec::{self, Ended};
 use crate::{Error, member_url};
 
-/// Time limit of one run of etcdctl.
 const LIMIT: Duration = Duration::from_secs(30);
-/// Time in which the other members should follow the new leader.
+/// How long to wait for the transferee to report itself as leader.
 const SETTLED: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(200);
 
-/// Runs etcdctl for one member: in its pod, or on this machine if the cluster has users.
+/// Runs etcdctl for one member: in its pod, or locally if authentication is enabled.
 struct Etcdctl<'a> {
     access: &'a Access,
     as_root: Option<Connection>,
@@ -33,7 +32,7 @@ impl Etcdctl<'_> {
         let shown = format!("etcdctl {}", command.join(" "));
         let failed = |said: &str| Error::Command { pod: pod.name_any(), command: shown.clone(), said: said.to_owned() };
         let running = self.collect(pod, command.iter().map(|word| (*word).to_owned()).collect());
-        let too_late = |_| failed(&format!("no answer in {} s", LIMIT.as_secs()));
+        let too_late = |_| failed(&format!("no response in {} s", LIMIT.as_secs()));
         let Ended { out, errors, is_success } = tokio::time::timeout(LIMIT, running).await.map_err(too_late)??;
         if is_success {
             return Ok(out);
@@ -87,7 +86,7 @@ pub async fn run(access: &Access, name: &str, member: &str) -> Result<(), Error>
     }
 }
 
-/// Returns the id of the member, if it can become the leader.
+/// Returns the ID of the member, if it can become the leader.
 fn heir(status: &EtcdClusterStatus, cluster: &str, member: &str) -> Result<u64, Error> {
     let names = || status.members.iter().map(|member| member.name.clone()).collect();
     let missing = || Error::NoMember { name: member.to_owned(), cluster: cluster.to_owned(), there: names() };
@@ -96,7 +95,7 @@ fn heir(status: &EtcdClusterStatus, cluster: &str, member: &str) -> Result<u64, 
     let id = found.id.as_ref().and_then(|id| u64::from_str_radix(id, 16).ok());
     let id = id.ok_or_else(|| can_not("the cluster doesn't know it yet", "wait until it has joined"))?;
     if found.role == Some(Role::Learner) {
-        return Err(can_not("it is a learner", "wait until it has caught up and votes"));
+        return Err(can_not("it is a learner", "wait until it is promoted to voter"));
     }
     if !found.ready {
         return Err(can_not("it doesn't serve", "choose a member that is ready"));
@@ -105,15 +104,15 @@ fn heir(status: &EtcdClusterStatus, cluster: &str, member: &str) -> Result<u64, 
 }
 
 fn no_pod(member: &str) -> Error {
-    Error::situation(format!("{member} has no pod that runs"), "choose a member that is ready")
+    Error::situation(format!("{member} has no running pod"), "choose a member that is ready")
 }
 
-/// Returns the id of the leader that this member follows.
+/// Returns the ID of the leader that this member follows.
 async fn leader(etcdctl: &Etcdctl<'_>, pod: &Pod) -> Result<u64, Error> {
     Ok(status(etcdctl, pod).await?.1)
 }
 
-/// Returns the ids of the member and of its leader.
+/// Returns the IDs of the member and of its leader.
 async fn status(etcdctl: &Etcdctl<'_>, pod: &Pod) -> Result<(u64, u64), Error> {
     let out = etcdctl.run(pod, &["endpoint", "status", "--write-out=json"]).await?;
     parse(&out).ok_or_else(|| Error::Command {
@@ -130,14 +129,14 @@ fn parse(out: &str) -> Option<(u64, u64)> {
     Some((id, status["leader"].as_u64().filter(|leader| *leader != 0)?))
 }
 
-/// Returns the pod of the member with this id. Asks each member, because the operator's status may be a minute old.
+/// Returns the pod of the member with this ID. Queries each member, because the operator's status may be a minute old.
 async fn member_of<'a>(etcdctl: &Etcdctl<'_>, pods: &'a [Pod], id: u64) -> Result<&'a Pod, Error> {
     for pod in pods {
         if status(etcdctl, pod).await.is_ok_and(|(own, _)| own == id) {
             return Ok(pod);
         }
     }
-    Err(Error::situation(format!("no pod answers for the leader, member {id:x}"), "see whether all members are ready"))
+    Err(Error::situation(format!("no pod responds as the leader, member {id:x}"), "see whether all members are ready"))
 }
 
 #[cfg(test)]
@@ -163,11 +162,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_voter_that_serves_may_lead() {
+    fn transferee_must_be_ready_voter() {
         for (member, wanted) in [
             ("s-b", Ok(255)),
             ("s-a", Ok(0x8e9e_05c5_2164_694d)),
-            ("s-c", Err("s-c can't lead: it is a learner\n  wait until it has caught up and votes")),
+            ("s-c", Err("s-c can't lead: it is a learner\n  wait until it is promoted to voter")),
             ("s-d", Err("s-d can't lead: it doesn't serve\n  choose a member that is ready")),
             ("s-e", Err("s-e can't lead: the cluster doesn't know it yet\n  wait until it has joined")),
             ("b", Err("s has no member b\n  there are: s-a, s-b, s-c, s-d, s-e")),
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_read_as_etcdctl_writes_them() {
+    fn parses_member_and_leader_ids_from_endpoint_status() {
         let out = r#"[{"Endpoint":"https://a:2379","Status":{"header":{"cluster_id":1,"member_id":10276657743932975437},
             "version":"3.7.3","leader":255}}]"#;
         assert_eq!(parse(out), Some((10_276_657_743_932_975_437, 255)));

@@ -1,4 +1,4 @@
-//! `report`: writes everything that helps to find a fault into one text file. Users can read it before they publish it.
+//! `report`: writes a support bundle. It is a single plain file, so that users can review it before sharing it.
 
 use std::path::PathBuf;
 
@@ -17,11 +17,11 @@ use crate::report::contents::{self, Happened};
 use crate::report::{report, text};
 use crate::{Error, redact};
 
-/// Limit on the lines of each container's log.
+/// Maximum log lines per container.
 const LINES: i64 = 2000;
 const OPERATOR: &str = "app.kubernetes.io/name=quorate-operator";
 
-/// A part of the file: its title and its text.
+/// A section's title and body.
 type Part = (String, String);
 
 pub async fn run(access: &Access, name: &str, file: Option<PathBuf>) -> Result<(), Error> {
@@ -59,7 +59,7 @@ async fn versions(access: &Access) -> Part {
     ("Versions".to_owned(), text)
 }
 
-/// Prints an object without its secrets.
+/// Renders an object with secrets redacted.
 fn object<K: Resource<DynamicType = ()> + Serialize>(object: &K) -> Part {
     let title = format!("{} {}", K::kind(&()), object.name_any());
     let mut value = serde_json::to_value(object).unwrap_or_default();
@@ -74,7 +74,7 @@ async fn list<K: Kind + Serialize>(access: &Access, is_its: impl Fn(&K) -> bool)
     }
 }
 
-/// Prints the events about the cluster and its objects in the order of their times. The names of these objects contain the cluster's.
+/// Renders, in time order, the events of objects whose names contain the cluster's name.
 fn events(all: &[Event], cluster: &str) -> String {
     let is_its = |event: &&Event| event.involved_object.name.as_ref().is_some_and(|object| object.contains(cluster));
     let mut events: Vec<Happened> = all.iter().filter(is_its).map(contents::happened).collect();
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_printed_without_the_passwords_in_them() {
+    fn report_redacts_env_values() {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "a-1"}, "spec": {"containers": [
             {"name": "etcd", "env": [{"name": "PASSWORD", "value": "hunter2"}]}]}}))
         .unwrap();
@@ -144,9 +144,9 @@ mod tests {
         assert!(text.starts_with("===== Pod a-1\n\n{") && !text.contains("hunter2"), "{text}");
     }
 
-    /// Kubernetes counts equal events in one object, which has the times of the first and of the last one.
+    /// Kubernetes aggregates repeated events into one object with a first and a last timestamp.
     #[test]
-    fn a_repeated_event_has_the_time_at_which_it_happened_last() {
+    fn repeated_event_uses_last_observed_time() {
         let event = |object: &str, fields: Value| {
             let mut event = json!({"metadata": {"name": "e"}, "involvedObject": {"kind": "Pod", "name": object},
                 "type": "Warning", "reason": "BackOff", "message": "again "});

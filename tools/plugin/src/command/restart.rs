@@ -1,4 +1,4 @@
-//! `restart`: restarts all members, one at a time.
+//! `restart`: triggers a rolling restart.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;

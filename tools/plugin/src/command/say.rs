@@ -1,4 +1,4 @@
-//! Writes to the standard output.
+//! Writes to stdout, returning errors instead of panicking as `println!` does.
 
 use std::io::Write as _;
 

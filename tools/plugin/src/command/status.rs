@@ -9,7 +9,6 @@ use crate::arguments::Output;
 use crate::observe::found;
 use crate::report::{report, text};
 
-/// Time between two updates of the screen.
 const STEP: Duration = Duration::from_secs(2);
 /// Escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[H\x1b[2J";

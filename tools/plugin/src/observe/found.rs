@@ -1,4 +1,4 @@
-//! Reads everything about a cluster that the user is allowed to see.
+//! Collects a cluster's objects and metrics, as far as RBAC allows.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct Found {
     /// Schedules and backups of the whole namespace.
     pub schedules: Vec<EtcdBackupSchedule>,
     pub backups: Vec<EtcdBackup>,
-    /// Whether an operator runs. `None` if that is unknown.
+    /// Whether an operator is running. `None` if that is unknown.
     pub has_operator: Option<bool>,
     /// Events of the whole namespace.
     pub events: Vec<Event>,
@@ -38,7 +38,7 @@ pub struct Found {
     pub now: Timestamp,
 }
 
-/// Reads a cluster and its objects. Fails only if the cluster itself can't be read. For everything else that is missing, adds a note.
+/// Reads a cluster and its objects. Only a failure to read the EtcdCluster is an error; other failures become warnings.
 pub async fn read(access: &Access, name: &str) -> Result<Found, Error> {
     let cluster = access.cluster(name).await?;
     let all = ListParams::default().limit(EVENTS_LIMIT);

@@ -1,4 +1,4 @@
-//! Reads metrics of the members through the API server's proxy. Members serve them in plain text on a separate port.
+//! Scrapes the members' plaintext metrics port through the API server's pod proxy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorate_operator::desired::name::METRICS_PORT;
 use crate::Error;
 use crate::access::Access;
 
-/// Time limit for one member. The report shows a slower member without metrics.
+/// A member that takes longer is reported without metrics.
 const LIMIT: Duration = Duration::from_secs(3);
 
 /// The metrics of a member that the report needs.
@@ -21,14 +21,15 @@ pub struct Gauges {
     pub quota_bytes: Option<u64>,
 }
 
-/// Returns the metrics of all members that answer. Returns an error if the user isn't allowed to use the proxy.
+/// Returns the metrics of all members that respond. Returns an error if the user isn't allowed to use the proxy.
 pub async fn read(access: &Access, pods: &[String]) -> Result<BTreeMap<String, Gauges>, Error> {
     let answers = join_all(pods.iter().map(async |pod| (pod.clone(), ask(access, pod).await))).await;
     let mut gauges = BTreeMap::new();
     for (pod, answer) in answers {
         match answer {
             Some(Ok(text)) => drop(gauges.insert(pod, parse(&text))),
-            // The permission is the same for all pods of the namespace. Any other error means that this member is starting or ending.
+            // A 403 applies to all pods in the namespace. Any other error means that this member is starting or
+            // terminating.
             Some(Err(error)) => {
                 if let refusal @ Error::Forbidden { .. } = access.failed_at("get", "pods/proxy", error) {
                     return Err(refusal);
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gauges_are_read_however_they_are_written() {
+    fn parses_gauges_by_exact_name_including_exponent_notation() {
         let text = "# TYPE etcd_server_proposals_committed_total gauge\netcd_server_proposals_committed_total 1.234567e+06\n\
             etcd_server_proposals_applied_total 1234560\netcd_mvcc_db_total_size_in_bytes_more 9\n\
             etcd_mvcc_db_total_size_in_bytes 2.097152e+07\n";

@@ -1,4 +1,4 @@
-//! Finds out whether an operator is responsible for a namespace, by its Lease.
+//! Detects from its Lease whether an operator is running for a namespace.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use quorate_operator::lead;
 
 use crate::access::Access;
 
-/// Time after its last renewal from which a Lease may be abandoned.
+/// A Lease not renewed for this long may be abandoned.
 const STALE: SignedDuration = SignedDuration::from_secs(15);
-/// Time in which a running operator renews its Lease.
+/// A running operator renews its Lease at least once in this time.
 const RENEWED: Duration = Duration::from_secs(3);
 
 /// Returns whether an operator holds a Lease. Returns `None` if the user may not list Leases, or if there is no Lease: an operator can run
@@ -22,7 +22,7 @@ pub async fn runs(access: &Access) -> Option<bool> {
     if Timestamp::now().duration_since(*last) < STALE {
         return Some(true);
     }
-    // The clock of this machine may differ from the operator's.
+    // The Lease may look stale only because of clock skew, so check whether it still changes.
     tokio::time::sleep(RENEWED).await;
     Some(renewals(access).await? != before)
 }

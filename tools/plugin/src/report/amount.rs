@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_have_one_unit() {
+    fn duration_is_formatted_with_single_unit() {
         for (seconds, text) in [
             (-5, "0s"),
             (119, "119s"),
@@ -58,14 +58,14 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_time_is_in_the_future_or_past() {
+    fn expiry_is_formatted_relative_to_now() {
         let at = |second| Timestamp::from_second(second).unwrap_or_default();
         assert_eq!(end(at(400), at(100)), "in 5m");
         assert_eq!(end(at(100), at(190)), "ended 90s ago");
     }
 
     #[test]
-    fn sizes_have_at_most_one_digit_after_the_point() {
+    fn size_has_at_most_one_decimal() {
         for (bytes, text) in
             [(0, "0"), (1023, "1023"), (1536, "1.5Ki"), (20 << 20, "20Mi"), (1 << 30, "1Gi"), (3 << 29, "1.5Gi")]
         {

@@ -21,7 +21,7 @@ pub struct Backups {
     /// Number of completed EtcdBackups, and the time at which the oldest one finished.
     pub completed: usize,
     pub oldest: Option<Time>,
-    /// Time from which the recorder has the changes of this cluster, if it is recording.
+    /// Start of the PITR window, if continuous backup is running.
     pub recorded_from: Option<Time>,
     /// What the schedule is doing, unless it only waits for the next backup.
     pub message: Option<String>,

@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use serde::Serialize;
 use x509_parser::pem::parse_x509_pem;
 
-/// A certificate and its expiry time. The start of its validity isn't shown: it is an hour before the creation, because clocks differ.
+/// A certificate's expiry. `notBefore` is omitted because it is backdated by an hour for clock skew.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {

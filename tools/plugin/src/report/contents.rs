@@ -1,4 +1,4 @@
-//! The contents of a report, in the order in which they are printed.
+//! The data model of the status report.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,9 @@ use super::backups::{self, Backups};
 use super::certificate::{self, Certificate};
 use crate::observe::{Found, Gauges};
 
-/// Limit on the events that are shown.
 const EVENTS: usize = 8;
 
-/// Everything that `status` prints. Programs read it as JSON, so fields may be added but not renamed.
+/// Everything that `status` prints. Scripts read it as JSON, so fields may be added but not renamed.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -30,13 +29,13 @@ pub struct Report {
     pub created: Option<Time>,
     pub phase: Option<Phase>,
     pub message: String,
-    /// Whether the operator hasn't seen the last change of the resource yet.
+    /// Whether the operator has yet to observe the latest generation.
     pub is_behind: bool,
     /// Whether an operator runs. `None` if that is unknown.
     pub has_operator: Option<bool>,
-    /// Number of wanted members.
+    /// Desired number of members.
     pub replicas: i32,
-    /// Serving and wanted numbers of voting members, such as `2/3`.
+    /// Ready and desired voting members, such as `2/3`.
     pub ready: String,
     pub leader: Option<String>,
     pub version: Option<String>,
@@ -49,14 +48,14 @@ pub struct Report {
     pub recovery: Option<RecoveryStatus>,
     /// The last update of the operator's defaults.
     pub update: Option<UpdateStatus>,
-    /// The change that the operator is making.
+    /// The reconcile step in progress.
     pub step: Option<Step>,
     /// Conditions that show a problem.
     pub conditions: Vec<Condition>,
     pub members: Vec<Member>,
     pub backups: Vec<Backups>,
     pub certificates: Vec<Certificate>,
-    /// Volumes of members that don't exist any more.
+    /// PVCs of members that no longer exist.
     pub unused_volumes: Vec<Volume>,
     /// The last events, the oldest first.
     pub events: Vec<Happened>,
@@ -73,16 +72,16 @@ pub struct Member {
     pub role: Option<Role>,
     pub ready: bool,
     pub version: Option<String>,
-    /// Size of the database as the operator reports it, rounded. `database_bytes` has the exact size if the member answered.
+    /// Size of the database as the operator reports it, rounded. `database_bytes` has the exact size if the member responded.
     pub database_size: Option<String>,
     pub database_bytes: Option<u64>,
-    /// Number of committed log entries that this member hasn't applied. If the member didn't respond, this is the operator's value, which is
+    /// Number of committed Raft entries that this member hasn't applied. If the member didn't respond, this is the operator's value, which is
     /// rounded down to a power of ten.
     pub lag: Option<u64>,
     pub node: Option<String>,
     pub restarts: Option<i32>,
     pub volume: Option<Volume>,
-    /// Problem that prevents the member from running, or the reason why it has to leave.
+    /// Why the member can't run, or why it is being removed.
     pub message: Option<String>,
 }
 
@@ -171,7 +170,7 @@ fn is_fine(found: &Condition) -> bool {
     }
 }
 
-/// Returns the members in the operator's status, and members whose records are newer than that status.
+/// Returns the members in the status, plus EtcdMembers that it doesn't list yet.
 fn members(found: &Found, mut told: Vec<MemberStatus>) -> Vec<Member> {
     for record in &found.members {
         if told.iter().all(|status| status.name != record.name_any()) {
@@ -228,8 +227,8 @@ fn describe(claim: &PersistentVolumeClaim) -> Volume {
     }
 }
 
-/// Returns volumes whose member has no record. Returns an empty list if the records can't be read, because every volume would seem unused
-/// then.
+/// Returns the PVCs without an EtcdMember. Returns none if EtcdMembers can't be listed, because every PVC would then
+/// look unused.
 fn unused(found: &Found) -> Vec<&PersistentVolumeClaim> {
     let used: BTreeSet<String> = found.members.iter().map(|record| name::volume(&record.name_any())).collect();
     let hides_members =
@@ -243,7 +242,7 @@ fn unused(found: &Found) -> Vec<&PersistentVolumeClaim> {
     found.volumes.iter().filter(is_ours).collect()
 }
 
-/// Returns a note about unused volumes with the data of a deleted EtcdCluster of the same name.
+/// Returns a warning about unused PVCs of a deleted EtcdCluster of the same name.
 fn earlier(found: &Found, unused: &[&PersistentVolumeClaim]) -> Option<String> {
     let is_earlier = |claim: &&PersistentVolumeClaim| {
         let origin = claim.annotations().get(label::DATA_OF);
@@ -274,7 +273,7 @@ fn last_events(found: &Found, events: &[Event]) -> Vec<Happened> {
         }
     };
     let mut ours: Vec<&Event> = events.iter().filter(is_ours).collect();
-    // Each start of a pod causes several normal events, which would displace the others.
+    // Prefer warnings and EtcdCluster events. The Normal events of each pod start would crowd them out.
     let is_notable = |event: &Event| {
         event.type_.as_deref() == Some("Warning") || event.involved_object.kind.as_deref() == Some("EtcdCluster")
     };
@@ -284,8 +283,7 @@ fn last_events(found: &Found, events: &[Event]) -> Vec<Happened> {
     shown.into_iter().map(happened).collect()
 }
 
-/// Returns the time of an event. The list contains events of both versions of the events API, which have different fields for the time and
-/// the count.
+/// Returns an event's time. core/v1 and events.k8s.io/v1 store it in different fields.
 fn time_of(event: &Event) -> Option<Timestamp> {
     let series = event.series.as_ref().and_then(|series| series.last_observed_time.as_ref()).map(|time| time.0);
     let last = event.last_timestamp.as_ref().map(|time| time.0);
@@ -294,7 +292,7 @@ fn time_of(event: &Event) -> Option<Timestamp> {
     series.or(last).or(once).or(created)
 }
 
-/// Returns what an event says. Its time is that of the last repetition.
+/// Summarizes an event, with the time of its last occurrence.
 pub fn happened(event: &Event) -> Happened {
     let object = &event.involved_object;
     let text = |field: &Option<String>| field.clone().unwrap_or_default();

@@ -1,6 +1,6 @@
-//! Creates the output of `status`; pure. [`contents`] builds a report from the observed objects. [`text`] prints it for people, and serde
-//! writes JSON for programs. [`certificate`] reads Secrets, [`backups`] sums up the backups, and [`amount`] formats
-//! durations and sizes.
+//! Builds the output of `status`, without I/O. [`contents`] turns the observed objects into a report, which [`text`]
+//! renders as tables and serde as JSON. [`certificate`] parses Secrets, [`backups`] summarizes backups, and [`amount`]
+//! formats durations and sizes.
 
 pub mod amount;
 pub mod backups;
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_fits_on_one_screen() {
+    fn status_output_matches_expected_layout() {
         let wanted = "\
 db/sample: Changing
   sample-c joins the cluster
@@ -178,7 +178,7 @@ Last events
     }
 
     #[test]
-    fn a_cluster_without_an_operator_is_reported() {
+    fn cluster_without_status_hints_at_missing_operator() {
         let mut found = found();
         found.cluster.status = None;
         found.members.clear();
@@ -201,7 +201,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
     }
 
     #[test]
-    fn a_change_that_the_operator_has_not_seen_is_reported() {
+    fn unobserved_generation_is_reported() {
         let mut found = found();
         assert!(!report(&found).is_behind);
         found.cluster.metadata.generation = Some(5);
@@ -209,7 +209,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
     }
 
     #[test]
-    fn the_volumes_of_a_deleted_cluster_are_reported() {
+    fn pvcs_of_deleted_cluster_are_reported() {
         let mut found = found();
         let mut old = volume("sample-old", "1Gi", "1Gi");
         old["metadata"]["annotations"] = json!({"quorate.io/data-of": "another uid"});
@@ -221,9 +221,9 @@ Note: certificates are not shown: you may not list secrets in namespace db
         );
     }
 
-    /// Without permission to list the members, all volumes would be reported as unused.
+    /// Without permission to list the members, all PVCs would be reported as unused.
     #[test]
-    fn volumes_count_as_unused_only_if_the_members_are_known() {
+    fn no_pvc_is_reported_unused_when_members_cannot_be_listed() {
         let mut found = found();
         assert_eq!(report(&found).unused_volumes.len(), 1);
         found.members.clear();
@@ -231,7 +231,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
     }
 
     #[test]
-    fn programs_get_numbers_and_times() {
+    fn json_output_has_raw_numbers_and_timestamps() {
         let value = serde_json::to_value(report(&found())).unwrap();
         assert_eq!(value["members"][1]["lag"], 40);
         assert_eq!(value["members"][1]["databaseBytes"], 24 << 20);
@@ -242,7 +242,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
     }
 
     #[test]
-    fn only_the_last_events_are_shown_and_in_order() {
+    fn only_latest_events_are_shown_in_time_order() {
         let mut found = found();
         let minute = |minute: i64| Timestamp::from_second(60 * minute).unwrap().to_string();
         let many =
@@ -253,7 +253,7 @@ Note: certificates are not shown: you may not list secrets in namespace db
     }
 
     #[test]
-    fn backups_and_a_missing_operator_are_shown() {
+    fn backups_and_missing_operator_are_shown() {
         let (mut found, store) = (found(), json!({"s3": {"bucket": "b"}}));
         let backup = |finished: &str| {
             from(

@@ -1,4 +1,4 @@
-//! Prints a report as text.
+//! Renders the status report for a terminal.
 
 use comfy_table::{ContentArrangement, Table, presets};
 use jiff::Timestamp;
@@ -10,7 +10,7 @@ use super::{amount, certificate::Certificate};
 
 /// Limit on the length of an event's message, in characters.
 const MESSAGE_LIMIT: usize = 100;
-/// Text for an unknown value.
+/// Placeholder for an unknown value.
 const NONE: &str = "-";
 
 /// Returns the report as text. Empty sections are left out.
