@@ -1,4 +1,4 @@
-//! Checks of certificates that an authority has signed: allowed names, and revocation.
+//! Checks that follow chain verification: the CN or SAN allowlist, and the CRL.
 
 use rustls::pki_types::CertificateDer;
 
@@ -6,13 +6,13 @@ use super::certificate::refusal::Reason;
 use super::peer;
 use super::revoked::Revoked;
 
-/// Names that are allowed in certificates. A certificate must match one of them, unless both lists are empty. The configuration
+/// Allowlist of certificate names. A certificate must match an entry, unless both lists are empty. The configuration
 /// sets at most one list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Allowed {
-    /// Common names of a certificate's subject.
+    /// Allowed subject common names.
     pub cns: Vec<String>,
-    /// Host names or addresses that the certificate must be valid for.
+    /// Allowed DNS or IP SANs.
     pub hostnames: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Trusted certificate authorities.
+//! The trust store: trusted CA certificates, and chain verification against them.
 
 use std::iter;
 use std::path::Path;
@@ -17,13 +17,12 @@ pub struct Authorities {
     certificates: Vec<CertificateDer<'static>>,
     /// The subjects of `certificates`, in the same order.
     subjects: Vec<DistinguishedName>,
-    /// Where a missing authority must be added, for messages.
+    /// Where the CAs came from, such as a file. Errors tell the user to add a missing CA there.
     place: String,
 }
 
 impl Authorities {
-    /// Creates the authorities from their certificates. `place` names their source in messages, such as a file. Returns an error if there are
-    /// no certificates.
+    /// Creates a trust store, or fails if `certificates` is empty. `place` names their source in errors.
     pub fn new(certificates: Vec<CertificateDer<'static>>, place: String) -> Result<Self, Reason> {
         let subjects = certificates.iter().map(subject).collect::<Result<Vec<_>, _>>()?;
         Self { certificates, subjects, place }.with_some()
@@ -37,7 +36,7 @@ impl Authorities {
         Self::new(pem.certificates()?, pem.name.display().to_string()).map_err(|reason| pem.failed(reason.into()))
     }
 
-    /// Reads the authorities from a file, or those of the system.
+    /// Loads the CAs from a file, or from the system trust store if `path` is `None`.
     pub fn read(path: Option<&Path>) -> Result<Self, Error> {
         if let Some(path) = path {
             return Self::of(Pem { name: path, text: &pem::read(path)? });
@@ -48,9 +47,9 @@ impl Authorities {
         let (certificates, subjects): (Vec<_>, Vec<_>) = usable.unzip();
         let unusable = count - certificates.len();
         if unusable > 0 {
-            tracing::debug!(unusable, "some of the system's certificate authorities can't be used");
+            tracing::debug!(unusable, "skipped invalid CA certificates in the system trust store");
         }
-        let place = "the system's authorities".to_owned();
+        let place = "the system trust store".to_owned();
         Self { certificates, subjects, place }.with_some().map_err(Error::Authorities)
     }
 
@@ -58,8 +57,8 @@ impl Authorities {
         &self.subjects
     }
 
-    /// Verifies that a certificate is valid for this role, and for the host if one is given. The other side has also sent
-    /// `intermediates`, which may lead to an authority.
+    /// Verifies a leaf certificate for the given role, and for `host` if given. `intermediates` is the rest of the
+    /// chain that the peer presented.
     pub fn verify(
         &self,
         der: &CertificateDer<'_>,
@@ -76,8 +75,8 @@ impl Authorities {
         verified.map_err(|reason| refused(Some(certificate.names()), reason))
     }
 
-    /// Tries all authorities that have the name of an issuer. AWS-LC would try only one of several with the same name, such as the old
-    /// and the new one while an authority is exchanged.
+    /// Tries every trusted CA whose subject matches an issuer in the chain. AWS-LC would try only one CA per subject,
+    /// but during a CA rotation the old and the new CA often share theirs.
     fn find_issuer(
         &self,
         certificate: &Certificate<'_>,
@@ -185,7 +184,7 @@ mod tests {
         authorities.verify(&shown[0], &shown[1..], end, host, NOW).map_err(|refusal| refusal.reason)
     }
 
-    /// Verifies a server's certificate that an intermediate authority has signed.
+    /// Verifies a server certificate issued by an intermediate CA.
     fn through(
         intermediate: impl FnOnce(&mut CertificateParams),
         leaf: impl FnOnce(&mut CertificateParams),
@@ -207,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_leads_to_an_authority_by_intermediates_in_any_order() {
+    fn chain_verifies_with_intermediates_in_any_order() {
         let root = authority(|_| {});
         let first = root.signs_intermediate(|_| {});
         let second = first.signs("second", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
@@ -216,14 +215,14 @@ mod tests {
             assert_eq!(verify(&[&root], &shown, End::Server, Some(HOST)), Ok(()));
         }
         assert_eq!(verify(&[&root], &[&leaf, &second], End::Server, None), Err(Reason::UnknownAuthority));
-        // Another authority with the same name.
+        // A different CA with the same subject.
         let unfit = verify(&[&authority(|_| {})], &[&leaf, &second, &first], End::Server, None);
         assert!(matches!(unfit, Err(Reason::UnfitAuthority { .. })), "{unfit:?}");
     }
 
-    /// While an authority is exchanged, a file contains the old and the new one. They often have the same name.
+    /// During a CA rotation, the bundle holds the old and the new CA, often with the same subject.
     #[test]
-    fn authorities_of_the_same_name_are_tried_one_after_the_other() {
+    fn all_cas_with_same_subject_are_tried() {
         let [old, new, stranger] = [authority(|_| {}), authority(|_| {}), authority(|_| {})];
         for signer in [&old, &new] {
             assert_eq!(verify(&[&old, &new], &[&signer.signs("leaf", |_| {})], End::Client, None), Ok(()));
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_that_was_renewed_with_its_key_may_have_another_identifier() {
+    fn ca_renewed_with_same_key_may_change_key_identifier() {
         let old = authority(|params| params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1]));
         let leaf = old.signs("leaf", |params| params.use_authority_key_identifier_extension = true);
         let renewed = |key: KeyPair| {
@@ -248,7 +247,7 @@ mod tests {
         assert!(matches!(other, Err(Reason::UnfitAuthority { .. })), "{other:?}");
     }
 
-    /// The other side chooses the intermediates. Those that are unusable must not matter if the chain doesn't need them.
+    /// The peer chooses the intermediates. An invalid one must not fail a chain that doesn't need it.
     #[test]
     fn unusable_intermediates_are_skipped() {
         let root = authority(|_| {});
@@ -262,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn critical_policies_are_understood_and_other_critical_extensions_are_not() {
+    fn critical_policy_is_accepted_and_unknown_critical_extension_rejected() {
         assert_eq!(through(|_| {}, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
         let unknown = through(|_| {}, |params| params.custom_extensions = vec![critical(&[1, 2, 3, 4], &[5, 0])]);
         assert_eq!(unknown, Err(Reason::UnknownExtension("1.2.3.4".to_owned())));
     }
 
     #[test]
-    fn an_authority_may_require_a_policy() {
+    fn require_explicit_policy_is_enforced() {
         // Policy constraints with `requireExplicitPolicy` 0.
         let strict = |params: &mut CertificateParams| {
             params.custom_extensions = vec![policy(3), critical(&[2, 5, 29, 36], &[0x30, 3, 0x80, 1, 0])];
@@ -280,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usage_of_each_certificate_in_the_chain_counts() {
+    fn extended_key_usage_is_checked_along_whole_chain() {
         use ExtendedKeyUsagePurpose::{Any, ClientAuth, CodeSigning, ServerAuth};
         let with = |usages: &[ExtendedKeyUsagePurpose]| {
             let usages = usages.to_vec();
@@ -303,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_may_be_restricted_to_some_names() {
+    fn name_constraints_are_enforced() {
         let names = |permitted: Vec<GeneralSubtree>, excluded: Vec<GeneralSubtree>| {
             move |params: &mut CertificateParams| {
                 params.name_constraints =
@@ -320,7 +319,7 @@ mod tests {
         let wildcard: Change =
             |params| params.subject_alt_names = vec![SanType::DnsName("*.example.com".try_into().unwrap())];
         assert!(refuses(through(names(Vec::new(), dns("b.example.com")), wildcard)));
-        // Names of other kinds aren't restricted, and every name counts.
+        // A constraint applies to every SAN of its type, and to no other type.
         let more = |ip: &str| {
             let ip = ip.parse().unwrap();
             move |params: &mut CertificateParams| params.subject_alt_names.push(SanType::IpAddress(ip))
@@ -331,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_uri_is_compared_by_its_host() {
+    fn uri_name_constraint_applies_to_host() {
         // `permittedSubtrees` with the URI domain `.example.com`.
         let mut content = vec![0x30, 18, 0xa0, 16, 0x30, 14, 0x86, 12];
         content.extend(b".example.com");
@@ -354,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_signs_only_within_the_limits_of_its_certificate() {
+    fn ca_key_usage_basic_constraints_and_expiry_are_enforced() {
         let signed = |change: Change, now_refused: bool| {
             let root = authority(change);
             let result = verify(&[&root], &[&root.signs("leaf", |_| {})], End::Server, Some(HOST));
@@ -374,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_is_trusted_itself_or_may_sign_others_is_accepted() {
+    fn ca_certificate_is_accepted_as_leaf() {
         let own = authority(|params| params.subject_alt_names = vec![SanType::DnsName(HOST.try_into().unwrap())]);
         let signed =
             own.signs_intermediate(|params| params.subject_alt_names.clone_from(&own.params.subject_alt_names));
@@ -386,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_must_be_valid_now_and_for_the_host() {
+    fn validity_and_hostname_errors_match_go() {
         let error = |change: Change, host: &str| {
             let root = authority(|_| {});
             verify(&[&root], &[&root.signs("leaf.test", change)], End::Server, Some(host)).unwrap_err().to_string()
@@ -415,9 +414,9 @@ mod tests {
         );
     }
 
-    /// `openssl x509 -req` makes certificates of version 1.
+    /// `openssl x509 -req` creates X.509 v1 certificates.
     #[test]
-    fn certificates_of_version_1_work_and_those_with_sha_1_do_not() {
+    fn x509_v1_is_accepted_and_sha1_rejected() {
         macro_rules! file {
             ($name:literal) => {
                 Pem { name: $name.as_ref(), text: include_bytes!(concat!("testdata/", $name)) }

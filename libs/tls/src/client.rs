@@ -23,19 +23,20 @@ use super::{Allowed, Error, handshake};
 
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// Certificate and key for servers that request a client certificate.
+    /// Client certificate and key, for mTLS.
     pub pair: Option<(PathBuf, PathBuf)>,
-    /// File with the trusted authorities; `None` for those of the system.
+    /// CA bundle; `None` for the system trust store.
     pub authorities: Option<PathBuf>,
-    /// Accept every server. The connection is encrypted, but the identity of the server is unknown.
+    /// Accept any server certificate, like Go's `InsecureSkipVerify`. The connection is encrypted but not
+    /// authenticated.
     pub skip_verification: bool,
-    /// Name that the server's certificate must be valid for; `None` for the host that is connected to.
+    /// Overrides the host name for SNI and certificate verification.
     pub server_name: Option<String>,
     pub allowed: Allowed,
     pub protocol: Protocol,
 }
 
-/// Connector for TLS. Each connection uses the current content of the certificate files.
+/// TLS connector that hot-reloads its certificate files.
 pub struct Connector {
     server_name: Option<String>,
     current: Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
@@ -50,7 +51,7 @@ impl Connector {
         Ok(Self { server_name, current: Box::new(move || made.current()) })
     }
 
-    /// Creates a connector whose certificates aren't in files.
+    /// Creates a connector from a fixed configuration, without reloading.
     pub fn fixed(config: Arc<ClientConfig>) -> Self {
         Self { server_name: None, current: Box::new(move || config.clone()) }
     }
@@ -66,7 +67,7 @@ impl Connector {
     }
 }
 
-/// Returns the configuration for a client whose certificates aren't in files.
+/// Builds a client configuration from in-memory PEM.
 pub fn config(authorities: Pem<'_>, certificate: Pem<'_>, key: Pem<'_>) -> Result<ClientConfig, Error> {
     let protocol = Protocol::default();
     let pair = certificate.with_key(key, &protocol.provider)?;
@@ -83,7 +84,7 @@ fn make(settings: &Settings) -> Result<ClientConfig, Error> {
     build(trusted, allowed.clone(), pair, protocol)
 }
 
-/// Builds the configuration. Without authorities, it accepts every server.
+/// Builds the configuration. Without a trust store, it skips server verification.
 fn build(
     authorities: Option<Authorities>,
     allowed: Allowed,

@@ -13,7 +13,7 @@ pub enum Error {
     #[error("tls: private key does not match public key ({} is not the key for the certificate {})", .key.display(), .cert.display())]
     Pair { cert: PathBuf, key: PathBuf },
     #[error(
-        "the system's certificate authorities can't be used; install the package ca-certificates, or give a file with authorities"
+        "cannot load the system CA certificates; install the package ca-certificates, or specify a CA file"
     )]
     Authorities(#[source] Reason),
     #[error("{} is not a certificate revocation list: {reason}", .path.display())]
@@ -26,7 +26,7 @@ pub enum Error {
     NoCipherSuite(String),
     #[error("the TLS settings contradict each other")]
     Settings(#[source] rustls::Error),
-    #[error("cannot make a certificate")]
+    #[error("cannot generate a certificate")]
     Generate(#[source] rcgen::Error),
     #[error("cannot write {}", .path.display())]
     Write { path: PathBuf, source: io::Error },

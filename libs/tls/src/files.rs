@@ -1,4 +1,4 @@
-//! Values that are created from files, and created again when the files change.
+//! Hot reload: a value that is rebuilt when the files it was loaded from change.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::Error;
 
-/// Time between a failed attempt to read the files and the next one, unless they change.
+/// Delay before a failed load is retried, if the files haven't changed.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Inode, size and modification time of a file. They show whether it was replaced or rewritten.
@@ -26,7 +26,7 @@ struct Last<T> {
     value: Arc<T>,
     /// Stamps of the files at the last attempt.
     seen: Vec<Stamp>,
-    /// Time of the last attempt, if it has failed. `value` is then older than the files.
+    /// Time of the last load, if it failed. `value` is then stale.
     failed: Option<Instant>,
 }
 
@@ -40,12 +40,12 @@ impl<T> Made<T> {
         Ok(Self { files, make: Box::new(make), last: Mutex::new(last) })
     }
 
-    /// Returns the value for the current files. If they can't be used, returns the last value.
+    /// Reloads the value if the files changed. If loading fails, returns the last good value.
     pub fn current(&self) -> Arc<T> {
         let now = stamps(&self.files);
         let mut last = self.last.lock();
         let have_changed = last.seen != now;
-        // Try again after a failure even if the stamps are the same: they don't show that a file has become readable.
+        // Retry a failed load even if the stamps are unchanged: they don't reveal that a file became readable.
         if have_changed || last.failed.is_some_and(|failed| failed.elapsed() >= AGAIN) {
             last.seen = now;
             let made = (self.make)();
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_file_is_taken_up_and_a_broken_one_is_not() {
+    fn reloads_changed_file_and_keeps_last_value_if_invalid() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         assert!(made(&path).is_err());
@@ -114,7 +114,7 @@ mod tests {
 
     /// For example, a new file may belong to another user at first, or the process may have too many files open.
     #[test]
-    fn a_file_that_could_not_be_read_once_is_read_again() {
+    fn failed_load_is_retried_without_file_change() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         fs::write(&path, "1").unwrap();

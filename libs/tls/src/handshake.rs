@@ -1,4 +1,4 @@
-//! Errors of handshakes. They have Go's texts, because people search for them, and say what to do.
+//! Handshake errors. They use Go's messages, because users search for them, and add a hint.
 
 use std::cell::Cell;
 use std::io;
@@ -8,19 +8,19 @@ use rustls::{AlertDescription, Error as TlsError, InvalidMessage, PeerIncompatib
 use super::certificate::refusal::{End, Refusal};
 
 tokio::task_local! {
-    /// Why the certificate of the other side was refused in the handshake of this task. The errors of rustls have no place for it.
+    /// Why this task's handshake rejected the peer's certificate. rustls's errors can't carry it.
     static REFUSAL: Cell<Option<Refusal>>;
 }
 
-/// Returns the error for rustls after a certificate was refused, and keeps the reason for [`explained`].
+/// Saves the rejection for [`explained`], and returns the corresponding rustls error.
 pub fn refuse(refusal: Refusal) -> TlsError {
     let alert = refusal.alert();
-    // If a handshake isn't performed by this crate, its error is less exact.
+    // The task-local is unset if another crate drives the handshake. Its error then lacks the details.
     let _ = REFUSAL.try_with(|place| place.set(Some(refusal)));
     alert.into()
 }
 
-/// Performs a handshake, and explains its error. `own` is the role of this side.
+/// Runs a handshake and rewrites its error with Go's message and a hint. `own` is the local role.
 pub async fn explained<T>(own: End, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let handshake = async {
         handshake.await.map_err(|error| match REFUSAL.with(Cell::take) {
@@ -31,8 +31,8 @@ pub async fn explained<T>(own: End, handshake: impl Future<Output = io::Result<T
     REFUSAL.scope(Cell::new(None), handshake).await
 }
 
-/// Explains an error of a connection. With TLS 1.3, a server refuses the client's certificate only after the client has finished its
-/// handshake, so reading may fail for the same reasons.
+/// Rewrites a rustls error with Go's message and a hint. Reads need this too: in TLS 1.3, the server rejects a client
+/// certificate only after the client has finished its handshake.
 pub fn explain(own: End, error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<TlsError>());
     match cause.and_then(|cause| text(own, cause)) {
@@ -45,7 +45,7 @@ fn text(own: End, error: &TlsError) -> Option<String> {
     let text = match (error, own) {
         (TlsError::AlertReceived(alert), _) => return alerted(own, *alert),
         (TlsError::NoCertificatesPresented, _) => {
-            "tls: client didn't provide a certificate (clients must show one that a trusted authority has signed)"
+            "tls: client didn't provide a certificate (clients must present one signed by a trusted CA)"
         }
         (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), End::Server) => {
             "tls: first record does not look like a TLS handshake (the client speaks plain text; let it connect with https://)"
@@ -78,7 +78,7 @@ fn text(own: End, error: &TlsError) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Returns Go's text for an alert, by which the other side ended the connection.
+/// Returns Go's message for a fatal alert from the peer.
 fn alerted(own: End, alert: AlertDescription) -> Option<String> {
     let name = match alert {
         AlertDescription::HandshakeFailure => "handshake failure",
@@ -99,7 +99,7 @@ fn alerted(own: End, alert: AlertDescription) -> Option<String> {
     };
     let is_about_certificate = name.contains("certificate");
     let cause = match own {
-        End::Client if alert == AlertDescription::CertificateRequired => " (the server asks for a client certificate)",
+        End::Client if alert == AlertDescription::CertificateRequired => " (the server requires a client certificate)",
         End::Client if is_about_certificate => " (the server refuses the client's certificate; its log says why)",
         End::Server if is_about_certificate => {
             " (the client refuses this server's certificate; its own message says why)"
@@ -122,7 +122,7 @@ mod tests {
 
     type Pair = (PathBuf, PathBuf);
 
-    /// Returns two certificates that are their own authorities.
+    /// Returns two self-signed certificates.
     fn pairs(folder: &tempfile::TempDir) -> [Pair; 2] {
         ["a", "b"].map(|name| self_signed::pair(&folder.path().join(name), &["member.test".to_owned()], 1).unwrap())
     }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_server_and_its_client_say_why() {
+    async fn untrusted_server_certificate_is_explained_on_both_sides() {
         let folder = tempfile::tempdir().unwrap();
         let [own, other] = pairs(&folder);
         let (client, server) = errors(&connector(&other, None), &acceptor(&own, None)).await;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_client_and_its_server_say_why() {
+    async fn untrusted_or_missing_client_certificate_is_explained_on_both_sides() {
         let folder = tempfile::tempdir().unwrap();
         let [own, other] = pairs(&folder);
         let (client, server) = errors(&connector(&own, Some(other.clone())), &acceptor(&own, Some(&own))).await;
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn plain_text_instead_of_tls_is_named() {
+    async fn plaintext_peer_error_suggests_url_scheme() {
         const TEXT: &str = "tls: first record does not look like a TLS handshake";
         let folder = tempfile::tempdir().unwrap();
         let [own, _] = pairs(&folder);

@@ -1,10 +1,13 @@
-//! Connections to members, and TLS with the options of etcd's flags. Certificates, CAs and revocation lists come from files that may
-//! change at any time: changes apply from the next handshake on, and existing connections continue.
+//! Networking, TLS and mTLS, with the options of etcd's flags. Certificates, CAs and CRLs are hot-reloaded from their
+//! files: changes apply from the next handshake, and existing connections stay open.
 //!
 //! - [`net`]: addresses, sockets and gRPC connections.
-//! - [`server`], [`client`]: the two sides of a TLS connection. [`protocol`]: their TLS versions and cipher suites.
-//! - [`certificate`]: verification. [`peer`]: the names in the other side's certificate. [`self_signed`]: generated certificates.
-//! - [`Authorities`], [`Pem`]: verification and parsing of certificates that aren't in files.
+//! - [`server`], [`client`]: the two sides of a TLS connection.
+//! - [`protocol`]: TLS versions and cipher suites.
+//! - [`certificate`]: X.509 verification.
+//! - [`peer`]: the CN and SANs of the peer's certificate.
+//! - [`self_signed`]: auto-TLS certificates.
+//! - [`Authorities`], [`Pem`]: verification and parsing of in-memory certificates.
 //!
 //! This crate is internal to Quorate's binaries.
 

@@ -1,4 +1,4 @@
-//! Names in the certificate of the other side of a connection.
+//! The CN and SANs of a peer's certificate.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use x509_parser::x509::X509Name;
 use super::certificate::host;
 use super::{Error, pem};
 
-/// Hosts in the subject alternative names of a certificate.
+/// The DNS and IP SANs of a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Names {
     pub dns: Vec<String>,
@@ -58,7 +58,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Returns the common name. If there are several, the last one counts, as in etcd.
+/// Returns the common name. If there are several, the last one wins, as in etcd.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     last_common_name(parse(certificate)?.subject())
 }

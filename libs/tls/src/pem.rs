@@ -1,5 +1,5 @@
-//! Certificates and keys in PEM texts, as Go reads them: a text may have other lines around its blocks, headers in them, and the line
-//! ends of Windows.
+//! PEM parsing of certificates and keys. As in Go, lines outside blocks, block headers and CRLF line endings are
+//! tolerated.
 
 use std::fs;
 use std::path::Path;
@@ -14,19 +14,19 @@ use super::Error;
 use super::certificate::parsed::public_key;
 use super::certificate::refusal::Reason;
 
-/// A PEM text with a name for messages, such as its file.
+/// PEM data, with a name for error messages such as its path.
 #[derive(Debug, Clone, Copy)]
 pub struct Pem<'a> {
     pub name: &'a Path,
     pub text: &'a [u8],
 }
 
-/// Reasons why a text can't be used. Most begin with Go's words.
+/// Errors in PEM input. Most messages start with Go's.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     #[error("it is saved as UTF-16; save it as ASCII or UTF-8")]
     Utf16,
-    #[error("a PEM block is damaged: {0}")]
+    #[error("a PEM block is malformed: {0}")]
     Damaged(String),
     #[error("tls: failed to find any PEM data in certificate input (it must have a line -----BEGIN CERTIFICATE-----)")]
     Empty,
@@ -49,7 +49,7 @@ pub enum Problem {
     NoKey(Vec<String>),
     #[error(
         "tls: failed to parse private key: it is encrypted with a passphrase, and there is no way to enter one. Decrypt it by `openssl pkey \
-         -in THIS_FILE -out NEW_FILE`, and protect the new file by its mode"
+         -in THIS_FILE -out NEW_FILE`, and restrict the new file's permissions"
     )]
     Encrypted,
     #[error("tls: failed to parse private key: it must be an RSA, ECDSA (P-256, P-384, P-521) or Ed25519 key")]
@@ -109,7 +109,7 @@ pub fn pair(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Arc<Ce
     Pem { name: cert, text: &chain }.with_key(Pem { name: key, text: &private }, provider)
 }
 
-/// Returns the first private key in a PEM text as DER. PKCS #1, PKCS #8 and SEC 1 are supported.
+/// Returns the first private key in PEM data as DER. PKCS #1, PKCS #8 and SEC 1 are supported.
 pub fn private_key(text: &[u8]) -> Result<Vec<u8>, Problem> {
     Ok(key(text)?.secret_der().to_vec())
 }
@@ -132,7 +132,7 @@ fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Problem> {
             _ => Problem::NoKey(labels),
         });
     };
-    // As in Go, the content shows the kind of key, and the label may be another one.
+    // As in Go, the key type is detected from the DER, not from the PEM label.
     PrivateKeyDer::try_from(der).map_err(|_| Problem::Key)
 }
 
@@ -156,7 +156,7 @@ pub fn sections(text: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, Problem> {
     })
 }
 
-/// Removes the headers in blocks, such as `Comment: …`, because the parser of rustls takes them for content.
+/// Removes the headers in blocks, such as `Comment: …`, because rustls would decode them as base64.
 fn without_headers(text: &[u8]) -> Vec<u8> {
     let mut is_inside = false;
     let mut kept = Vec::with_capacity(text.len());
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_all_kinds_are_read() {
+    fn parses_rsa_ecdsa_and_ed25519_keys() {
         let ed25519 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap().serialize_pem();
         let p521 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap().serialize_pem();
         // Go looks at the content and not at the label.
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_and_windows_line_ends_do_not_matter() {
+    fn preamble_crlf_bom_and_headers_are_tolerated() {
         // The file begins with the output of `openssl x509 -text`.
         let expected = pem(AUTHORITY).certificates().unwrap();
         let windows = replaced(AUTHORITY, "\n", "\r\n");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_key_is_named_with_the_command_to_decrypt_it() {
+    fn encrypted_key_error_suggests_decrypt_command() {
         for text in [&include_bytes!("testdata/encrypted.key")[..], include_bytes!("testdata/encrypted-old.key")] {
             let refused = pem(text).key().unwrap_err().to_string();
             assert!(refused.starts_with("file: tls: failed to parse private key: it is encrypted"), "{refused}");
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_about_a_missing_block_names_the_blocks_of_the_file() {
+    fn missing_block_error_lists_blocks_found() {
         let certificate = |text: &[u8]| pem(text).certificates().unwrap_err().to_string();
         let key = |text: &[u8]| pem(text).key().unwrap_err().to_string();
         assert!(certificate(b"").contains("failed to find any PEM data in certificate input"));

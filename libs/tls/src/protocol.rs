@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suites_go_by_their_names_in_go() {
+    fn cipher_suites_use_go_names() {
         let take = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
             Protocol::new(Version::V1_2, None, &names)

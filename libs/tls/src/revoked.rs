@@ -1,5 +1,5 @@
-//! Certificate revocation lists. As in etcd, a certificate is refused if its serial number is in a list. The signature of the
-//! list isn't checked, so everyone with write access to the file is trusted.
+//! Certificate revocation lists (CRLs). As in etcd, a certificate is rejected if its serial number is listed. The CRL's
+//! signature isn't verified, so anyone who can write the file is trusted.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +16,7 @@ use super::{Error, pem};
 pub struct Revoked(BTreeSet<BigUint>);
 
 impl Revoked {
-    /// Reads one list in DER, or any number in PEM.
+    /// Reads one DER CRL, or any number of PEM CRLs.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = pem::read(path)?;
         let refuse = |reason: String| Error::Revocations { path: path.to_owned(), reason };

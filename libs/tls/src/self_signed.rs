@@ -1,4 +1,4 @@
-//! Self-signed certificate for a member that has no other. It is valid for the member's own addresses.
+//! Self-signed certificates for `--auto-tls` and `--peer-auto-tls`, valid for the member's own addresses.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use time::{Date, Duration, OffsetDateTime};
 
 use super::Error;
 
-/// Begins the last line of a certificate or key in PEM form.
+/// Prefix of a PEM block's last line.
 const LAST_LINE: &[u8] = b"-----END ";
 
 /// Returns the paths of `cert.pem` and `key.pem` in a directory. If one of them is missing or incomplete, creates both.
@@ -27,7 +27,7 @@ pub fn pair(folder: &Path, hosts: &[String], years: u32) -> Result<(PathBuf, Pat
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     params.not_before = OffsetDateTime::now_utc();
-    // The latest possible end is in the year 9999.
+    // `notAfter` saturates at the year 9999.
     let end = params.not_before.checked_add(Duration::days(365 * i64::from(years)));
     params.not_after = end.unwrap_or(Date::MAX.midnight().assume_utc());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
@@ -37,19 +37,19 @@ pub fn pair(folder: &Path, hosts: &[String], years: u32) -> Result<(PathBuf, Pat
     // The call may also create the data directory, which only its owner may access.
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(|source| Error::Write { path: folder.to_owned(), source })?;
-    // A new key must never be next to an old certificate, also if the process ends between the two writes.
+    // Remove the old certificate first, so that a crash between the two writes can't pair it with the new key.
     match fs::remove_file(&cert) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(Error::Write { path: cert, source }),
         _ => {}
     }
     write(folder, &key, &pair.serialize_pem())?;
     write(folder, &cert, &certificate.pem())?;
-    tracing::info!(cert = %cert.display(), ?hosts, years, "made a self-signed certificate");
+    tracing::info!(cert = %cert.display(), ?hosts, years, "generated a self-signed certificate");
     Ok((cert, key))
 }
 
-/// Returns false if the file is missing, or if its end is missing: the disk may have been full, or the power may have failed while it
-/// was written. Other files aren't replaced, even if they can't be used, because they may be the user's own.
+/// Returns false if the file is missing, or truncated by a full disk or power loss. Any other file counts as complete
+/// even if it is invalid, because it may be the user's own.
 fn is_complete(path: &Path) -> bool {
     match fs::read(path) {
         Ok(text) => text.windows(LAST_LINE.len()).any(|part| part == LAST_LINE),
@@ -57,7 +57,7 @@ fn is_complete(path: &Path) -> bool {
     }
 }
 
-/// Writes and syncs a file in `folder` that only its owner may read. The file appears only when it is complete.
+/// Atomically writes and fsyncs a file in `folder`, with mode 0600.
 fn write(folder: &Path, path: &Path, text: &str) -> Result<(), Error> {
     let beside = path.with_extension("new");
     let written = private_file::create(&beside).and_then(|mut file| {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_private_even_if_an_unfinished_file_was_not() {
+    fn key_has_mode_0600_despite_world_readable_temp_file() {
         use std::os::unix::fs::PermissionsExt;
 
         let folder = tempfile::tempdir().unwrap();
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_for_its_hosts_and_is_kept() {
+    fn certificate_covers_hosts_and_is_reused() {
         let folder = tempfile::tempdir().unwrap();
         let fixtures = folder.path().join("fixtures/peer");
         let hosts = ["10.0.0.1".to_owned(), "member.example".to_owned(), "10.0.0.1".to_owned()];
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_a_power_failure_has_cut_are_made_again_and_others_are_kept() {
+    fn only_truncated_files_are_regenerated() {
         let folder = tempfile::tempdir().unwrap();
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let made = || pair(folder.path(), &["a".to_owned()], 1).unwrap();
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_may_be_valid_for_longer_than_there_are_dates() {
+    fn huge_validity_does_not_overflow() {
         let folder = tempfile::tempdir().unwrap();
         let (cert, _) = pair(folder.path(), &["a".to_owned()], u32::MAX).unwrap();
         assert_eq!(crate::pem::certificates(&cert).unwrap().len(), 1);
     }
 
     #[test]
-    fn a_key_of_another_certificate_is_refused_with_both_files_named() {
+    fn key_mismatch_error_names_both_files() {
         let folder = tempfile::tempdir().unwrap();
         let (cert, _) = pair(&folder.path().join("a"), &["a".to_owned()], 1).unwrap();
         let (_, key) = pair(&folder.path().join("b"), &["b".to_owned()], 1).unwrap();

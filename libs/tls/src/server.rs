@@ -23,29 +23,28 @@ use super::revoked::Revoked;
 use super::verifier::Clients;
 use super::{Allowed, Error, handshake, pem};
 
-/// Time limit for the handshake with a client.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Number of responses that are signed before other tasks run. Signing takes up to a millisecond.
+/// Maximum number of handshake signatures computed before other tasks run. Each takes up to 1 ms.
 const SIGNATURES: usize = 8;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Whether clients must present a certificate that one of [`Settings::authorities`] has signed.
+    /// Whether to require mTLS, with a client certificate signed by a CA in [`Settings::authorities`].
     pub verify_clients: bool,
-    /// File with the trusted authorities; `None` for those of the system.
+    /// CA bundle; `None` for the system trust store.
     pub authorities: Option<PathBuf>,
     pub revocations: Option<PathBuf>,
     pub allowed: Allowed,
     pub protocol: Protocol,
 }
 
-/// Acceptor for TLS. Each connection uses the current content of the certificate files.
+/// TLS acceptor that hot-reloads its certificate files.
 pub struct Acceptor {
     config: Made<ServerConfig>,
-    /// Permits for signing. Thousands of clients may connect at once, for example after a failure of the network. Without a limit,
-    /// heartbeats would wait for all their signatures.
+    /// Limits concurrent signing. Thousands of clients may reconnect at once after a network failure, and their
+    /// handshakes would otherwise starve Raft heartbeats.
     signing: Semaphore,
 }
 
@@ -67,8 +66,8 @@ impl Acceptor {
                 // The semaphore is never closed.
                 let _permit = self.signing.acquire().await.ok();
                 let answered = begun.into_stream(self.config.current());
-                // Lets other tasks run before the permit returns. A runtime with one thread would otherwise sign for all clients at
-                // once, because they would never find a permit taken.
+                // Yield while holding the permit. On a single-threaded runtime the semaphore would otherwise never be
+                // contended, and all pending handshakes would be signed back to back.
                 tokio::task::yield_now().await;
                 answered
             };
@@ -80,17 +79,16 @@ impl Acceptor {
     }
 }
 
-/// A handshake that has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
 pub struct Refused {
-    /// The name that the client has asked for. Empty if it has connected to an address, or hasn't got that far.
+    /// The client's SNI. Empty if it dialed an IP address or sent no ClientHello.
     pub server_name: String,
     pub error: io::Error,
 }
 
-/// Gives the error for a client that leaves before its first message the text that it has later in the handshake. Filters for the log
-/// match on it, because many probes only connect.
+/// Gives an EOF before the ClientHello the same message as an EOF later in the handshake. Log filters match it, because
+/// many health probes connect and close at once.
 fn named(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => io::Error::new(io::ErrorKind::UnexpectedEof, "tls handshake eof"),
@@ -146,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_waits_while_others_have_all_permits_for_signing() {
+    async fn handshake_waits_for_signing_permit() {
         let folder = tempfile::tempdir().unwrap();
         let (connector, acceptor) = both_sides(folder.path());
         let others = acceptor.signing.acquire_many(SIGNATURES as u32).await.unwrap();
@@ -160,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_only_connects_has_the_same_text_in_the_log_as_before() {
+    async fn eof_before_client_hello_reports_tls_handshake_eof() {
         let folder = tempfile::tempdir().unwrap();
         let (_, acceptor) = both_sides(folder.path());
         let (near, far) = tokio::io::duplex(64);
@@ -169,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_has_the_name_that_the_client_has_asked_for() {
+    async fn handshake_error_includes_sni() {
         let folder = tempfile::tempdir().unwrap();
         let (connector, acceptor) = both_sides(folder.path());
         let (near, far) = tokio::io::duplex(16 << 10);
@@ -177,15 +175,15 @@ mod tests {
         assert_eq!(accepted.err().unwrap().server_name, "other.test");
     }
 
-    /// A runtime with one thread would otherwise sign for all waiting clients before it answers a heartbeat.
+    /// A single-threaded runtime would otherwise sign all pending handshakes before it handles a heartbeat.
     #[tokio::test]
-    async fn a_client_keeps_its_permit_for_signing_until_other_tasks_have_run() {
+    async fn handshake_yields_while_holding_signing_permit() {
         let folder = tempfile::tempdir().unwrap();
         let (connector, acceptor) = both_sides(folder.path());
         let (near, far) = tokio::io::duplex(16 << 10);
         let mut opening = pin!(connector.connect("member.test", near));
         let mut accepting = pin!(acceptor.accept(far));
-        // The client sends its first message, and the server signs the response.
+        // The client sends its ClientHello, and the server signs the response.
         assert!(opening.as_mut().now_or_never().is_none() && accepting.as_mut().now_or_never().is_none());
         assert_eq!(acceptor.signing.available_permits(), SIGNATURES - 1);
         let (opened, accepted) = futures::future::join(opening, accepting).await;

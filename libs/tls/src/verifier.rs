@@ -1,4 +1,4 @@
-//! Connects the verification of certificates with rustls.
+//! Implements rustls's certificate verifier traits.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -12,17 +12,15 @@ use super::certificate::refusal::{End, Refusal};
 use super::certificate::signature::{ALGORITHMS, verify_tls12, verify_tls13};
 use super::handshake;
 
-/// Verifies the certificates of clients.
 #[derive(Debug)]
 pub struct Clients {
     pub authorities: Authorities,
     pub checks: Checks,
 }
 
-/// Verifies the certificates of servers.
 #[derive(Debug)]
 pub struct Servers {
-    /// `None` accepts every certificate, because generated certificates can't be verified.
+    /// `None` skips chain verification, as auto-TLS needs for its self-signed certificates.
     pub authorities: Option<Authorities>,
     pub checks: Checks,
 }

@@ -1,5 +1,5 @@
-//! Calls of AWS-LC. [`verify`] checks signatures, validity periods, key usages, constraints of authorities, policies, and that no critical
-//! extension is unknown.
+//! FFI to AWS-LC's X.509 verifier. [`verify`] checks signatures, validity periods, key usages, CA constraints and
+//! policies, and rejects unknown critical extensions.
 
 use std::ffi::{CStr, c_int, c_long, c_uint, c_ulong};
 use std::ptr::{self, NonNull};
@@ -8,27 +8,24 @@ use aws_lc_sys as lc;
 
 use super::refusal::End;
 
-/// Largest number of certificates between that of the other side and the authority. The other side chooses them, and could otherwise
-/// cause much work.
+/// Maximum number of intermediates in a chain. It bounds the work that a malicious peer can cause.
 const MAX_BETWEEN: c_int = 10;
-/// Every trusted certificate may end a chain, even if another has signed it, and policies are checked. Go does the same.
+/// As in Go, any trusted certificate is a trust anchor even if it isn't self-signed, and policies are checked.
 const FLAGS: c_int = lc::X509_V_FLAG_PARTIAL_CHAIN | lc::X509_V_FLAG_POLICY_CHECK;
 
-/// Owns an object of AWS-LC.
+/// Owning pointer to an AWS-LC object, which is freed on drop.
 pub struct Owned<T> {
     object: NonNull<T>,
     free: unsafe extern "C" fn(*mut T),
 }
 
-/// A certificate.
 pub type Object = Owned<lc::X509>;
 
-/// An error of AWS-LC.
 #[derive(Debug)]
 pub struct Fault {
     /// One of the constants `X509_V_ERR_…`.
     pub code: c_int,
-    /// Place of the certificate with the fault in the list; `None` if the fault is in no certificate.
+    /// Index of the offending certificate in the list, if the error concerns one.
     pub place: Option<usize>,
 }
 
@@ -66,7 +63,7 @@ impl Object {
         object.filter(|object| end == der.as_ptr_range().end && flags(object) & lc::EXFLAG_INVALID == 0)
     }
 
-    /// Returns true if the certificate is for this role, or doesn't restrict its use.
+    /// Returns true if the extended key usage permits this role or is absent.
     pub fn is_for(&self, end: End) -> bool {
         let role = match end {
             End::Server => lc::XKU_SSL_SERVER,
@@ -77,7 +74,7 @@ impl Object {
         purposes.cast_signed() & (role | lc::XKU_ANYEKU) != 0
     }
 
-    /// Returns true if this is the issuer of `other` by name, but its key must not sign certificates.
+    /// Returns true if this is the issuer of `other` by name, but lacks the key usage `keyCertSign`.
     pub fn must_not_sign(&self, other: &Self) -> bool {
         // SAFETY: both objects are valid.
         let code = unsafe { lc::X509_check_issued(self.get(), other.get()) };
@@ -85,8 +82,8 @@ impl Object {
     }
 }
 
-/// Verifies a certificate at a time in seconds since 1970. `list` begins with the certificate and ends with a trusted authority. Those
-/// between may be needed to get from one to the other, in any order.
+/// Verifies a chain at Unix time `now`. `list` holds the leaf, then candidate intermediates in any order, then a
+/// trusted CA.
 pub fn verify(list: &[&Object], now: i64) -> Result<(), Fault> {
     attempt(list, now, false).or_else(|_| attempt(list, now, true))
 }
@@ -116,11 +113,11 @@ fn attempt(list: &[&Object], now: i64, any_identifier: bool) -> Result<(), Fault
         lc::X509_VERIFY_PARAM_set_flags(settings, FLAGS as c_ulong);
         lc::X509_VERIFY_PARAM_set_depth(settings, MAX_BETWEEN);
         lc::X509_VERIFY_PARAM_set_time_posix(settings, now);
-        // An empty list means any policy. Without a list, AWS-LC refuses all chains in which an authority requires a policy.
+        // An empty list means any policy. Without a list, AWS-LC rejects every chain in which a CA requires a policy.
         if lc::X509_VERIFY_PARAM_set1_policies(settings, policies.get().cast()) != 1 {
             return Err(UNPREPARED);
         }
-        // A common name isn't a host name, so constraints of host names don't apply to it.
+        // The CN isn't a host name, so DNS name constraints don't apply to it.
         lc::X509_VERIFY_PARAM_set_hostflags(settings, lc::X509_CHECK_FLAG_NEVER_CHECK_SUBJECT as c_uint);
         if any_identifier {
             lc::X509_VERIFY_PARAM_set_flags(settings, lc::X509_V_FLAG_CB_ISSUER_CHECK as c_ulong);
@@ -131,26 +128,26 @@ fn attempt(list: &[&Object], now: i64, any_identifier: bool) -> Result<(), Fault
             let place = list.iter().position(|one| one.get() == faulty);
             return Err(Fault { code: lc::X509_STORE_CTX_get_error(context.get()), place });
         }
-        // AWS-LC doesn't check this for an authority that is its own issuer.
+        // AWS-LC doesn't enforce the path length constraint of a self-issued CA.
         let length = lc::OPENSSL_sk_num(lc::X509_STORE_CTX_get0_chain(context.get()).cast());
         match usize::try_from(lc::X509_get_pathlen(authority.get())) {
             Ok(max) if length.saturating_sub(2) > max => {
                 Err(Fault { code: lc::X509_V_ERR_PATH_LENGTH_EXCEEDED, place: Some(list.len() - 1) })
             }
-            // A negative number stands for no limit.
+            // A negative path length means no limit.
             _ => Ok(()),
         }
     }
 }
 
-/// Lets AWS-LC try an issuer whose key identifier or serial number differs from those that the certificate names. An authority that was
-/// renewed with the same key has another serial number. As in Go, only the signature counts.
+/// Verify callback that ignores AKID mismatches: a CA renewed with the same key has a new serial number and may have a
+/// new key identifier. As in Go, only the signature matters.
 unsafe extern "C" fn accept_any_identifier(is_accepted: c_int, context: *mut lc::X509_STORE_CTX) -> c_int {
     // SAFETY: AWS-LC passes its own context.
     unsafe {
         match lc::X509_STORE_CTX_get_error(context) {
             lc::X509_V_ERR_AKID_SKID_MISMATCH | lc::X509_V_ERR_AKID_ISSUER_SERIAL_MISMATCH => {
-                // Otherwise, a later call could find this error again, and accept another fault.
+                // Clear the error, or a later callback could see it again and accept an unrelated failure.
                 lc::X509_STORE_CTX_set_error(context, lc::X509_V_OK);
                 1
             }
@@ -159,9 +156,9 @@ unsafe extern "C" fn accept_any_identifier(is_accepted: c_int, context: *mut lc:
     }
 }
 
-/// Returns AWS-LC's text for an error code.
+/// Returns AWS-LC's message for an error code.
 pub fn text(code: c_int) -> String {
-    // SAFETY: the function returns a constant text for every number.
+    // SAFETY: the function returns a static C string for every code.
     let text = unsafe { CStr::from_ptr(lc::X509_verify_cert_error_string(c_long::from(code))) };
     text.to_string_lossy().into_owned()
 }

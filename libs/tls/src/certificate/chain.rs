@@ -1,4 +1,4 @@
-//! Verifies a certificate with a trusted authority, and finds out what is wrong with it.
+//! Chain verification against one CA, and the mapping of AWS-LC's errors to Go's.
 
 use std::iter;
 
@@ -8,7 +8,7 @@ use super::aws_lc::{self, Fault, Object};
 use super::parsed::Certificate;
 use super::refusal::{Reason, shown_time};
 
-/// Verifies a certificate at a time in seconds since 1970. `intermediates` come from the other side, and may lead to the authority.
+/// Verifies a certificate against one CA at Unix time `now`. `intermediates` come from the peer and are untrusted.
 pub fn verify(
     certificate: &Certificate<'_>,
     intermediates: &[Certificate<'_>],
@@ -29,7 +29,7 @@ pub fn verify(
                 false => Reason::UnknownAuthority,
             });
         }
-        // The issuer has the expected name, but another key.
+        // The issuer has the expected name, but a different key.
         lc::X509_V_ERR_CERT_SIGNATURE_FAILURE => {
             let candidate = faulty.content.issuer().to_string();
             return Err(Reason::UnfitAuthority { candidate, reason: Box::new(Reason::Signature) });

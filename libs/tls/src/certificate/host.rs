@@ -1,5 +1,5 @@
-//! Comparison of a host with the names in a certificate. As in Go, the common name doesn't count, and a wildcard stands for exactly
-//! one label, also in domains of one label such as `*.lan`.
+//! Hostname verification against a certificate's SANs. As in Go, the CN is ignored, and a wildcard matches exactly one
+//! label, even directly below a top-level domain (`*.lan`).
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use x509_parser::certificate::X509Certificate;
 use super::refusal::Reason;
 use crate::peer::{Names, last_common_name};
 
-/// Largest number of names in a message; Go's value.
+/// From this many SANs on, an error gives their count instead of listing them, as in Go.
 const SHOWN: usize = 100;
 
 /// Checks whether the certificate is valid for this host name or IP address.
@@ -25,7 +25,7 @@ pub fn includes(names: &Names, host: &str) -> bool {
     let relative = host.strip_suffix('.').unwrap_or(host);
     names.dns.iter().any(|pattern| match is_name(relative) && is_name(pattern.strip_prefix("*.").unwrap_or(pattern)) {
         true => fits(pattern, relative),
-        // Other names must be the same letter by letter, because a wildcard in them has no meaning.
+        // Invalid host names are compared literally, without wildcard matching.
         false => !["", "."].contains(&host) && pattern.eq_ignore_ascii_case(host),
     })
 }
@@ -37,13 +37,13 @@ fn fits(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// Returns true for host names. Underscores are allowed, because names of containers have them.
+/// Returns true for a valid host name. Underscores are allowed because container names contain them.
 fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     text.split('.').all(|label| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
 }
 
-/// Returns Go's message, without its beginning `x509: `.
+/// Returns Go's hostname error, without the `x509: ` prefix.
 fn mismatch(certificate: &X509Certificate<'_>, names: Names, host: &str) -> String {
     if names.is_empty() && last_common_name(certificate.subject()).is_some_and(|name| fits(&name, host)) {
         return "certificate relies on legacy Common Name field, use SANs instead".to_owned();
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wildcard_stands_for_one_label_of_any_domain() {
+    fn wildcard_matches_exactly_one_label() {
         let is_valid = |pattern: &str, host| includes(&Names { dns: vec![pattern.to_owned()], ips: Vec::new() }, host);
         for (pattern, host) in [
             ("*.lan", "etcd1.lan"),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_compared_with_addresses_only() {
+    fn ip_address_matches_only_ip_sans() {
         let names = Names { dns: vec!["10.0.0.1".to_owned()], ips: vec!["10.0.0.2".parse().unwrap()] };
         assert!(includes(&names, "10.0.0.2") && includes(&names, "[::ffff:10.0.0.2]"));
         assert!(!includes(&names, "10.0.0.1"));

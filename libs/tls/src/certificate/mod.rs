@@ -1,12 +1,12 @@
-//! Verification of certificates. AWS-LC, the library under rustls, finds the chain to an authority and verifies it. The rules that it
-//! doesn't have, or has in another form than Go, are here.
+//! X.509 verification. AWS-LC, rustls's crypto provider, builds and verifies the chain. This module adds the rules of
+//! Go's `crypto/x509` that AWS-LC lacks or implements differently.
 //!
-//! - [`aws_lc`]: all calls of its functions for certificates.
-//! - [`parsed`]: a certificate, and the rules for one alone.
-//! - [`chain`]: what is wrong with a refused chain.
-//! - [`host`]: compares a host with the names in a certificate.
-//! - [`refusal`]: why a certificate is refused, and what to do.
-//! - [`signature`]: signatures in handshakes.
+//! - [`aws_lc`]: FFI to AWS-LC.
+//! - [`parsed`]: parsing and per-certificate checks.
+//! - [`chain`]: chain verification and its errors.
+//! - [`host`]: hostname verification.
+//! - [`refusal`]: rejection reasons, with a hint for each.
+//! - [`signature`]: handshake signatures.
 
 mod aws_lc;
 pub mod chain;

@@ -1,4 +1,4 @@
-//! A parsed certificate, and the rules for one certificate alone.
+//! Certificate parsing, and the checks that need no chain.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::Oid;
@@ -18,7 +18,7 @@ use super::refusal::{End, Reason};
 
 /// Shortest RSA key that aws-lc-rs verifies signatures with. Go accepts 1024 bits.
 const RSA_BITS: usize = 2048;
-/// Algorithms of signatures that can't be forged, and the hashes of RSA-PSS, whose algorithm has them as a parameter.
+/// Accepted signature algorithms, and the accepted hashes for RSA-PSS, which takes its hash as a parameter.
 const SOUND: [Oid<'static>; 10] = [
     OID_PKCS1_SHA256WITHRSA,
     OID_PKCS1_SHA384WITHRSA,
@@ -34,9 +34,9 @@ const SOUND: [Oid<'static>; 10] = [
 
 pub struct Certificate<'a> {
     pub der: &'a [u8],
-    /// The form that AWS-LC verifies.
+    /// AWS-LC's representation, for chain verification.
     pub object: Object,
-    /// The form for names, algorithms and messages.
+    /// x509-parser's representation, for names, algorithms and error messages.
     pub content: X509Certificate<'a>,
 }
 
@@ -71,13 +71,13 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Returns the reason why a chain with this issuer is refused.
+    /// Wraps `reason` into an error that blames this issuer.
     pub fn unfit(&self, reason: Reason) -> Reason {
         Reason::UnfitAuthority { candidate: self.title(), reason: Box::new(reason) }
     }
 
-    /// Checks what AWS-LC leaves to its callers, or accepts although Go refuses it. Nothing depends on the signature of a trusted
-    /// certificate.
+    /// Checks extended key usage, key size and signature algorithm, where AWS-LC is laxer than Go. The signature of a
+    /// trust anchor is never used, so its algorithm is exempt.
     pub fn check(&self, end: End, is_trusted: bool) -> Result<(), Reason> {
         if !self.object.is_for(end) {
             return Err(Reason::Purpose);
@@ -107,7 +107,7 @@ fn check_algorithm(algorithm: &AlgorithmIdentifier<'_>) -> Result<(), Reason> {
     })
 }
 
-/// Returns the public key in the form that private keys are compared with. Fails if the key is too short.
+/// Returns the DER SubjectPublicKeyInfo, for matching against a private key. Fails if the key is too short.
 pub fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, Reason> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| malformed())?;
     let key = parsed.public_key();

@@ -1,4 +1,4 @@
-//! Refused certificates: whose certificate it is, why it is refused, and what to do.
+//! Certificate rejections: which certificate, why, and how to fix it.
 
 use std::fmt;
 
@@ -21,17 +21,17 @@ impl fmt::Display for End {
     }
 }
 
-/// Why a certificate is refused. Where Go has the same reason, the text is Go's, because people search for it.
+/// Why a certificate is rejected. The messages are Go's where Go has one, because users search for them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
     #[error("x509: {0}")]
     Malformed(String),
     #[error("x509: unhandled critical extension {0}")]
     UnknownExtension(String),
-    /// Contains the current time and the start.
+    /// Contains the current time and `notBefore`.
     #[error("x509: certificate has expired or is not yet valid: {0}")]
     NotYetValid(String),
-    /// Contains the current time and the end.
+    /// Contains the current time and `notAfter`.
     #[error("x509: certificate has expired or is not yet valid: {0}")]
     Expired(String),
     #[error("x509: RSA key of {bits} bits is too short; at least {min} are needed")]
@@ -41,7 +41,7 @@ pub enum Reason {
     Host(String),
     #[error("x509: certificate signed by unknown authority")]
     UnknownAuthority,
-    /// A certificate has the name of the issuer, but can't be it.
+    /// A CA's subject matches the issuer, but the CA fails verification.
     #[error(
         "x509: certificate signed by unknown authority (possibly because of {:?} while trying to verify candidate authority \
          certificate {candidate:?})",
@@ -69,12 +69,12 @@ pub enum Reason {
     /// Contains the serial number in hexadecimal.
     #[error("transport: certificate serial {0} revoked")]
     Revoked(String),
-    /// The lists of allowed names don't contain the certificate's.
+    /// The certificate's CN or SANs aren't on the allowlist.
     #[error("client certificate authentication failed")]
     NotAllowed,
 }
 
-/// Formats a time as Go's messages do. `seconds` counts from 1970.
+/// Formats a Unix time as RFC 3339, like Go's errors.
 pub fn shown_time(seconds: i64) -> String {
     let Ok(time) = OffsetDateTime::from_unix_timestamp(seconds) else { return seconds.to_string() };
     let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
@@ -83,12 +83,12 @@ pub fn shown_time(seconds: i64) -> String {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Role of the side that has shown the certificate.
+    /// Role of the side that presented the certificate.
     pub end: End,
     /// Subject and issuer; `None` if the certificate can't be parsed.
     pub names: Option<(String, String)>,
     pub reason: Reason,
-    /// Place of the trusted authorities, such as a file.
+    /// Source of the trusted CAs, such as a file.
     pub trusted: String,
 }
 
@@ -102,7 +102,7 @@ impl Refusal {
             }
             Reason::UnknownAuthority => return format!("add the certificate of its issuer to {trusted}"),
             Reason::UnfitAuthority { candidate, reason } if **reason == Reason::Signature => {
-                return format!("{candidate:?} is the name of several authorities; add the right one to {trusted}");
+                return format!("{candidate:?} is the subject of several CAs; add the right one to {trusted}");
             }
             Reason::UnfitAuthority { candidate, .. } => return format!("replace the certificate of {candidate:?}"),
             Reason::Purpose => match end {
@@ -116,7 +116,7 @@ impl Refusal {
             Reason::UnknownExtension(_) => "issue it without this extension, or mark the extension as not critical",
             Reason::InsecureAlgorithm(_) | Reason::UnknownAlgorithm => "sign it with SHA-256",
             Reason::NotAllowed => "allow its common name or one of its host names",
-            Reason::NoRoots => "install the system's certificate authorities, or give a file with authorities",
+            Reason::NoRoots => "install the system CA certificates, or specify a CA file",
             Reason::Malformed(_)
             | Reason::Policies
             | Reason::Name(_)
@@ -128,7 +128,7 @@ impl Refusal {
         text.to_owned()
     }
 
-    /// Returns the error by which rustls chooses its alert to the other side. The alerts are Go's.
+    /// Returns the rustls error that triggers the same TLS alert as Go would send.
     pub fn alert(&self) -> CertificateError {
         match (self.end, &self.reason) {
             (End::Client, Reason::UnknownAuthority | Reason::UnfitAuthority { .. }) => CertificateError::UnknownIssuer,
@@ -142,7 +142,7 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { end, names, reason, trusted: _ } = self;
-        // These two aren't reasons of `crypto/x509`.
+        // In etcd, these two errors don't come from `crypto/x509`, so they have no prefix.
         if !matches!(reason, Reason::Revoked(_) | Reason::NotAllowed) {
             f.write_str("tls: failed to verify certificate: ")?;
         }
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_has_the_text_of_go_and_names_the_certificate_and_a_remedy() {
+    fn rejection_has_go_message_certificate_names_and_hint() {
         let said = |end, reason| {
             let names = Some(("CN=m1".to_owned(), "CN=ca".to_owned()));
             Refusal { end, names, reason, trusted: "ca.crt".to_owned() }.to_string()

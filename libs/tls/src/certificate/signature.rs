@@ -1,5 +1,5 @@
-//! Signatures in handshakes, by which the other side proves that it has the private key for its certificate. The functions of rustls parse
-//! the whole certificate with webpki, which refuses some that are valid, so these pass only the key to it.
+//! Handshake signatures, which prove that the peer holds its certificate's private key. rustls's own functions parse
+//! the whole certificate with webpki, which rejects some valid ones, so only the public key is passed here.
 
 use std::sync::LazyLock;
 
@@ -11,7 +11,7 @@ use webpki::RawPublicKeyEntity;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-/// Supported algorithms, which no setting changes.
+/// Supported signature algorithms. They aren't configurable.
 pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
 
@@ -20,7 +20,7 @@ fn key<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDe
     Ok(SubjectPublicKeyInfoDer::from(certificate.tbs_certificate.subject_pki.raw))
 }
 
-/// Verifies a signature of TLS 1.2. Its schemes don't name the curve of an ECDSA key, so there may be several algorithms for one.
+/// Verifies a TLS 1.2 signature. A TLS 1.2 scheme doesn't specify the ECDSA curve, so it may map to several algorithms.
 pub fn verify_tls12(
     message: &[u8],
     certificate: &CertificateDer<'_>,
@@ -36,7 +36,6 @@ pub fn verify_tls12(
     }
 }
 
-/// Verifies a signature of TLS 1.3.
 pub fn verify_tls13(
     message: &[u8],
     certificate: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! Addresses of servers, in the forms that etcd's clients accept.
+//! Server addresses, in the endpoint formats that etcd's clients accept.
 
 use std::ffi::OsStr;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ pub struct Address {
     pub(crate) place: Place,
 }
 
-/// Where connections go.
+/// The socket address to dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Place {
     /// `host` is a name or an IP address without brackets.
@@ -47,7 +47,7 @@ impl From<Error> for io::Error {
 }
 
 impl Address {
-    /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_secured` says whether
+    /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_secured` selects whether
     /// an address without a scheme uses TLS. The default port is that of HTTP.
     pub fn parse(text: &str, is_secured: bool) -> Result<Self, Error> {
         let text = text.trim();
@@ -73,7 +73,7 @@ impl Address {
             None | Some("") => None,
             Some(port) => Some(port.trim_start_matches(':').parse::<u16>()?),
         };
-        // As in Go, an empty host is this machine.
+        // As in Go, an empty host means localhost.
         let host = if authority.host().is_empty() { "localhost" } else { authority.host() };
         let uri = match port {
             Some(port) => format!("{scheme}://{host}:{port}/"),
@@ -90,7 +90,7 @@ impl Address {
         }
     }
 
-    /// Changes the port unless the text had one.
+    /// Sets the port, unless the parsed address had an explicit one.
     pub fn or_port(mut self, default: u16) -> Self {
         if let Place::Host { port, .. } = &mut self.place
             && self.uri.port().is_none()
@@ -100,7 +100,7 @@ impl Address {
         self
     }
 
-    /// Replaces the look-up of the host by this IP address. The server's certificate must still be valid for the host.
+    /// Dials `ip` instead of resolving the host. The server's certificate must still be valid for the host.
     pub fn at(mut self, ip: IpAddr) -> Self {
         if let Place::Host { host, .. } = &mut self.place {
             *host = ip.to_string();
@@ -121,8 +121,7 @@ impl Address {
         matches!(self.place, Place::Socket(_))
     }
 
-    /// Returns the name that the server's certificate must be valid for. As in etcd, a socket has the name of its file, up to
-    /// a colon.
+    /// Returns the name that the server's certificate must be valid for. As in etcd, a Unix socket uses its file name up to the first colon.
     pub(crate) fn server_name(&self) -> &str {
         match &self.place {
             Place::Host { .. } => bare(self.uri.host().unwrap_or_default()),
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn all_forms_of_etcds_endpoints_are_understood() {
+    fn parses_all_etcd_endpoint_formats() {
         for (text, uri, host, port) in [
             ("a:1", "http://a:1/", "a", 1),
             ("http:1", "http://http:1/", "http", 1),
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_are_secured_if_their_scheme_says_so() {
+    fn unix_socket_uses_tls_only_with_unixs_scheme() {
         for (text, path, name, is_secured) in [
             ("unix:///run/etcd.sock", "/run/etcd.sock", "etcd.sock", false),
             ("UNIX:etcd.sock", "etcd.sock", "etcd.sock", false),
@@ -195,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_address_is_refused() {
+    fn invalid_address_is_rejected() {
         for text in ["", "http://", "ftp://a:1", "a:x", "a:", "a:65536", "::1:2379", "a b:1", "unix://"] {
             assert!(Address::parse(text, false).is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn another_default_port_and_a_known_ip_leave_the_url_as_it_was() {
+    fn default_port_and_pinned_ip_change_only_dial_target() {
         let place = |address: Address| match address.place {
             Place::Host { host, port } => (host, port),
             Place::Socket(path) => panic!("{path:?}"),

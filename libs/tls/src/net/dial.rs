@@ -1,4 +1,4 @@
-//! Opens connections to servers, with TLS if the address asks for it.
+//! Dials servers, with TLS for `https` and `unixs` addresses.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ pub use super::stream::{Io, Stream};
 use super::tcp;
 use crate::client::Connector;
 
-/// Reasons why there is no connection, with the words of gRPC clients.
+/// Dial errors, worded like those of gRPC clients.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("dns error")]
@@ -34,7 +34,7 @@ pub enum Error {
     Handshake(#[source] io::Error),
 }
 
-/// Returns the cause alone.
+/// Unwraps the underlying I/O error.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         match error {
@@ -43,20 +43,20 @@ impl From<Error> for io::Error {
     }
 }
 
-/// A network that replaces the system's, for simulations.
+/// A replacement for the OS network stack, for simulations.
 pub trait Network: Send + Sync {
     /// Connects to a port. The kind of the error is `ConnectionRefused` if no process listens there.
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 }
 
-/// Settings for outgoing connections. By default, only addresses without TLS can be used. Callers set the time limit, which
+/// Settings for outgoing connections. The default can dial only plaintext addresses. Callers apply the timeout, which
 /// includes the TLS handshake.
 #[derive(Clone, Default)]
 pub struct Dial {
     tls: Option<Arc<Connector>>,
     /// HTTP proxy for all connections.
     proxy: Option<Address>,
-    /// Local address of the connections. If `None`, the system chooses it.
+    /// Source address to bind. If `None`, the OS chooses it.
     local: Option<IpAddr>,
     /// `None` for the system's network.
     network: Option<Arc<dyn Network>>,
@@ -67,23 +67,21 @@ impl Dial {
         Self { tls: Some(Arc::new(tls)), ..Self::default() }
     }
 
-    /// Sets the local address of the connections.
     pub fn from_address(self, local: Option<IpAddr>) -> Self {
         Self { local, ..self }
     }
 
-    /// Sets an HTTP proxy for all connections. With TLS, the proxy opens a tunnel. Without TLS, it forwards requests,
-    /// which must have the whole URL.
+    /// Sets an HTTP proxy. TLS connections use a CONNECT tunnel. Plaintext requests are forwarded and must use absolute
+    /// URLs.
     pub fn through(self, proxy: Option<Address>) -> Self {
         Self { proxy, ..self }
     }
 
-    /// Replaces the system's network.
     pub fn over(self, network: Arc<dyn Network>) -> Self {
         Self { network: Some(network), ..self }
     }
 
-    /// Finds out whether a process accepts connections at an address. Uses neither TLS nor the proxy.
+    /// Checks whether anything listens at `address`. Bypasses TLS and the proxy.
     pub async fn knock(&self, address: &Address) -> io::Result<()> {
         match (&address.place, &self.network) {
             (Place::Host { host, port }, Some(network)) => network.connect(host, *port).await.map(drop),
@@ -104,7 +102,7 @@ impl Dial {
             return Ok(Stream { io, is_proxied: false, has_chosen_http2: false });
         }
         let Some(tls) = &self.tls else {
-            let reason = "cannot verify an https address: no certificate authorities are configured";
+            let reason = "cannot verify an https address: no CA is configured";
             return Err(Error::Handshake(io::Error::other(reason)));
         };
         let stream = tls.connect(address.server_name(), io).await.map_err(Error::Handshake)?;
@@ -112,7 +110,6 @@ impl Dial {
         Ok(Stream { io: Box::new(stream), is_proxied: false, has_chosen_http2 })
     }
 
-    /// Connects without TLS.
     async fn reach(&self, address: &Address) -> Result<Box<dyn Io>, Error> {
         let io: Box<dyn Io> = match &address.place {
             Place::Host { host, port } => match &self.network {
@@ -139,7 +136,7 @@ impl Dial {
         }
     }
 
-    /// Sends a request without gRPC, in the version of HTTP that the server chooses in the TLS handshake.
+    /// Sends an HTTP GET, in the HTTP version negotiated by ALPN.
     pub async fn get(&self, address: &Address, path: &'static str) -> io::Result<Response<Incoming>> {
         let mut uri = address.uri().clone().into_parts();
         uri.path_and_query = Some(PathAndQuery::from_static(path));
@@ -148,8 +145,7 @@ impl Dial {
         client.get(uri).await.map_err(io::Error::other)
     }
 
-    /// Returns a connector to one address, for hyper's client and for the channels of [`grpc::endpoint`](super::grpc::endpoint). Unlike that
-    /// of a request, the address may be a Unix socket.
+    /// Returns a connector to one address, for hyper's client and for the channels of [`grpc::endpoint`](super::grpc::endpoint). Unlike a request URI, the address may be a Unix socket.
     pub fn to(
         self,
         address: Address,
@@ -162,7 +158,7 @@ impl Dial {
     }
 }
 
-/// Opens connections for hyper's client, to the addresses of its requests.
+/// Connector for hyper's client that dials each request's URI.
 impl Service<Uri> for Dial {
     type Response = TokioIo<Stream>;
     type Error = io::Error;
@@ -190,7 +186,7 @@ mod tests {
     use crate::{Allowed, client, self_signed, server};
 
     #[tokio::test]
-    async fn a_certificate_must_be_valid_for_the_host_or_the_file_of_the_socket() {
+    async fn certificate_must_match_host_or_socket_file_name() {
         let folder = tempfile::tempdir().unwrap();
         let hosts = ["member.test".to_owned(), "member.sock".to_owned()];
         let (cert, key) = self_signed::pair(folder.path(), &hosts, 1).unwrap();
@@ -227,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_names_the_step_and_as_one_of_the_system_only_the_cause() {
+    async fn dial_error_names_failed_step_and_converts_to_io_cause() {
         let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let address = Address::parse(&refusing.to_string(), false).unwrap();
         let refused = Dial::default().connect(&address).await.err().unwrap();

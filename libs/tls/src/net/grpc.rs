@@ -7,13 +7,13 @@ use tonic::transport::{Endpoint, Uri};
 
 use super::address::Address;
 
-/// Interval of keep-alive pings. As in Go's gRPC, clients can't ask for a shorter one: members close connections that ping more
-/// often than every 5 s.
+/// HTTP/2 keepalive interval. As in grpc-go, it is also the minimum: members close connections that ping more often
+/// than every 5 s.
 pub const PING: Duration = Duration::from_secs(10);
-/// Time to wait for the response to a ping before the connection is closed.
+/// The connection is closed if a ping isn't acknowledged within this time.
 const PING_ANSWER: Duration = Duration::from_secs(10);
 
-/// Returns the endpoint for a member. Callers set the time limit for connecting, and connect with
+/// Returns the endpoint for a member. Callers set the connect timeout, and connect with
 /// [`Dial::to`](super::dial::Dial::to).
 ///
 /// Requests contain the member's address, but tonic never sees it: if any crate in the build enables tonic's TLS feature, tonic
@@ -23,7 +23,7 @@ pub fn endpoint(address: &Address) -> Endpoint {
         .origin(address.uri().clone())
         .http2_keep_alive_interval(PING)
         .keep_alive_timeout(PING_ANSWER)
-        // h2 counts answers to cancelled calls for as long as a connection lives, and would close it when they reach the limit.
+        // h2 counts responses to cancelled RPCs over a connection's lifetime, and would close it at the limit.
         .http2_max_local_error_reset_streams(None::<usize>)
 }
 
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_are_secured_by_our_connector_and_not_by_tonic() {
+    async fn https_endpoint_leaves_tls_to_custom_connector() {
         let member = "https://member:2380";
         open(endpoint(&Address::parse(member, false).unwrap())).await;
         open(secured_by_connector(Endpoint::from_static(member))).await;

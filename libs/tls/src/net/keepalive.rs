@@ -1,5 +1,5 @@
-//! TCP keep-alive. If a machine fails or the network is cut, neither side closes the connection, and a side that only waits for data
-//! would wait for ever. The kernel therefore asks the other side regularly whether it is still there.
+//! TCP keepalive. After a host failure or network partition, a connection stays half-open, and a reader would block
+//! forever.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use rustix::io;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-/// Idle time before the first question, and time between two questions; Go's value. The connection ends after nine questions
-/// without a response, unless the system is configured otherwise.
+/// Idle time before the first probe, and the interval between probes, as in Go. By default, the kernel drops the
+/// connection after nine unacknowledged probes.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// Time after which a connection to a server ends if the server acknowledges nothing.
+/// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged before the connection is dropped.
 const SILENCE_MS: u32 = 30_000;
 
-/// Ends the connection when the client has vanished. A client that is only slow or paused keeps it.
+/// Enables keepalive on an accepted connection. A client that is only slow or paused stays connected.
 pub fn from_client(stream: &TcpStream) {
     log(ask(stream));
 }
 
-/// Ends the connection when the server has vanished, also if data is on its way. The kernel would otherwise repeat this data for
-/// about 15 minutes.
+/// Enables keepalive and `TCP_USER_TIMEOUT` on a dialed connection. Without the latter, the kernel retransmits to a
+/// dead server for about 15 minutes.
 pub fn to_server(stream: &TcpStream) {
     log(ask(stream).and_then(|()| sockopt::set_tcp_user_timeout(stream, SILENCE_MS)));
 }

@@ -1,25 +1,27 @@
-//! How a static program looks up names.
+//! glibc NSS configuration for statically linked binaries.
 
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 use std::ffi::{CStr, c_char, c_int};
 
-/// Makes the program look up hosts in `/etc/hosts` and with name servers, and users in `/etc/passwd`, whatever `/etc/nsswitch.conf` says.
-/// Other services are libraries of the machine. A static program has a C library of its own, and may crash when it loads a library that
-/// belongs to another version. Programs call this before they start threads. It has no effect on a program with shared libraries.
+/// Restricts host lookups to `/etc/hosts` and DNS, and user lookups to `/etc/passwd`, regardless of
+/// `/etc/nsswitch.conf`. Other NSS services are shared libraries of the host, and a static binary may crash when it
+/// loads one built for another glibc version.
+///
+/// Call this before spawning threads. It does nothing in a dynamically linked binary.
 pub fn look_up_without_libraries() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     configure(&[(c"hosts", c"files dns"), (c"passwd", c"files")]);
 }
 
-/// Sets the services for each kind of name.
+/// Sets the services of each NSS database.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 fn configure(rules: &[(&CStr, &CStr)]) {
     unsafe extern "C" {
-        // The C library declares it in `nss.h`. The crate libc lacks it.
+        // Declared in glibc's `nss.h`, but missing from the libc crate.
         fn __nss_configure_lookup(kind: *const c_char, services: *const c_char) -> c_int;
     }
     for (kind, services) in rules {
-        // SAFETY: both texts end with a zero byte, and the C library copies what it keeps.
+        // SAFETY: both strings are NUL-terminated, and glibc copies what it retains.
         let _is_set = unsafe { __nss_configure_lookup(kind.as_ptr(), services.as_ptr()) };
     }
 }
@@ -31,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_library_of_the_machine_is_not_asked() {
+    fn host_lookup_ignores_configured_nss_modules() {
         let is_known = || ("localhost", 1).to_socket_addrs().is_ok();
         configure(&[(c"hosts", c"absent [UNAVAIL=return]")]);
         assert!(!is_known());

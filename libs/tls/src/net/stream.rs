@@ -1,4 +1,4 @@
-//! A connection to a server, whatever carries it.
+//! A transport-independent connection to a server.
 
 use std::io;
 use std::pin::Pin;
@@ -18,9 +18,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 /// Connection over TCP or a Unix socket, with or without TLS.
 pub struct Stream {
     pub(crate) io: Box<dyn Io>,
-    /// Whether the other side is an HTTP proxy. Requests to it have the whole URL.
+    /// Whether the peer is an HTTP proxy, which needs absolute URLs in requests.
     pub(crate) is_proxied: bool,
-    /// Whether the server has chosen HTTP/2 in the TLS handshake.
+    /// Whether ALPN selected HTTP/2.
     pub(crate) has_chosen_http2: bool,
 }
 
@@ -37,7 +37,7 @@ impl AsyncRead for Stream {
     }
 }
 
-/// Implements the methods of `AsyncWrite` except `poll_shutdown` by those of a field. It needs `io`, `Pin`, `Context` and `Poll` in scope.
+/// Delegates all `AsyncWrite` methods except `poll_shutdown` to a field. It needs `io`, `Pin`, `Context` and `Poll` in scope.
 #[macro_export]
 macro_rules! forward_writes {
     ($field:ident) => {

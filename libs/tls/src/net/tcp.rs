@@ -1,4 +1,4 @@
-//! TCP connections to servers, and the addresses of hosts.
+//! Host resolution and TCP dialing.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::dial::Error;
 use super::keepalive;
 
-/// Time after which the next address of a host is tried too; Go's value.
+/// Happy Eyeballs delay before the host's next address is dialed in parallel, as in Go.
 const NEXT: Duration = Duration::from_millis(300);
 
 /// Returns the addresses of a host.
@@ -19,13 +19,12 @@ pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     known(host, port, tokio::net::lookup_host((host, port)).await.map(Iterator::collect))
 }
 
-/// Returns what the lookup has found. `localhost` has an address also where no file and no name server knows it, as in a container without
-/// `/etc/hosts`.
+/// Falls back to 127.0.0.1 if `localhost` doesn't resolve, as in a container without `/etc/hosts`.
 fn known(host: &str, port: u16, found: io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
     if found.is_err() && host == "localhost" { Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]) } else { found }
 }
 
-/// Connects to a host. If `local` is given, connections come from this address.
+/// Connects to a host, from the source address `local` if given.
 pub async fn connect(host: &str, port: u16, local: Option<IpAddr>) -> Result<TcpStream, Error> {
     let found = lookup(host, port).await.map_err(Error::Lookup)?;
     let usable: Vec<SocketAddr> =
@@ -39,8 +38,8 @@ pub async fn connect(host: &str, port: u16, local: Option<IpAddr>) -> Result<Tcp
     }
 }
 
-/// Returns the first connection that succeeds, or the first error if all fail. An address that neither accepts nor refuses
-/// delays the next one only for a short time.
+/// Races staggered connection attempts, so that a blackholed address delays the next one only briefly. Returns the
+/// first connection, or the first error if all fail.
 async fn first(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut addresses = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn localhost_needs_no_name_server() {
+    fn localhost_resolves_without_dns() {
         let unknown = || Err(io::Error::other("no name server"));
         let loopback = SocketAddr::from(([127, 0, 0, 1], 2380));
         assert_eq!(known("localhost", 2380, unknown()).unwrap(), [loopback]);
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_come_from_the_address_that_was_chosen() {
+    async fn connect_binds_given_source_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         for local in ["127.0.0.2", "127.0.0.3"].map(|local| local.parse::<IpAddr>().unwrap()) {
@@ -101,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_waits_for_no_other_data_and_ends_when_the_server_has_vanished() {
+    async fn connect_sets_nodelay_keepalive_and_user_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = connect("127.0.0.1", listener.local_addr().unwrap().port(), None).await.unwrap();
         assert!(stream.nodelay().unwrap());
@@ -109,16 +108,16 @@ mod tests {
         assert_eq!(sockopt::tcp_user_timeout(&stream).unwrap(), 30_000);
     }
 
-    /// For example, the name of a headless Service also has the address of a pod on a node that is lost.
+    /// For example, a headless Service may still resolve to a pod on a dead node.
     #[tokio::test]
-    async fn an_address_that_is_silent_or_refuses_does_not_hide_the_next_one() {
+    async fn connect_skips_unresponsive_and_refusing_addresses() {
         let full = TcpSocket::new_v4().unwrap();
         full.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let silent = full.local_addr().unwrap();
         let _full = full.listen(0).unwrap();
-        // The kernel ignores further connections while this one waits to be accepted.
+        // Fill the accept queue, so that the kernel drops further SYNs.
         let _waiting = TcpStream::connect(silent).await.unwrap();
-        // This socket keeps its port, and doesn't listen.
+        // A bound socket that doesn't listen reserves the port and refuses connections.
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let refusing = closed.local_addr().unwrap();
