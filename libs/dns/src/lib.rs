@@ -1,4 +1,4 @@
-//! DNS lookups that the standard library doesn't offer: services of a domain, and names of an address.
+//! DNS lookups that the standard library lacks: SRV discovery and reverse DNS (PTR).
 //!
 //! This crate is internal to Quorate's binaries.
 
@@ -8,17 +8,17 @@ use hickory_resolver::TokioResolver;
 pub use hickory_resolver::net::NetError as Error;
 use hickory_resolver::proto::rr::RData;
 
-/// Host in a service record.
+/// Target of an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// Name without the dot at the end.
+    /// Host name without the trailing dot.
     pub host: String,
     pub port: u16,
     pub priority: u16,
     pub weight: u16,
 }
 
-/// Returns the names of an address.
+/// Returns the host names in the PTR records of `address`.
 pub async fn names_of(address: IpAddr) -> Result<Vec<String>, Error> {
     let found = system()?.reverse_lookup(address).await?;
     Ok(found
@@ -31,12 +31,12 @@ pub async fn names_of(address: IpAddr) -> Result<Vec<String>, Error> {
         .collect())
 }
 
-/// Name of a service, and its hosts.
+/// A service name and the result of its SRV lookup.
 pub type Looked = (String, Result<Vec<Target>, Error>);
 
-/// etcd's service for clients or for members in a domain, with and without TLS.
+/// SRV records of etcd's client or peer service, with and without TLS.
 pub struct Services {
-    /// Service with TLS.
+    /// The `-ssl` service.
     pub secured: Looked,
     pub plain: Looked,
 }
@@ -50,9 +50,9 @@ pub async fn services(kind: &str, name: &str, domain: &str) -> Services {
     Services { secured: (secured, with_tls), plain: (plain, without) }
 }
 
-/// Returns the hosts of `_service._tcp.domain`, sorted by priority. As in Go, an empty result is an error.
+/// Returns the SRV targets of `_service._tcp.domain`, sorted by priority. As in Go, an empty result is an error.
 async fn service(service: &str, domain: &str) -> Result<Vec<Target>, Error> {
-    // The dot at the end prevents a search in the system's other domains.
+    // The trailing dot makes the name fully qualified, so the resolver's search domains don't apply.
     let name = format!("_{service}._tcp.{}.", domain.trim_end_matches('.'));
     let found = system()?.srv_lookup(name).await?;
     let mut targets: Vec<Target> = found
@@ -72,7 +72,7 @@ async fn service(service: &str, domain: &str) -> Result<Vec<Target>, Error> {
     Ok(targets)
 }
 
-/// Returns a resolver with the current settings of the system.
+/// Creates a resolver from the current system configuration.
 fn system() -> Result<TokioResolver, Error> {
     TokioResolver::builder_tokio()?.build()
 }
