@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Delays that double from `first` to `max`. Jitter takes up to half of each, so that clients that failed together retry apart.
+/// Delays that double from `first` to `max`. Jitter shortens each by up to half, to avoid a thundering herd.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     first: Duration,
@@ -22,7 +22,6 @@ impl Backoff {
         ceiling.mul_f64(rand::random_range(0.5..1.0))
     }
 
-    /// Sleeps for the next delay.
     pub async fn wait(&mut self) {
         tokio::time::sleep(self.next_delay()).await;
     }
@@ -32,7 +31,7 @@ impl Backoff {
         self.retries
     }
 
-    /// Begins again with the first delay. Call it after a success.
+    /// Resets the delay to `first`. Call it after a success.
     pub fn reset(&mut self) {
         self.retries = 0;
     }
@@ -45,7 +44,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn delays_double_up_to_the_maximum_and_begin_again_after_a_reset() {
+    fn delay_doubles_up_to_max_until_reset() {
         let mut backoff = Backoff::new(SECOND, 5 * SECOND);
         for ceiling in [1, 2, 4].into_iter().chain([5; 100]).map(Duration::from_secs) {
             let delay = backoff.next_delay();
@@ -56,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_fail_together_retry_at_different_times() {
+    fn jitter_spreads_simultaneous_retries() {
         let delays: Vec<_> = (0..10).map(|_| Backoff::new(SECOND, SECOND).next_delay()).collect();
         assert!(delays.iter().any(|delay| *delay != delays[0]), "{delays:?}");
     }
