@@ -1,4 +1,4 @@
-//! Creates events: one for each step, and one for each new problem.
+//! Kubernetes events: one for each step, and one for each new problem.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -50,7 +50,7 @@ pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus)
     let failed =
         |status: &EtcdClusterStatus| status.update.clone().filter(|one| one.phase == Some(UpdatePhase::Failed));
     if let (None, Some(UpdateStatus { message: Some(why), .. })) = (failed(&before), failed(after)) {
-        let note = format!("the update of the operator's defaults has failed, and no other cluster begins it: {why}");
+        let note = format!("the update of the operator's defaults has failed, and no other cluster will start it: {why}");
         events.push(event(EventType::Warning, "UpdateFailed", "Observe", &note, None));
     }
     for member in &after.members {
@@ -67,7 +67,7 @@ pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus)
     events
 }
 
-/// Returns warnings about what the user probably doesn't want, each when it begins.
+/// Returns a warning event for each newly detected likely misconfiguration.
 pub fn of_mistakes(world: &World, decision: &Decision) -> Vec<Event> {
     let found = mistake::find(world, decision).into_iter();
     found.map(|(reason, note)| event(EventType::Warning, reason, "Observe", &note, None)).collect()
@@ -95,15 +95,15 @@ fn reference(cluster: &EtcdCluster, member: &str) -> ObjectReference {
     }
 }
 
-/// Time in which equal events are counted in one object. kube's recorder has the same limit.
+/// Window in which identical events are aggregated into one series. Matches kube's `Recorder`.
 const REPEATED: Duration = Duration::from_secs(360);
 
-/// Publishes events. If the API server refuses one, that is only logged.
+/// Publishes events on a best-effort basis: errors are only logged.
 pub struct Events {
     client: Client,
     reporter: Reporter,
-    /// A recorder for each text, and the time of its last event. A single recorder would count events with different texts as repetitions of
-    /// the first one.
+    /// One recorder per message, with the time of its last use. A shared recorder would aggregate events with different
+    /// messages into one series.
     recorders: Mutex<HashMap<String, (Recorder, Instant)>>,
 }
 
@@ -131,7 +131,7 @@ impl Events {
         for event in events {
             let recorder = self.recorder(event.note.as_deref().unwrap_or_default());
             if let Err(error) = recorder.publish(&event, object).await {
-                tracing::warn!(error = &error as &dyn std::error::Error, "the API server didn't accept an event");
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to publish an event");
             }
         }
     }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_has_an_event_and_an_unchanged_situation_is_not_repeated() {
+    fn each_step_emits_event_and_unchanged_state_emits_none() {
         let lost = || Situation::new(Phase::Unavailable, Reason::QuorumLost, "no quorum");
         let after = status(Phase::Unavailable, None);
         let told = of(&cluster(Phase::Running, None), &lost().waiting(), &after);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_has_one_event_when_it_begins() {
+    fn rejected_object_emits_event_once() {
         let rolling = || Situation::new(Phase::Changing, Reason::ObjectRefused, "refused").waiting();
         let after = status(Phase::Changing, None);
         let told = of(&cluster(Phase::Changing, None), &rolling(), &after);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_update_has_one_event() {
+    fn failed_update_emits_event_once() {
         let calm = || Situation::new(Phase::Running, Reason::AsWanted, "fine").waiting();
         let update =
             serde_json::json!({"id": "a", "phase": "Failed", "message": "a-1 doesn't serve", "defaultImage": "i"});
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_of_a_pod_has_one_event() {
+    fn pod_failure_emits_event_once() {
         let calm = || Situation::new(Phase::Running, Reason::AsWanted, "fine").waiting();
         let stuck = status(Phase::Running, Some("ErrImagePull: no such image"));
         assert_eq!(reasons(&of(&cluster(Phase::Running, None), &calm(), &stuck)), ["MemberCannotRun"]);

@@ -19,8 +19,8 @@ use crate::plan::storage::volume;
 use crate::plan::{self, Decision};
 use crate::quorum_size::quorum_size;
 
-/// Returns the status after a decision. Timestamps change only if their condition or step changes, so that the status of a cluster at rest
-/// isn't written again.
+/// Returns the status after a decision. Timestamps change only with their condition or step, so that a converged
+/// cluster causes no status writes.
 pub fn of(world: &World, decision: &Decision) -> EtcdClusterStatus {
     let cluster = &world.cluster;
     let before = cluster.status.clone().unwrap_or_default();
@@ -77,7 +77,7 @@ pub fn of(world: &World, decision: &Decision) -> EtcdClusterStatus {
     }
 }
 
-/// Returns the number of members that were wanted before `replicas` became 0.
+/// Returns the desired number of members from before `replicas` became 0.
 fn before_hibernation(before: &EtcdClusterStatus) -> Option<i32> {
     before.replicas_before_hibernation.or_else(|| before.wanted().map(count))
 }
@@ -133,7 +133,8 @@ fn of_member(
     }
 }
 
-/// Returns when the member was last defragmented. This is noted before it begins, so that a failure isn't repeated at once.
+/// Returns when the member was last defragmented. The time is recorded up front, so that a failure isn't retried
+/// immediately.
 fn defragmented(name: &str, decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) -> Option<Time> {
     match &decision.step {
         Some(plan::Step::Defragment { member, .. }) if member == name => Some(Time(now)),
@@ -141,7 +142,7 @@ fn defragmented(name: &str, decision: &Decision, before: &EtcdClusterStatus, now
     }
 }
 
-/// Notes the steps by which the operator makes room for the data.
+/// Records quota increases, PVC expansions and compactions.
 fn maintenance(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) -> Option<MaintenanceStatus> {
     let mut status = before.maintenance.clone().unwrap_or_default();
     match &decision.step {
@@ -153,14 +154,14 @@ fn maintenance(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) 
     (status != MaintenanceStatus::default()).then_some(status)
 }
 
-/// Returns the report of the container that fetched the first member's data.
+/// Returns the report of the init container that restored the first member's data.
 fn restored(world: &World) -> Option<RestoredStatus> {
     let said = world.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetched)?;
     let report: serde_json::Value = said.lines().rev().find_map(|line| serde_json::from_str(line).ok())?;
     serde_json::from_value(report.get("restored")?.clone()).ok()
 }
 
-/// Counts a recovery before the survivor serves again, so that the same consent can't start another one.
+/// Increments the recovery counter before the survivor serves again, so that the consent can't be reused.
 fn recovery(world: &World, before: Option<&RecoveryStatus>) -> Option<RecoveryStatus> {
     match (recover::survivor(world), before) {
         (Some(survivor), before) if before.is_none_or(|before| before.is_done) => Some(RecoveryStatus {
@@ -246,7 +247,7 @@ fn conditions(world: &World, decision: &Decision, view: Option<&View>, before: &
     conditions
 }
 
-/// Returns the conditions that say whether the cluster is as the resource says. `others` are its other conditions.
+/// Returns the `Ready` and `Stalled` conditions. `others` are the cluster's other conditions.
 fn of_readiness(world: &World, decision: &Decision, others: &[Condition], before: &[Condition]) -> Vec<Condition> {
     let is_needed = |condition: &&Condition| {
         matches!(condition.type_.as_str(), condition::AVAILABLE | condition::TLS_READY | condition::AUTH_READY)
@@ -261,7 +262,7 @@ fn of_readiness(world: &World, decision: &Decision, others: &[Condition], before
     readiness::conditions(before, readiness, why, world.cluster.metadata.generation, world.now)
 }
 
-/// Judges how far the cluster is. `is_usable` is true if clients can use it.
+/// Returns the cluster's progress towards its spec. `is_usable` is true if clients can use it.
 fn readiness_of(world: &World, decision: &Decision, is_usable: bool) -> Readiness {
     let has_stopped = |member: &Member| member.pod.as_ref().is_none_or(|pod| pod::is_out_of_reach(pod, world.now));
     let is_ready = match (decision.situation.phase, decision.situation.reason) {
@@ -280,13 +281,13 @@ fn readiness_of(world: &World, decision: &Decision, is_usable: bool) -> Readines
 fn would_be_ready(world: &World, is_usable: bool) -> bool {
     let mut world = world.clone();
     world.cluster.spec.paused = false;
-    // An update of the operator's defaults is no change that the resource asks for.
+    // A pending update of the operator's defaults isn't a spec change, so ignore it.
     world.fleet.at_once = 0;
     let decision = plan::next(&world);
     readiness_of(&world, &decision, is_usable) == Readiness::Ready
 }
 
-/// Returns the condition of authentication, or `None` if it doesn't change.
+/// Returns the `AuthReady` condition, or `None` if it is unchanged.
 fn of_auth(world: &World, before: &EtcdClusterStatus) -> Option<(bool, Reason, String)> {
     if let Some(auth) = &world.auth {
         return Some((auth.is_ready, auth.reason, auth.message.clone()));
@@ -294,7 +295,7 @@ fn of_auth(world: &World, before: &EtcdClusterStatus) -> Option<(bool, Reason, S
     let is_new = before.observed_generation != world.cluster.metadata.generation
         || !before.conditions.iter().any(|condition| condition.type_ == condition::AUTH_READY);
     let waits = world.cluster.spec.auth.enabled && is_new;
-    waits.then(|| (false, Reason::AuthPending, "users and roles are checked as soon as a quorum answers".to_owned()))
+    waits.then(|| (false, Reason::AuthPending, "users and roles are checked as soon as a quorum responds".to_owned()))
 }
 
 fn of_certificates(world: &World) -> (bool, Reason, String) {
@@ -306,12 +307,12 @@ fn of_certificates(world: &World) -> (bool, Reason, String) {
         return (true, Reason::CertificatesChanging, what.clone());
     }
     match certificates.list.iter().map(|one| &one.not_after).min() {
-        None => (true, Reason::TlsOff, "spec.tls asks for plain text".to_owned()),
+        None => (true, Reason::TlsOff, "TLS is disabled in spec.tls".to_owned()),
         Some(end) => (true, Reason::CertificatesValid, format!("the first certificate expires at {end}")),
     }
 }
 
-/// Returns the previous status of a cluster that isn't observed yet, with what it waits for.
+/// Returns the status of a cluster that can't be observed yet. `message` says what it waits for.
 pub fn of_wait(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timestamp) -> EtcdClusterStatus {
     let (before, generation) = (cluster.status.clone().unwrap_or_default(), cluster.metadata.generation);
     EtcdClusterStatus {
@@ -377,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_at_rest_says_the_same_however_often_it_is_looked_at() {
+    fn status_of_converged_cluster_is_stable() {
         let mut sim = Sim::settled(3);
         let first = status(&sim);
         sim.cluster.status = Some(first.clone());
@@ -391,23 +392,23 @@ mod tests {
     }
 
     #[test]
-    fn conditions_that_can_not_be_checked_for_long_are_unknown() {
+    fn conditions_become_unknown_after_persistent_errors() {
         let mut sim = Sim::settled(3);
         sim.cluster.status = Some(status(&sim));
-        let hiccup = of_failure(&sim.cluster, "no answer", false, sim.now);
+        let hiccup = of_failure(&sim.cluster, "no response", false, sim.now);
         assert!(holds(&hiccup, condition::AVAILABLE) && !holds(&hiccup, condition::PROGRESSING));
-        let outage = of_failure(&sim.cluster, "no answer", true, sim.now);
+        let outage = of_failure(&sim.cluster, "no response", true, sim.now);
         let of = |type_: &str| outage.conditions.iter().find(|condition| condition.type_ == type_).unwrap();
         for type_ in [condition::AVAILABLE, condition::DEGRADED, condition::QUORUM_HEALTHY, condition::TLS_READY] {
             assert_eq!((of(type_).status.as_str(), of(type_).reason.as_str()), ("Unknown", "Failing"), "{type_}");
         }
         assert_eq!(of(condition::PROGRESSING).status, "False");
         sim.cluster.status = Some(outage.clone());
-        assert_eq!(of_failure(&sim.cluster, "no answer", true, sim.now + jiff::SignedDuration::from_secs(9)), outage);
+        assert_eq!(of_failure(&sim.cluster, "no response", true, sim.now + jiff::SignedDuration::from_secs(9)), outage);
     }
 
     #[test]
-    fn one_member_away_is_degraded_and_available_and_two_away_are_neither_available_nor_healthy() {
+    fn member_failure_degrades_and_quorum_loss_clears_available() {
         let mut sim = Sim::settled(3);
         let away = sim.follower();
         sim.down.push(away);
@@ -424,21 +425,21 @@ mod tests {
         assert!(all.cluster_id.is_some(), "once it is known, it stays");
     }
 
-    /// The network between the operator and the leader fails, but not the one between the members and their clients.
+    /// The operator is partitioned from the leader, but clients are not.
     #[test]
-    fn a_cluster_with_a_leader_that_only_the_operator_can_not_reach_is_available_although_it_is_paused() {
+    fn paused_cluster_stays_available_when_operator_cannot_reach_leader() {
         let mut sim = Sim::settled(3);
         sim.now += jiff::SignedDuration::from_secs(60);
         sim.cluster.spec.paused = true;
         let mut world = sim.world();
-        let Etcd::Seen(view) = &mut world.etcd else { panic!("no quorum answers") };
+        let Etcd::Seen(view) = &mut world.etcd else { panic!("no quorum responds") };
         view.answers.remove(&sim.leader);
         let paused = of(&world, &plan::next(&world));
         assert!(paused.phase == Some(Phase::Paused) && holds(&paused, condition::AVAILABLE), "{paused:?}");
     }
 
     #[test]
-    fn alarms_are_reported_with_a_remedy_and_the_worst_one_first() {
+    fn most_severe_alarm_is_reported_with_remedy() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.maintenance.auto = Auto::Disabled;
         let member = sim.follower();
@@ -458,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_volume_counts_whatever_its_claim_asks_for() {
+    fn volume_size_reports_smallest_pvc_capacity() {
         let mut sim = Sim::settled(3);
         assert_eq!(status(&sim).volume_size.as_deref(), Some("8Gi"));
         for (claim, size) in sim.volumes.values_mut().zip(["100Gi", "6Gi", "8Gi"]) {
@@ -468,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_rounded_so_that_writes_do_not_change_the_status() {
+    fn database_size_is_rounded_to_avoid_status_churn() {
         let mib = 1 << 20;
         for (bytes, shown) in [
             (0, "<16Mi"),
@@ -483,13 +484,13 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_authentication_changes_only_after_a_check() {
+    fn auth_condition_changes_only_on_check_or_new_generation() {
         let auth = |status: &EtcdClusterStatus| {
             let found = status.conditions.iter().find(|condition| condition.type_ == condition::AUTH_READY);
             found.map(|condition| (condition.status.clone(), condition.reason.clone()))
         };
         let mut sim = Sim::settled(3);
-        assert_eq!(auth(&status(&sim)), None, "nobody asks for it");
+        assert_eq!(auth(&status(&sim)), None, "authentication is disabled");
         sim.cluster.spec.auth.enabled = true;
         let waits = Some(("False".to_owned(), "AuthPending".to_owned()));
         assert_eq!(auth(&status(&sim)), waits);
@@ -501,8 +502,8 @@ mod tests {
         assert_eq!((auth(&told), told.auth.as_ref()), (ready.clone(), Some(&known)));
         sim.cluster.status = Some(told);
         let kept = status(&sim);
-        assert_eq!((auth(&kept), kept.auth), (ready, Some(known)), "no look, nothing new");
+        assert_eq!((auth(&kept), kept.auth), (ready, Some(known)), "unchanged without a check");
         sim.cluster.metadata.generation = Some(7);
-        assert_eq!(auth(&status(&sim)), waits, "something else may be declared");
+        assert_eq!(auth(&status(&sim)), waits, "the spec may have changed");
     }
 }

@@ -1,4 +1,4 @@
-//! Sends a change of users and roles to the members.
+//! Applies a change to users and roles through etcd's Auth API.
 
 use quorate_proto::authpb::Permission;
 use quorate_proto::authpb::permission::Type;

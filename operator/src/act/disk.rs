@@ -1,5 +1,5 @@
-//! Retains disks whose claims may be deleted, gives them new claims, and releases them again. [`crate::plan::storage::disk`] decides which of these
-//! is needed.
+//! PV retention: sets the reclaim policy to `Retain` while a PVC is unprotected, rebinds a PV whose PVC was deleted,
+//! and restores the policy afterwards. [`crate::plan::storage::disk`] decides which is needed.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use crate::plan::storage::disk::{self, Need};
 const RECLAIM: &str = "quorate.io/reclaim-policy";
 const DELETE: &str = "Delete";
 
-/// Protects the data of a member whose pod is about to be deleted: retains the disk or, without the right to do so, holds the claim. Returns
-/// false if the pod must not be deleted yet.
+/// Protects a member's data before its pod is deleted: retains the PV or, if RBAC forbids that, adds a finalizer to the
+/// PVC. Returns false if the pod must not be deleted yet.
 pub async fn secure(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<bool> {
     if retain(client, namespace, member).await? {
         return Ok(true);
@@ -32,18 +32,19 @@ pub async fn secure(client: &Client, namespace: &str, world: &World, member: &Me
     }
 }
 
-/// Retains the member's disk, so that the data survives the deletion of the claim. Returns false if there is no disk, if the namespace
-/// is being deleted, or if the operator may not change PersistentVolumes.
+/// Retains the member's PV, so that the data survives the deletion of the PVC. Returns false if there is no PV, the
+/// namespace is terminating, or RBAC forbids changing PVs.
 async fn retain(client: &Client, namespace: &str, member: &Member) -> kube::Result<bool> {
     let claim = member.volume.as_ref().and_then(|claim| claim.spec.as_ref());
     let Some(name) = claim.and_then(|spec| spec.volume_name.as_deref()) else { return Ok(false) };
-    // The member's record is about to be deleted, so nothing would restore the reclaim policy.
+    // The EtcdMember is about to be deleted, so nothing would restore the reclaim policy.
     if is_ending(client, namespace).await {
         return Ok(false);
     }
     let disks: Api<PersistentVolume> = Api::all(client.clone());
     let Some(spec) = find(&disks, name).await?.and_then(|disk| disk.spec) else { return Ok(false) };
-    // The member's record is updated first. After an interruption, the operator then still knows that it has to release the disk.
+    // Annotate the EtcdMember first, so that after a crash the operator still knows that it has to restore the reclaim
+    // policy.
     remember(client, namespace, &member.name(), json!(name)).await?;
     if spec.persistent_volume_reclaim_policy.as_deref() != Some(DELETE) {
         return Ok(true);
@@ -57,12 +58,12 @@ async fn retain(client: &Client, namespace: &str, member: &Member) -> kube::Resu
     }
 }
 
-/// Does what [`disk::need`] returns for the member's disk.
+/// Executes the action that [`disk::need`] plans for the member's PV.
 pub async fn tend(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     match disk::need(world, member) {
         Need::Nothing => Ok(()),
-        // Without the right to do so, the claim isn't held either: the pod may be gone because the whole namespace is being deleted, and
-        // the operator loses its rights there before it could free the claim.
+        // No fallback to a PVC finalizer here: the pod may be gone because the namespace is terminating, and the
+        // operator would lose its RBAC permissions there before it could remove the finalizer.
         Need::Retain => retain(client, namespace, member).await.map(drop),
         Need::Release => release(client, namespace, member).await,
         Need::Free => free(client, member).await,
@@ -70,14 +71,14 @@ pub async fn tend(client: &Client, namespace: &str, world: &World, member: &Memb
     }
 }
 
-/// Creates another claim for a disk whose claim was deleted.
+/// Recreates the deleted PVC of a retained PV.
 async fn claim(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     let Some(name) = member.kept_disk() else { return Ok(()) };
     let disks: Api<PersistentVolume> = Api::all(client.clone());
     let Some(disk) = find(&disks, name).await? else {
         return remember(client, namespace, &member.name(), Value::Null).await;
     };
-    // The disk refers to its old claim by uid. Without the uid, it accepts a new claim of the same name.
+    // `claimRef` has the uid of the deleted PVC. Without the uid, the PV binds to a new PVC of the same name.
     let anew = json!({"spec": {"claimRef": {"uid": null, "resourceVersion": null}}});
     disks.patch(name, &PatchParams::default(), &Patch::Merge(anew)).await?;
     ensure(client, namespace, &claim_of(&world.cluster, &member.object, &disk)).await
@@ -90,7 +91,7 @@ async fn free(client: &Client, member: &Member) -> kube::Result<()> {
     }
 }
 
-/// Restores the disk's reclaim policy, so that it is deleted with its claim again.
+/// Removes the PVC finalizer and restores the PV's original reclaim policy.
 pub async fn release(client: &Client, namespace: &str, member: &Member) -> kube::Result<()> {
     free(client, member).await?;
     let Some(name) = member.kept_disk() else { return Ok(()) };
@@ -103,8 +104,8 @@ pub async fn release(client: &Client, namespace: &str, member: &Member) -> kube:
     remember(client, namespace, &member.name(), Value::Null).await
 }
 
-/// Returns the disk. An operator that watches a single namespace may not read PersistentVolumes, and gets `None`. It can't rely on disks
-/// that another operator has retained.
+/// Returns the PV, or `None` if it is missing or RBAC forbids reading it. A namespace-scoped operator therefore can't
+/// rely on PVs that another operator has retained.
 async fn find(disks: &Api<PersistentVolume>, name: &str) -> kube::Result<Option<PersistentVolume>> {
     match disks.get_opt(name).await {
         Err(error) if is_refusal(&error) => Ok(None),
@@ -112,7 +113,7 @@ async fn find(disks: &Api<PersistentVolume>, name: &str) -> kube::Result<Option<
     }
 }
 
-/// Returns a claim that binds to this disk only.
+/// Builds a PVC that is pre-bound to this PV.
 fn claim_of(cluster: &EtcdCluster, member: &EtcdMember, disk: &PersistentVolume) -> PersistentVolumeClaim {
     let mut claim = desired::volume::claim(cluster, member);
     let (spec, of_disk) = (claim.spec.get_or_insert_default(), disk.spec.clone().unwrap_or_default());
@@ -143,7 +144,7 @@ mod tests {
     use crate::plan::fixture::Sim;
 
     #[test]
-    fn a_new_claim_requests_the_size_of_its_disk() {
+    fn recreated_pvc_matches_pv_size_and_storage_class() {
         let sim = Sim::settled(1);
         let disk: PersistentVolume = serde_json::from_value(json!({"metadata": {"name": "disk-1"},
             "spec": {"capacity": {"storage": "7Gi"}, "storageClassName": "fast"}}))

@@ -1,4 +1,4 @@
-//! Creates and updates the objects that a cluster always needs. The step of a plan comes after that.
+//! Creates and updates a cluster's Services, PDB, PVCs and pods. Each reconcile does this before it executes its step.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -35,7 +35,7 @@ pub async fn ensure_all(
     for member in &world.members {
         let marked = mark_volume(client, namespace, world, member).await;
         if member.volume.as_ref().is_some_and(desired::volume::goes_with_restore) {
-            // While the EtcdRestore owns the claim, deleting the EtcdRestore would delete the volume. So the member may start only after
+            // While the EtcdRestore owns the PVC, deleting the EtcdRestore would delete the volume. So the member may start only after
             // the owner was changed.
             marked?;
         } else {
@@ -45,7 +45,7 @@ pub async fn ensure_all(
         refusals.note(note_growth(client, namespace, world, member).await)?;
         if presence::wants_volume(world, member) {
             let claim = desired::volume::claim(&world.cluster, &member.object);
-            let what = format!("the volume of {}, made from spec.storage", member.name());
+            let what = format!("the PVC of {}, built from spec.storage", member.name());
             refusals.note_of(&what, ensure(client, namespace, &claim).await)?;
         }
         if presence::lacks_pod(world, member) {
@@ -71,9 +71,9 @@ pub async fn ensure_all(
     Ok(())
 }
 
-/// Describes a pod in messages, with the fields of the resource that it is made from.
+/// Describes a pod in error messages, naming the spec fields that it is built from.
 pub fn of_pod(name: &str) -> String {
-    format!("the pod of {name}, made from spec.podTemplate, spec.resources, spec.image and spec.etcd")
+    format!("the pod of {name}, built from spec.podTemplate, spec.resources, spec.image and spec.etcd")
 }
 
 /// Returns the objects that belong to the cluster or to one of its members.
@@ -111,7 +111,7 @@ fn wanted_budget(world: &World) -> Vec<PodDisruptionBudget> {
     is_wanted.then(budget).into_iter().collect()
 }
 
-/// Creates, updates or deletes the PodMonitor. Returns false if Kubernetes doesn't know this kind.
+/// Creates, updates or deletes the PodMonitor. Returns false if its CRD isn't installed.
 pub async fn keep_pod_monitor(client: &Client, namespace: &str, world: &World) -> kube::Result<bool> {
     let kind = desired::monitor::kind();
     let api: Api<kube::api::DynamicObject> = Api::namespaced_with(client.clone(), namespace, &kind);
@@ -136,11 +136,12 @@ pub async fn keep_pod_monitor(client: &Client, namespace: &str, world: &World) -
     }
 }
 
-/// Sets the owner of a volume's claim, which decides whether the claim is deleted with the cluster, and notes whose data the volume has. Also
-/// removes a label that release 0.1 added by mistake.
+/// Sets the PVC's owner reference, which decides whether it is deleted with the cluster, and annotates which cluster's
+/// data it holds. Also removes a label that release 82d7c89 added by mistake.
 async fn mark_volume(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     let Some(volume) = &member.volume else { return Ok(()) };
-    // Volumes that an earlier cluster has left stay as they are until this one has formed from them: the user may delete it and try again.
+    // Leave the retained PVCs of an earlier cluster unchanged until this cluster has bootstrapped from them: the user
+    // may delete the EtcdCluster and retry.
     if world.cluster.spec.kept_volumes().is_some() && world.cluster.formed_id().is_none() {
         return Ok(());
     }
@@ -156,7 +157,7 @@ async fn mark_volume(client: &Client, namespace: &str, world: &World, member: &M
     volumes.patch_metadata(&volume.name_any(), &PatchParams::default(), &patch).await.map(drop)
 }
 
-/// Notes in the member's record that its volume has to grow, and that the member is stopped for that. Removes these notes afterwards.
+/// Adds or removes the EtcdMember annotations that track an offline volume expansion.
 async fn note_growth(client: &Client, namespace: &str, world: &World, member: &Member) -> kube::Result<()> {
     let notes = detach::notes(world, member);
     if notes.is_empty() {
@@ -167,7 +168,7 @@ async fn note_growth(client: &Client, namespace: &str, world: &World, member: &M
     members.patch_metadata(&member.name(), &PatchParams::default(), &patch).await.map(drop)
 }
 
-/// Labels the pods to which the Service sends clients.
+/// Labels the pods that the client Service should select.
 async fn label_voters(client: &Client, namespace: &str, world: &World) -> kube::Result<()> {
     for member in &world.members {
         let Some(pod) = &member.pod else { continue };
@@ -205,9 +206,9 @@ mod tests {
     use crate::plan::fixture::Sim;
     use crate::reconcile::fixture;
 
-    /// An owner takes its claims with it when it is deleted.
+    /// Kubernetes would garbage-collect the PVCs if their owner were deleted.
     #[tokio::test]
-    async fn kept_volumes_have_no_owner_until_the_cluster_has_formed_from_them() {
+    async fn retained_pvcs_get_owner_only_after_bootstrap() {
         let (client, requests) = fixture::api(|_, _| (200, json!({"metadata": {"name": "data-a-1"}})));
         let mut sim = Sim::settled(1);
         sim.cluster.spec.bootstrap = serde_json::from_value(json!({"volumes": {}})).unwrap();

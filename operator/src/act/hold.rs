@@ -1,4 +1,4 @@
-//! Protects claims by a finalizer: a claim that is deleted keeps its data until the finalizer is removed.
+//! The operator's PVC finalizer. A deleted PVC keeps its data until the finalizer is removed.
 
 use std::collections::HashSet;
 
@@ -12,7 +12,7 @@ use crate::crd::label;
 use crate::desired::volume::is_held;
 use crate::observe::cache::Caches;
 
-/// Adds the finalizer. Returns false if the claim has been deleted, because Kubernetes refuses new finalizers then.
+/// Adds the finalizer. Returns false if the PVC has been deleted, because Kubernetes refuses new finalizers then.
 pub async fn hold(client: &Client, claim: &PersistentVolumeClaim) -> kube::Result<bool> {
     if is_held(claim) {
         return Ok(true);
@@ -24,7 +24,6 @@ pub async fn hold(client: &Client, claim: &PersistentVolumeClaim) -> kube::Resul
     }
 }
 
-/// Removes the finalizer.
 pub async fn free(client: &Client, claim: &PersistentVolumeClaim) -> kube::Result<()> {
     if !is_held(claim) {
         return Ok(());
@@ -36,7 +35,7 @@ pub async fn free(client: &Client, claim: &PersistentVolumeClaim) -> kube::Resul
     }
 }
 
-/// Frees the claims whose member records were deleted, usually with their cluster or namespace.
+/// Removes the finalizer from PVCs whose EtcdMembers were deleted, usually along with their cluster or namespace.
 pub async fn free_left(client: &Client, caches: &Caches) {
     let held: Vec<_> = caches.volumes.state().into_iter().filter(|claim| is_held(claim)).collect();
     if held.is_empty() {
@@ -57,13 +56,13 @@ pub async fn free_left(client: &Client, caches: &Caches) {
                 claim = claim.name_any(),
                 namespace = claim.namespace(),
                 error,
-                "the finalizer of a claim can't be removed yet"
+                "failed to remove the finalizer from a PVC; will retry"
             );
         }
     }
 }
 
-/// Replaces all finalizers. The resource version ensures that no finalizer is lost that Kubernetes added in the meantime.
+/// Replaces all finalizers. The resource version guards against dropping a finalizer that was added concurrently.
 async fn set(client: &Client, claim: &PersistentVolumeClaim, holders: Vec<&str>) -> kube::Result<()> {
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &claim.namespace().unwrap_or_default());
     let metadata = json!({"finalizers": holders, "resourceVersion": claim.resource_version()});

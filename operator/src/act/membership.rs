@@ -1,4 +1,4 @@
-//! Executes the one step of a plan.
+//! Executes a planned [`Step`] against the Kubernetes API or the etcd API.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Client;
@@ -19,7 +19,7 @@ use crate::plan::Step;
 pub enum Error {
     #[error("the API server can't be reached or refuses a change")]
     Kubernetes(#[from] kube::Error),
-    #[error("the members refuse a change")]
+    #[error("etcd rejected a change")]
     Etcd(#[source] etcd_client::Error),
     #[error("etcd changes its members only after all others have been connected for 5 s; the operator tries again")]
     Unhealthy(#[source] etcd_client::Error),
@@ -36,8 +36,8 @@ impl From<etcd_client::Error> for Error {
     }
 }
 
-/// Executes a step. The next reconcile observes everything again, whatever the result is: if a response was lost, the step may still have
-/// been done.
+/// Executes a step. Even after an error it may have taken effect, because the response can be lost, so the next
+/// reconcile always observes the state again.
 pub async fn perform(
     step: &Step,
     namespace: &str,
@@ -67,7 +67,7 @@ pub async fn perform(
         Step::Remove { id, .. } => leader(view, asked)?.remove(*id).await?,
         // `reconcile::migration` does this step, because it calls the mirror and not a member.
         Step::CutOver => {}
-        // The status already has the new quota or the new defaults, and the members' pods are made from it.
+        // The new quota or defaults are already in the status, from which the pods are built.
         Step::RaiseQuota { .. } | Step::AdoptDefaults => {}
         Step::Defragment { id, .. } => client_of(*id, asked)?.defragment().await?,
         Step::Compact { revision } => leader(view, asked)?.compact(*revision).await?,
@@ -88,15 +88,16 @@ pub async fn perform(
     Ok(())
 }
 
-/// Writes the reason for leaving and the uid of the EtcdRestore in one request. With only one of them, the record would have another
-/// meaning.
+/// Sets or clears `spec.leaves` and the EtcdRestore's uid atomically. An EtcdMember with only one of them would be
+/// misinterpreted.
 async fn retire(members: &Api<EtcdMember>, member: &str, restore: Option<&String>) -> kube::Result<()> {
     let why = restore.map(|_| Leaves::Restored);
     let patch = json!({"metadata": {"annotations": {label::SUCCESSOR: restore}}, "spec": {"leaves": why}});
     members.patch(member, &PatchParams::default(), &Patch::Merge(patch)).await.map(drop)
 }
 
-/// Deletes the member's record. If its volume stays, that has no part of the cluster's data any more.
+/// Deletes the EtcdMember. First removes the annotation that marks its PVC as holding the cluster's data, because the
+/// PVC may be retained.
 async fn forget(members: &Api<EtcdMember>, member: &str, namespace: &str, client: &Client) -> kube::Result<()> {
     let volumes: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let patch = Patch::Merge(json!({"metadata": {"annotations": {label::DATA_OF: null}}}));
@@ -108,8 +109,7 @@ fn client_of(id: u64, asked: &Asked) -> Result<&etcd_client::Client, Error> {
     asked.clients.iter().find(|(found, _)| *found == id).map(|(_, client)| client).ok_or(Error::Unreachable)
 }
 
-/// Returns the connection for a change of the cluster: to the leader if the operator can reach it, otherwise to a member that forwards the
-/// request.
+/// Returns a client for the leader or, if the leader is unreachable, for a member that forwards the request.
 pub fn leader<'a>(view: Option<&View>, asked: &'a Asked) -> Result<&'a etcd_client::Client, Error> {
     let leader = view.map(View::leader).unwrap_or_default();
     let is_voter = |id: u64| view.and_then(|view| view.row(id)).is_some_and(|row| !row.is_learner);

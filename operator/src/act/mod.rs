@@ -1,6 +1,9 @@
-//! Carries out plans: [`membership`] executes the one step, and [`mod@ensure`] creates and updates the objects that a cluster always needs.
-//! Both use [`objects`]. [`auth`] changes users and roles. [`disk`] retains data while a pod restarts. Without the right to change disks,
-//! [`hold`] protects the claim instead.
+//! Executes plans.
+//!
+//! - [`membership`] executes the planned step. [`mod@ensure`] creates and updates a cluster's objects. Both use
+//!   [`objects`].
+//! - [`auth`] changes users and roles.
+//! - [`disk`] retains a PV while its pod restarts. If RBAC forbids that, [`hold`] protects the PVC instead.
 
 mod auth;
 pub mod disk;

@@ -17,13 +17,13 @@ pub enum Error {
     #[error("Kubernetes refuses an object")]
     Kubernetes(#[from] kube::Error),
     #[error(
-        "{kind} {name} exists, but this EtcdCluster didn't make it and needs that name; choose another name for one of them"
+        "{kind} {name} exists, but this EtcdCluster doesn't own it and needs that name; choose another name for one of them"
     )]
     Foreign { kind: String, name: String },
 }
 
-/// Tests by a dry run whether Kubernetes would accept the object. Returns an error only if it would refuse it. An existing object of the
-/// same name is no obstacle. Neither is an exceeded quota, because the object to be replaced still counts.
+/// Checks with a dry run whether the API server would admit the object. A name conflict or an exceeded quota isn't an
+/// error, because the object to be replaced still exists.
 pub async fn would_take<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let field_manager = Some(FIELD_MANAGER.to_owned());
@@ -33,14 +33,14 @@ pub async fn would_take<K: Objects>(client: &Client, namespace: &str, object: &K
     }
 }
 
-/// Tests by a dry run whether Kubernetes would let the claim grow. Returns an error only if it would refuse that.
+/// Checks with a dry run whether the API server would admit the PVC expansion.
 pub async fn would_grow(client: &Client, namespace: &str, volume: &str, size: &Quantity) -> kube::Result<()> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let dry = PatchParams { dry_run: true, ..PatchParams::default() };
     refusal_of(api.patch(volume, &dry, &Patch::Merge(larger(size))).await)
 }
 
-/// Returns the refusal of a dry run. Other responses of the API server don't prove that it would refuse the object.
+/// Ignores the API errors of a dry run that don't prove that the object would be rejected.
 fn refusal_of<T>(tried: kube::Result<T>) -> kube::Result<()> {
     match tried {
         Err(error) if is_refusal(&error) => Err(error),
@@ -49,7 +49,7 @@ fn refusal_of<T>(tried: kube::Result<T>) -> kube::Result<()> {
     }
 }
 
-/// Returns a patch that changes the size of a claim.
+/// Returns a patch that changes the size of a PVC.
 pub fn larger(size: &Quantity) -> Value {
     json!({"spec": {"resources": {"requests": {"storage": size}}}})
 }
@@ -59,7 +59,7 @@ pub async fn ensure<K: Objects>(client: &Client, namespace: &str, object: &K) ->
     create(&Api::namespaced(client.clone(), namespace), object).await.map(drop)
 }
 
-/// Does the same as [`ensure`], but returns an error if the existing object belongs to another owner.
+/// Like [`ensure`], but fails if the existing object has another owner.
 pub async fn ensure_own<K: Objects>(client: &Client, namespace: &str, object: &K) -> Result<(), Error> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     if create(&api, object).await? {
@@ -78,8 +78,7 @@ async fn create<K: Objects>(api: &Api<K>, object: &K) -> kube::Result<bool> {
     }
 }
 
-/// Returns whether the namespace is being deleted, so that nothing can be created in it. Returns false if the operator isn't allowed to
-/// read namespaces.
+/// Returns whether the namespace is terminating or gone. Returns false if RBAC forbids reading namespaces.
 pub async fn is_ending(client: &Client, namespace: &str) -> bool {
     let found = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await;
     found.is_ok_and(|found| found.is_none_or(|found| found.metadata.deletion_timestamp.is_some()))
@@ -99,8 +98,8 @@ pub fn gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
     }
 }
 
-/// Makes the cluster's objects of a kind equal to the wanted ones. Applies those that differ, and deletes those that aren't wanted. `there`
-/// contains only objects that belong to the cluster.
+/// Applies the desired objects that are missing or have drifted, and deletes surplus objects. `there` must contain only
+/// objects that the cluster owns.
 pub async fn update_all<K: Objects>(
     client: &Client,
     namespace: &str,
@@ -150,7 +149,8 @@ fn refuse_foreign<K: Objects>(found: Option<K>, wanted: &K) -> Result<(), Error>
     Err(Error::Foreign { kind: K::kind(&()).into_owned(), name: found.name_any() })
 }
 
-/// Adds a hash of the wanted object. Without it, `contains` wouldn't notice fields that aren't wanted any more.
+/// Annotates the object with its hash. Otherwise `contains` wouldn't detect a field that was removed from the desired
+/// object.
 fn seal<K: Objects>(object: &mut K) {
     let text = serde_json::to_string(object).unwrap_or_default();
     let hash = digest::short(text);
@@ -164,7 +164,7 @@ fn is_as_wanted<K: Objects>(found: &K, wanted: &K) -> bool {
     }
 }
 
-/// Returns whether `found` contains everything in `wanted`. It may contain more, because Kubernetes adds defaults and other programs add
+/// Returns whether `found` contains everything in `wanted`. It may contain more, because Kubernetes adds defaults and other controllers add
 /// fields.
 fn contains(found: &Value, wanted: &Value) -> bool {
     match (found, wanted) {
@@ -185,7 +185,7 @@ mod tests {
     use super::contains;
 
     #[test]
-    fn defaults_that_kubernetes_adds_are_not_a_difference_and_edits_are() {
+    fn drift_check_ignores_server_defaults_but_detects_edits() {
         let wanted = json!({"spec": {"ports": [{"port": 1}], "selector": {"a": "b"}}});
         let there =
             json!({"spec": {"ports": [{"port": 1, "protocol": "TCP"}], "selector": {"a": "b"}, "type": "ClusterIP"}});

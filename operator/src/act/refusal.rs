@@ -1,12 +1,12 @@
-//! Collects the objects that Kubernetes refuses. They are reported in the status, and the reconcile continues.
+//! Collects rejections by the API server (validation, admission, RBAC, quota). They are reported in the status and
+//! don't abort the reconcile.
 
 use super::objects::Error;
 pub use crate::kubernetes::api_error::{is_invalid, is_refusal, sentence};
 
-/// Limit on the length of one message, in characters.
 const WORDS: usize = 500;
 
-/// Refusals of one reconcile.
+/// Rejections by the API server during one reconcile.
 #[derive(Debug, Default)]
 pub struct Refusals {
     words: Vec<String>,
@@ -14,12 +14,13 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// Notes a refusal, and returns `None` then. All other errors are returned, for example if the API server can't be reached.
+    /// Records a rejection and returns `None`. Propagates other errors, such as an unreachable API server.
     pub fn note<T>(&mut self, done: Result<T, impl Into<Error>>) -> Result<Option<T>, Error> {
         self.note_of("", done)
     }
 
-    /// Does the same as [`Refusals::note`]. `what` describes the object and its source, because Kubernetes doesn't always name it.
+    /// Like [`Refusals::note`], but prefixes the message with `what`, because the API server doesn't always name the
+    /// object.
     pub fn note_of<T>(&mut self, what: &str, done: Result<T, impl Into<Error>>) -> Result<Option<T>, Error> {
         match done.map_err(Into::into) {
             Ok(done) => Ok(Some(done)),
@@ -44,7 +45,7 @@ impl Refusals {
         }
     }
 
-    /// Returns whether an object of a needed name belongs to another owner.
+    /// Returns whether a name that the cluster needs is taken by an object with another owner.
     pub fn has_foreign(&self) -> bool {
         self.has_foreign
     }
@@ -65,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_noted_once_and_an_outage_does_not_count_as_one() {
+    fn rejections_are_deduplicated_and_transient_errors_propagate() {
         let mut refusals = Refusals::default();
         for _ in 0..2 {
             assert!(refusals.note(Err::<(), _>(answer(422, "Service \"a\" is invalid: spec.x"))).unwrap().is_none());
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn kubernetes_is_quoted_and_not_printed_as_a_structure() {
+    fn api_error_is_formatted_as_its_message() {
         let error = Error::Kubernetes(answer(403, "pods \"a\" is forbidden: exceeded quota"));
         assert_eq!(sentence(&error), "Kubernetes refuses an object: pods \"a\" is forbidden: exceeded quota");
     }

@@ -1,5 +1,5 @@
-//! Caches of the objects that belong to clusters, updated by watches. With them, a reconcile of a cluster at rest sends no requests to the
-//! API server. A cache can lag, so the operator reads objects again before it changes anything.
+//! Watch-based caches (reflectors), so that reconciling a cluster in steady state sends no requests to the API server.
+//! A cache can be stale, so the operator rereads objects before it changes anything.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::faults::Faults;
 use super::kubernetes::{Objects, gather};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore, label};
 
-/// Caches of the operator's own objects and of the resources for backups.
+/// Caches of the objects that the operator manages, and of EtcdBackups and EtcdRestores.
 #[derive(Clone)]
 pub struct Caches {
     pub members: Store<EtcdMember>,
@@ -31,12 +31,12 @@ pub struct Caches {
     pub budgets: Store<PodDisruptionBudget>,
     pub backups: Store<EtcdBackup>,
     pub restores: Store<EtcdRestore>,
-    /// Objects and kinds that are missing in these caches, and in those of clusters and schedules.
+    /// Undecodable objects and failing watches, including those of the EtcdCluster and EtcdBackupSchedule caches.
     pub faults: Arc<Faults>,
 }
 
 impl Caches {
-    /// Returns the members of a cluster, with their pods and claims.
+    /// Returns the members of a cluster, with their pods and PVCs.
     pub fn objects(&self, cluster: &EtcdCluster) -> Objects {
         gather(cluster, of(&self.members, cluster), &of(&self.pods, cluster), &of(&self.volumes, cluster))
     }
@@ -109,14 +109,14 @@ impl Watches<'_> {
         (store, events.modify(forget).reflect(writer).touched_objects().boxed())
     }
 
-    /// Returns the stream of changed objects without a cache. It omits those that can't be decoded.
+    /// Returns an uncached stream of changed objects, skipping undecodable objects.
     pub fn changes<K: Watched>(&self, which: watcher::Config) -> Changes<K> {
         let decoded = |object: Decoded<K>| ready(Ok(object.0.ok()));
         self.decoded::<K>(which).touched_objects().try_filter_map(decoded).boxed()
     }
 
-    /// Returns the cache of all clusters and the stream of changed ones. The stream omits changes of the status alone, because the operator
-    /// makes these itself.
+    /// Returns the EtcdCluster cache and its change stream. The stream skips status-only changes, which come from the
+    /// operator itself.
     pub fn clusters(&self) -> (Store<EtcdCluster>, Changes<EtcdCluster>) {
         let (store, changes) = self.cached(all());
         let changed = predicates::generation.combine(predicates::annotations);

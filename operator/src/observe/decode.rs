@@ -1,5 +1,5 @@
-//! Decodes each object of a list or a watch alone. The API server accepts values that our types can't hold, and one such object would fail
-//! the whole list.
+//! Decodes each object of a list or watch separately. The API server accepts values that the operator's types can't
+//! represent, and one such object would otherwise fail the whole list.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -14,10 +14,10 @@ use serde_json::value::RawValue;
 
 use super::cache::Watched;
 
-/// Limit on the values of one object. A decoded value can take hundreds of bytes, so a megabyte of short ones would exhaust the operator's
-/// memory. The largest `spec.auth` has about 20,000.
+/// Maximum number of JSON values per object. A decoded value can take hundreds of bytes, so a megabyte of short values
+/// would exhaust the operator's memory. The largest `spec.auth` has about 20,000.
 const VALUES: usize = 30_000;
-/// Limit on the length of a decoder's message, in characters. It can quote a value of any length.
+/// Truncates serde's error message, which can quote a value of any length.
 const QUOTED: usize = 200;
 
 /// An object of the kind `K`, or the reason why it can't be decoded.
@@ -35,7 +35,7 @@ pub struct Undecodable {
 }
 
 impl Undecodable {
-    /// Returns the text for the user.
+    /// Returns the message for the status and the event.
     pub fn message(&self) -> String {
         format!(
             "correct {}: the operator can't decode it, and ignores this resource until then ({})",
@@ -70,7 +70,8 @@ struct Parts {
     status: Value,
 }
 
-/// Metadata without times. Users can write the times of `managedFields`, so these can be the undecodable part.
+/// Metadata without timestamps. Users can write the timestamps in `managedFields`, so those may be what fails to
+/// decode.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Identity {
@@ -81,13 +82,13 @@ struct Identity {
     generation: Option<i64>,
 }
 
-/// Returns the decoder's message without its position, which changes with each write of the status.
+/// Returns serde's error without line and column, which change with each status update.
 fn cause(error: &serde_json::Error) -> String {
     let text = error.to_string();
     text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause).chars().take(QUOTED).collect()
 }
 
-/// Estimates the number of values in a JSON text, without allocating them.
+/// Estimates the number of values in a JSON document, without allocating them.
 fn values(json: &str) -> usize {
     let (mut count, mut is_quoted, mut bytes) = (0, false, json.bytes());
     while let Some(byte) = bytes.next() {
@@ -136,7 +137,7 @@ impl<K: Resource> Resource for Decoded<K> {
     }
 }
 
-/// Lists the objects of a namespace, without those that can't be decoded.
+/// Lists the objects of a namespace, skipping undecodable objects.
 pub async fn list<K: Watched>(client: &Client, namespace: &str, which: &ListParams) -> kube::Result<Vec<K>> {
     let api: Api<Decoded<K>> = Api::namespaced(client.clone(), namespace);
     Ok(api.list(which).await?.items.into_iter().filter_map(|item| item.0.ok()).collect())
@@ -151,7 +152,7 @@ mod tests {
     use crate::crd::EtcdCluster;
 
     #[test]
-    fn an_undecodable_object_names_its_field_and_does_not_fail_the_list() {
+    fn undecodable_object_reports_field_and_does_not_fail_list() {
         let cluster = |name: &str, spec: Value| json!({"metadata": {"name": name}, "spec": spec});
         let late = json!({"bootstrap": {"restore": {"backupName": "b", "select": {"time": "9999-12-31T23:59:59Z"}}}});
         let port =
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_skips_an_object_with_too_many_values_but_not_one_with_a_long_text() {
+    fn watch_limits_value_count_but_not_string_length() {
         let watched = |env: Value| {
             let object = json!({"metadata": {"name": "a"}, "spec": {"podTemplate": {"containers": [{"name": "s", "env": env}]}}});
             let event = serde_json::from_str(&format!(r#"{{"type": "ADDED", "object": {object}}}"#)).unwrap();

@@ -1,4 +1,4 @@
-//! What the watches can't deliver: objects that can't be decoded, and kinds whose watches keep failing.
+//! Tracks watch failures: objects that can't be decoded, and kinds whose watch keeps failing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,15 +29,15 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Returns the event for the cache. An undecodable object leaves the cache, and is noted here. `cached` returns the last decoded
-    /// version of an object.
+    /// Translates a watch event for the cache. An undecodable object is evicted from the cache and recorded here.
+    /// `cached` returns an object's last decoded version.
     pub fn sort<K: Watched>(
         &self,
         event: Event<Decoded<K>>,
         cached: impl Fn(&Decoded<K>) -> Option<K>,
     ) -> Option<Event<K>> {
         let kind = K::kind(&()).into_owned();
-        // kube sends `Init` before each attempt to list, also one that fails.
+        // `Init` doesn't prove success: kube sends it before each attempt to list.
         if !matches!(event, Event::Init) {
             self.errors.lock().remove(&kind);
         }
@@ -73,7 +73,6 @@ impl Faults {
         }
     }
 
-    /// Counts an error of the watch of this kind.
     pub fn failed(&self, kind: &str) {
         let (now, mut errors) = (Instant::now(), self.errors.lock());
         let before = errors.get(kind).filter(|(_, last)| now.duration_since(*last) < BACKOFF);
@@ -119,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_leaves_the_cache_while_it_is_undecodable() {
+    fn object_is_evicted_from_cache_while_undecodable() {
         let faults = Faults::default();
         let cached = |_: &Decoded<EtcdCluster>| cluster(3).0.ok();
         assert!(faults.sort(Event::InitApply(cluster(i64::MAX)), cached).is_none());
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_fails_after_several_errors_and_until_it_delivers() {
+    fn watch_is_failing_after_repeated_errors_until_next_event() {
         let faults = Faults::default();
         for _ in 0..LASTING {
             assert!(faults.failing().is_empty());

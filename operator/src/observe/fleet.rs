@@ -1,4 +1,5 @@
-//! All clusters of the operator. An update may reach only some of them at a time.
+//! The fleet: all clusters that this operator manages. New operator defaults are rolled out to a few clusters at a
+//! time.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,12 +8,12 @@ use crate::crd::EtcdCluster;
 
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
-    /// Id of the operator's defaults, and of the update that brings them to a cluster.
+    /// Id of the operator's defaults. It also identifies the update that rolls them out.
     pub defaults: String,
-    /// Limit on the clusters that are updated at the same time.
+    /// Maximum number of clusters that update concurrently.
     pub at_once: usize,
-    /// All clusters, also the one that is planned for. Their statuses can be some moments old.
+    /// All clusters, including the one being reconciled. Their cached statuses can be stale.
     pub clusters: Vec<Arc<EtcdCluster>>,
-    /// Uids of clusters whose updates have just begun. Their statuses may not say that yet.
+    /// Uids of clusters whose update has just started, which their cached statuses may not show yet.
     pub begun: HashSet<String>,
 }

@@ -1,4 +1,4 @@
-//! Reads the status of a recorder or a mirror by plain HTTP.
+//! HTTP client for the PITR recorder and the migration mirror.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::crd::schedule::Gap;
 use crate::desired::backup::follower::PORT;
 
 const LIMIT: Duration = Duration::from_secs(2);
-/// Time limit for a cut-over. The mirror itself takes at most 10 s.
+/// Longer than the mirror's own cut-over timeout of 10 s.
 const CUT_LIMIT: Duration = Duration::from_secs(20);
 const ANSWER_BYTES: usize = 64 << 10;
 
-/// Status of a recorder.
+/// The PITR recorder's response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Recorded {
@@ -39,7 +39,7 @@ pub struct Extent {
     pub time: Option<jiff::Timestamp>,
 }
 
-/// Status of a mirror.
+/// The migration mirror's response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Mirrored {
@@ -86,14 +86,15 @@ pub async fn status<T: for<'a> Deserialize<'a>>(pod: &Pod) -> Result<T, String> 
     serde_json::from_slice(&body).map_err(|error| format!("its status can't be read: {error}"))
 }
 
-/// Asks the mirror to finish copying, so that this cluster can take over. An error says why the mirror refused.
+/// Requests the cut-over: the mirror copies the remaining writes, so that this cluster can take over. Fails with the
+/// mirror's reason if it refuses.
 pub async fn cut_over(pod: &Pod, token: &str) -> Result<Cut, String> {
     let (code, body) = call(pod, Method::POST, "/cut-over", Some(token), CUT_LIMIT).await?;
     if code != 200 {
         let said = serde_json::from_slice::<Refused>(&body).map(|refused| refused.message);
         return Err(said.unwrap_or_else(|_| String::from_utf8_lossy(&body).into_owned()));
     }
-    serde_json::from_slice(&body).map_err(|error| format!("its answer can't be read: {error}"))
+    serde_json::from_slice(&body).map_err(|error| format!("its response can't be read: {error}"))
 }
 
 async fn call(
@@ -117,8 +118,8 @@ async fn call(
         let response = client.request(request).await.map_err(|error| format!("{name} can't be reached: {error}"))?;
         let code = response.status().as_u16();
         let body = Limited::new(response.into_body(), ANSWER_BYTES).collect().await;
-        let body = body.map_err(|error| format!("the answer of {name} can't be read: {error}"))?;
+        let body = body.map_err(|error| format!("the response of {name} can't be read: {error}"))?;
         Ok((code, body.to_bytes()))
     };
-    tokio::time::timeout(limit, asked).await.map_err(|_| format!("{name} doesn't answer"))?
+    tokio::time::timeout(limit, asked).await.map_err(|_| format!("{name} doesn't respond"))?
 }

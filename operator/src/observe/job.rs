@@ -1,4 +1,4 @@
-//! Determines the result of a Job that runs `quorate-backup`, from the last message of its last pod.
+//! Derives the result of a `quorate-backup` Job from the termination message of its newest pod.
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
@@ -18,7 +18,7 @@ pub enum Outcome {
     Absent,
     Running {
         failed: i32,
-        /// Problem that prevents the pod from running, or the reason why the last one failed.
+        /// Why the pod can't run, or why the previous pod failed.
         trouble: Option<String>,
     },
     /// The Job's report. `None` if its pod doesn't exist any more.
@@ -29,7 +29,7 @@ pub enum Outcome {
 /// A failure as `quorate-backup` reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Failure {
-    /// Name of the error, for programs.
+    /// Machine-readable error name.
     #[serde(rename = "error")]
     pub reason: String,
     pub message: String,
@@ -59,7 +59,7 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> Outcome {
         let message = |message| Failure { reason: reason.clone(), message, tries: failed };
         return Outcome::Failed(match own {
             Some(own) if reason == "DeadlineExceeded" => {
-                message(format!("{words}; the last try ended with: {}", own.message))
+                message(format!("{words}; the last attempt failed with: {}", own.message))
             }
             Some(own) => Failure { tries: failed, ..own },
             None => {
@@ -78,7 +78,7 @@ pub fn outcome(job: Option<&Job>, pods: &[Pod]) -> Outcome {
     Outcome::Running { failed, trouble }
 }
 
-/// Returns the exit code of `quorate-backup`, if it has ended while another container of its pod still runs.
+/// Returns the exit code of `quorate-backup` if it has exited while a sidecar keeps the pod running.
 pub fn exit_code_beside_sidecar(pod: &Pod) -> Option<i32> {
     let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
     let ended = statuses.iter().find(|status| status.name == CONTAINER)?.state.as_ref()?.terminated.as_ref()?;
@@ -86,13 +86,13 @@ pub fn exit_code_beside_sidecar(pod: &Pod) -> Option<i32> {
     (!pod::has_ended(pod) && statuses.iter().any(runs)).then_some(ended.exit_code)
 }
 
-/// Describes a Job without a pod. Only the events of the Job say whether a quota or a policy refuses it.
+/// Describes a Job without a pod. Only the Job's events show whether a quota or an admission policy rejects the pod.
 fn refused(job: &Job) -> String {
     let name = job.metadata.name.as_deref().unwrap_or_default();
     format!("Kubernetes doesn't create it; `kubectl describe job {name}` shows why")
 }
 
-/// Finds the failure that the container reported, among other lines of its log.
+/// Parses the last JSON error report in a termination message, skipping log lines.
 pub fn failure(said: &str) -> Option<Failure> {
     said.lines().rev().find_map(|line| serde_json::from_str(line).ok())
 }
@@ -106,7 +106,8 @@ fn last_words(pod: &Pod) -> Option<String> {
     last_message(statuses.iter().find(|status| status.name == CONTAINER)?)
 }
 
-/// Returns the message with which the container last ended, without the passwords of URLs. It goes into conditions and events.
+/// Returns the container's latest termination message. Passwords in URLs are redacted, because it appears in conditions
+/// and events.
 pub fn last_message(status: &ContainerStatus) -> Option<String> {
     let ended = |state: &Option<k8s_openapi::api::core::v1::ContainerState>| {
         state.as_ref().and_then(|state| state.terminated.as_ref()?.message.clone())
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_pod_is_the_one_that_counts() {
+    fn job_outcome_comes_from_newest_pod() {
         let first = pod("2026-01-01T00:00:00Z", r#"{"error": "StoreDenied", "message": "no"}"#);
         let last = pod("2026-01-01T00:01:00Z", "{\"a\":1}\n{\"error\": \"StoreMissing\", \"message\": \"gone\"}");
         let ended = job(json!({"failed": 2, "conditions": [{"type": "Failed", "status": "True"}]}));
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_that_never_exits_does_not_hide_the_result() {
+    fn running_sidecar_does_not_hide_job_result() {
         let beside_sidecar = |code: i32| {
             let status = |name: &str, state: Value| json!({"name": name, "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state});
             let ended = status(CONTAINER, json!({"terminated": {"exitCode": code, "message": "{}"}}));
@@ -162,13 +163,13 @@ mod tests {
     }
 
     #[test]
-    fn last_messages_have_no_passwords_of_urls() {
+    fn termination_message_redacts_url_passwords() {
         let pod = pod("2026-01-01T00:00:00Z", "http://me:hunter2@a.test is away");
         assert_eq!(last_words(&pod).as_deref(), Some("http://***@a.test is away"));
     }
 
     #[test]
-    fn a_job_whose_pod_is_refused_does_not_run() {
+    fn job_without_pod_points_to_job_events() {
         let trouble = |status: Value, pods: &[Pod]| match outcome(Some(&job(status)), pods) {
             Outcome::Running { trouble, .. } => trouble,
             _ => unreachable!(),
@@ -180,11 +181,11 @@ mod tests {
     }
 
     #[test]
-    fn an_exceeded_deadline_is_reported_with_the_last_error() {
+    fn exceeded_deadline_includes_last_error() {
         let late = json!({"conditions": [{"type": "Failed", "status": "True", "reason": "DeadlineExceeded", "message": "too long"}]});
         let said = pod("2026-01-01T00:00:00Z", r#"{"error": "StoreUnavailable", "message": "silence"}"#);
         let Outcome::Failed(failure) = outcome(Some(&job(late)), &[said]) else { unreachable!() };
         assert_eq!(failure.reason, "DeadlineExceeded");
-        assert_eq!(failure.message, "too long; the last try ended with: silence");
+        assert_eq!(failure.message, "too long; the last attempt failed with: silence");
     }
 }

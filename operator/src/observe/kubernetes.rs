@@ -17,9 +17,9 @@ use crate::kubernetes::is_owned_by;
 pub struct Objects {
     /// Members of the cluster, sorted by name.
     pub members: Vec<Member>,
-    /// Names of member records that belong to an earlier cluster of the same name.
+    /// Names of EtcdMembers that belong to an earlier cluster of the same name.
     pub left: Vec<String>,
-    /// Claims that have no member record. They are needed only until the cluster has formed, and not looked for after that.
+    /// PVCs without an EtcdMember. Only bootstrap needs them, so this is empty once the cluster has formed.
     pub kept: Vec<PersistentVolumeClaim>,
 }
 
@@ -45,7 +45,8 @@ pub async fn read(client: &Client, cluster: &EtcdCluster) -> kube::Result<Option
     }))
 }
 
-/// Combines the records, pods and claims of each member. Records of an earlier cluster of the same name are returned by name only.
+/// Groups each EtcdMember with its pod and PVC. EtcdMembers of an earlier cluster of the same name are returned by name
+/// only.
 pub fn gather(
     cluster: &EtcdCluster,
     records: Vec<EtcdMember>,

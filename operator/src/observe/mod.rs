@@ -1,9 +1,10 @@
-//! Observes the state of a cluster. The result is a [`World`], the input of a plan.
+//! Observes the state of a cluster. The result is a [`World`], the planner's input.
 //!
-//! - [`kubernetes`]: its objects, from a [`cache`] or the API server. [`decode`] and [`faults`] report what can't be read.
-//! - [`members`]: what the members answer. [`secrets`]: certificates. [`named`]: objects that users name. [`fleet`]: the other clusters.
-//! - [`pod`], [`job`], [`follower`]: the state of pods, of backup Jobs, and of recorders and mirrors.
-//! - [`source`]: the data that a restored cluster starts from. [`saved`]: the state that survives a backup of Kubernetes.
+//! - [`kubernetes`]: its objects, from a [`cache`] or the API server. [`decode`] and [`faults`] track read failures.
+//! - [`members`]: etcd's member list and status. [`fleet`]: the other clusters.
+//! - [`secrets`]: certificates. [`named`]: objects that a spec references.
+//! - [`pod`], [`job`], [`follower`]: member pods, backup Jobs, and the PITR recorder and migration mirror.
+//! - [`source`]: the bootstrap source. [`saved`]: state that survives a Kubernetes backup.
 
 pub mod cache;
 pub mod decode;

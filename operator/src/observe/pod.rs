@@ -10,13 +10,13 @@ use crate::crd::label;
 use crate::desired::backup::worker;
 use crate::desired::pod::CONTAINER;
 
-/// Time after the end of a pod's grace period from which its node counts as dead.
+/// A node counts as dead if a pod on it is still terminating this long after its grace period.
 const NODE_PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
-/// Time in which running members elect a leader, if they have a quorum.
+/// Time allowed for running members to elect a leader.
 const ELECTION: SignedDuration = SignedDuration::from_secs(30);
 
-/// A server that ended sooner than this after its start will probably fail again.
+/// A server that exited within this time of its start is probably crash-looping.
 const EARLY: SignedDuration = SignedDuration::from_secs(60);
 
 /// Limit on the length of a server's quoted message, in characters.
@@ -26,13 +26,13 @@ pub fn is_leaving(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// Returns whether the pod has ended, for example after an eviction or a shutdown of its node. It never runs again.
+/// Returns whether the pod is in a terminal phase, for example after an eviction or a node shutdown.
 pub fn has_ended(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, Some("Failed" | "Succeeded"))
 }
 
-/// Returns whether the pod should have ended long ago, so that its node must be dead.
+/// Returns whether the pod is still terminating long after its grace period, which indicates a dead node.
 pub fn is_out_of_reach(pod: &Pod, now: Timestamp) -> bool {
     let Some(deleted) = &pod.metadata.deletion_timestamp else { return false };
     // Kubernetes sets this time to the end of the grace period.
@@ -53,8 +53,8 @@ pub fn unready_since(pod: &Pod) -> Option<Timestamp> {
     (ready.status != "True").then(|| ready.last_transition_time.as_ref().map(|time| time.0))?
 }
 
-/// Returns since when the pod can't be scheduled because its volume is bound to an unusable node. That node may be gone, unreachable or
-/// drained. The scheduler reports this only in its message text.
+/// Returns since when the pod has been unschedulable because of its PV's node affinity. That node may be gone,
+/// unreachable or drained. The scheduler reports this only in its message.
 pub fn bound_elsewhere_since(pod: &Pod) -> Option<Timestamp> {
     let unscheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
     let message = unscheduled.message.as_deref()?;
@@ -62,12 +62,12 @@ pub fn bound_elsewhere_since(pod: &Pod) -> Option<Timestamp> {
     unscheduled.last_transition_time.as_ref().filter(|_| is_bound).map(|time| time.0)
 }
 
-/// Returns whether the pod is scheduled to a node. From then on it protects its claim from deletion.
+/// Returns whether the pod is scheduled to a node. From then on it protects its PVC from deletion.
 pub fn has_node(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
 }
 
-/// Returns whether the server runs, or ended only a moment ago. If the pod was never scheduled, or can't pull its image or mount a volume,
+/// Returns whether the server runs, or has just exited. If the pod was never scheduled, or can't pull its image or mount a volume,
 /// its state says nothing about the member's data.
 pub fn has_run(pod: &Pod) -> bool {
     container(pod).is_some_and(|status| {
@@ -90,55 +90,55 @@ pub fn is_starting(pod: &Pod, now: Timestamp, limit: SignedDuration) -> bool {
     since.is_some_and(|since| now.duration_since(since.0) < limit)
 }
 
-/// Returns whether the server ended soon after its last start. If it had run for long before, its node may only have restarted.
+/// Returns whether the server exited soon after its last start. An exit after a long uptime may just be a node reboot.
 fn ended_early(status: &ContainerStatus) -> bool {
     let Some(last) = status.last_state.as_ref().and_then(|last| last.terminated.as_ref()) else { return false };
     let ran = |(from, to): (&Time, &Time)| to.0.duration_since(from.0);
     last.started_at.as_ref().zip(last.finished_at.as_ref()).map(ran).is_none_or(|time| time < EARLY)
 }
 
-/// Returns the last message of the container that fetched the member's first data.
+/// Returns the termination message of the init container that fetched the member's initial data.
 pub fn fetched(pod: &Pod) -> Option<String> {
     let statuses = pod.status.as_ref()?.init_container_statuses.as_ref()?;
     job::last_message(statuses.iter().find(|status| status.name == worker::CONTAINER)?)
 }
 
-/// Returns the last message of the server, unless the server is ready again.
+/// Returns the server's latest termination message, unless the server is ready again.
 pub fn last_words(pod: &Pod) -> Option<String> {
     let status = container(pod)?;
     if status.ready { None } else { job::last_message(status) }
 }
 
-/// Returns the message of a server that has ended by itself and hasn't started since. A message of an earlier run says nothing about the
-/// data as it is now.
+/// Returns the termination message of a server that exited on its own and hasn't restarted. A message from an earlier
+/// run says nothing about the current data.
 pub fn current_exit_message(pod: &Pod) -> Option<String> {
     let status = container(pod).filter(|_| !is_leaving(pod))?;
     let state = status.state.as_ref()?;
     let is_backing_off =
         state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
     let ended = if is_backing_off { status.last_state.as_ref()? } else { state }.terminated.as_ref()?;
-    // After a signal, such as that of the OOM killer, the message is only the end of the log.
+    // After a signal, such as an OOM kill, the message is just the tail of the container log.
     ended.message.as_deref().filter(|_| ended.exit_code < 128).map(secret::urls)
 }
 
-/// Returns whether the server has ended because its disk is full, and doesn't run again.
+/// Returns whether the server is down because its disk is full.
 pub fn lacks_space(pod: &Pod) -> bool {
     !runs(pod) && last_words(pod).is_some_and(|said| names_full_disk(&said))
 }
 
-/// Returns whether a server's last message names a full disk as the reason. Programs in Go and in Rust begin the words differently.
+/// Returns whether a termination message reports ENOSPC. Go and Rust capitalize that error differently.
 pub fn names_full_disk(said: &str) -> bool {
     said.to_lowercase().contains("no space left on device")
 }
 
-/// Returns what prevents the pod from running, as Kubernetes reports it, with the last message of the server. Returns `None` while the pod
+/// Returns what prevents the pod from running, as Kubernetes reports it, with the termination message of the server. Returns `None` while the pod
 /// is starting normally.
 pub fn obstacle(pod: &Pod) -> Option<String> {
     let why = unstarted(pod)?;
-    Some(cause(pod).map_or_else(|| why.clone(), |said| format!("{why}; its last message before it ended: {said}")))
+    Some(cause(pod).map_or_else(|| why.clone(), |said| format!("{why}; termination message: {said}")))
 }
 
-/// Returns the last message in the pod's [`obstacle`]. It is the same for pods with the same problem.
+/// Returns the termination message within the pod's [`obstacle`]. Pods with the same problem have the same message.
 pub fn cause(pod: &Pod) -> Option<String> {
     unstarted(pod)?;
     let fetched = fetched(pod).and_then(|said| job::failure(&said)).map(|failure| failure.message);
@@ -154,8 +154,8 @@ fn unstarted(pod: &Pod) -> Option<String> {
     statuses(pod).find_map(held_up).or_else(|| inits(pod).find_map(failed)).or_else(|| unscheduled(pod))
 }
 
-/// Returns whether the server doesn't run in this pod and won't start without a change. Failures of containers beside the server don't
-/// count, and neither do failed probes of a running server.
+/// Returns whether the server isn't running and won't start without intervention. Sidecar failures and failed probes of
+/// a running server don't count.
 pub fn is_stuck(pod: &Pod) -> bool {
     let is_held_up = inits(pod).chain(container(pod)).any(|status| held_up(status).is_some());
     (is_held_up || inits(pod).any(|status| failed(status).is_some())) && !runs(pod) || unscheduled(pod).is_some()
@@ -191,11 +191,11 @@ pub fn lacks_image(pod: &Pod) -> bool {
     container(pod).and_then(reason).is_some_and(|reason| reason.contains("Image"))
 }
 
-/// Returns advice for the user, unless the message of Kubernetes has advice.
+/// Returns a remedy for waiting reasons whose Kubernetes message suggests none.
 fn cure(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
     (reason.contains("Image") && status.name == CONTAINER).then_some(
         "correct the image (spec.image, spec.version, or memberImage of the operator's chart), make it available to the node, or create the \
-         Secret for pulling it in this namespace",
+         image pull Secret in this namespace",
     )
 }
 
@@ -203,9 +203,9 @@ fn cure(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
 fn failed(status: &ContainerStatus) -> Option<String> {
     let ended = status.state.as_ref()?.terminated.as_ref().filter(|ended| ended.exit_code != 0)?;
     let reason = ended.reason.as_deref().unwrap_or("Error");
-    // A report for programs isn't repeated here. `obstacle` adds its message.
+    // Omit a JSON error report here. `obstacle` adds its message.
     let message = ended.message.as_deref().filter(|said| job::failure(said).is_none());
-    Some(sentence(&format!("{} ended with {reason}", status.name), message))
+    Some(sentence(&format!("{} exited with {reason}", status.name), message))
 }
 
 fn inits(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
@@ -215,7 +215,7 @@ fn inits(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 fn unscheduled(pod: &Pod) -> Option<String> {
     let unscheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
     let cure = if bound_elsewhere_since(pod).is_some() {
-        "; its volume is on a node that may not run the pod: allow that (`kubectl uncordon`, spec.podTemplate)"
+        "; its PV is on a node where the pod can't be scheduled: allow scheduling there (`kubectl uncordon`, spec.podTemplate)"
     } else {
         ""
     };
@@ -228,7 +228,7 @@ pub fn image(pod: &Pod) -> Option<String> {
     containers.iter().find(|container| container.name == CONTAINER)?.image.clone()
 }
 
-/// Returns whether the server has ended by itself and hasn't become ready since.
+/// Returns whether the server has exited and hasn't become ready since.
 pub fn crashes(pod: &Pod) -> bool {
     let has_ended = |status: &ContainerStatus| {
         !status.ready && status.last_state.as_ref().is_some_and(|last| last.terminated.is_some())
@@ -236,17 +236,17 @@ pub fn crashes(pod: &Pod) -> bool {
     container(pod).is_some_and(has_ended)
 }
 
-/// Returns whether the member serves clients by TLS.
+/// Returns whether the member serves clients over TLS.
 pub fn has_server_certificate(pod: &Pod) -> bool {
     has_argument(pod, "--cert-file=")
 }
 
-/// Returns whether the member has certificates to reach other members by TLS.
+/// Returns whether the member has certificates for peer mTLS.
 pub fn has_peer_certificates(pod: &Pod) -> bool {
     has_argument(pod, "--peer-cert-file=")
 }
 
-/// Returns whether the member listens for other members with TLS.
+/// Returns whether the member's peer listener uses TLS.
 pub fn has_secured_peers(pod: &Pod) -> bool {
     has_argument(pod, "--listen-peer-urls=https://")
 }
@@ -290,9 +290,9 @@ mod tests {
         is_starting(&pod, noon + SignedDuration::from_secs(seconds), SignedDuration::from_secs(300))
     }
 
-    /// A member that reads a long log isn't ready for minutes, and its last message stays until then.
+    /// A member that replays a long WAL is unready for minutes, and keeps its old termination message meanwhile.
     #[test]
-    fn a_server_that_runs_again_does_not_ask_for_more_space() {
+    fn restarted_server_is_not_reported_as_out_of_disk_space() {
         let lacks = |state: Value| {
             let last = json!({"terminated": {"exitCode": 1, "message": "write 0.tmp: no space left on device"}});
             let container = json!({"name": CONTAINER, "image": "", "imageID": "", "ready": false, "restartCount": 1,
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_message_of_the_current_exit_counts() {
+    fn exit_message_ignores_earlier_runs_and_signals() {
         let ended = |code: i32, message: &str| json!({"terminated": {"exitCode": code, "message": message}});
         let message = |state: Value| {
             let container = json!({"name": CONTAINER, "image": "", "imageID": "", "ready": false, "restartCount": 1,
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_reads_its_data_starts_and_one_that_ends_again_and_again_does_not() {
+    fn slow_start_counts_as_starting_but_crash_loop_does_not() {
         let running = |from: &str| json!({"running": {"startedAt": format!("2026-01-01T{from}Z")}});
         let ended = |from: &str, to: &str| {
             let time = |time: &str| format!("2026-01-01T{time}Z");
@@ -329,10 +329,10 @@ mod tests {
         };
         let made = json!({"waiting": {"reason": "ContainerCreating"}});
         assert!(starts(false, made.clone(), json!({}), 200));
-        assert!(!starts(false, made, json!({}), 400), "what it waits for doesn't come");
-        assert!(starts(false, running("12:00:10"), json!({}), 200), "it reads much");
+        assert!(!starts(false, made, json!({}), 400), "stuck in ContainerCreating");
+        assert!(starts(false, running("12:00:10"), json!({}), 200), "still loading its data");
         assert!(starts(true, running("12:00:10"), json!({}), 20));
-        assert!(!starts(true, running("12:00:10"), json!({}), 200), "it runs, and the others are away");
+        assert!(!starts(true, running("12:00:10"), json!({}), 200), "started, but has no quorum");
         assert!(!starts(false, running("12:00:10"), ended("12:00:01", "12:00:02"), 20));
         assert!(starts(false, running("12:00:10"), ended("08:00:00", "11:59:00"), 20), "its node restarted");
         let stuck = json!({"waiting": {"reason": "ImagePullBackOff"}});

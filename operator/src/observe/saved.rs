@@ -1,5 +1,5 @@
-//! The part of a resource's state that must survive a backup of Kubernetes. Velero and `kubectl apply` restore a resource without its
-//! status, uid and owners, but with its annotations.
+//! State that must survive a Kubernetes backup, stored in an annotation. Velero and `kubectl apply` restore a resource
+//! with its annotations, but without its status, uid and owner references.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ pub struct Saved {
     /// Uid of the namespace `kube-system`, which identifies the Kubernetes cluster. `None` if the operator may not read it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
-    /// Set if the resource may be a copy whose original still exists. The backups of a cluster's branch have their own retention, and an
-    /// EtcdBackup with a branch never deletes its data.
+    /// Distinguishes a restored copy from an original that may still exist. Retention treats the backups of each branch
+    /// separately, and an EtcdBackup with a branch never deletes its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
     pub status: Map<String, Value>,
@@ -31,18 +31,20 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Reads the annotation. Under another name, the resource has only been used as a template for a new one.
+    /// Parses the annotation. Ignores it if the name differs, because the original was then only a template for a new
+    /// resource.
     pub fn of(resource: &impl Resource) -> Option<Self> {
         let saved: Self = serde_json::from_str(resource.annotations().get(label::SAVED)?).ok()?;
         (saved.name == resource.name_any()).then_some(saved)
     }
 
-    /// Returns the state of the resource from which this one was restored, until this one has saved its own.
+    /// Returns the state of the original that this resource was restored from. Returns `None` once the resource has
+    /// saved its own state.
     pub fn of_original(resource: &impl Resource) -> Option<Self> {
         Self::of(resource).filter(|saved| Some(&saved.uid) != resource.meta().uid.as_ref())
     }
 
-    /// Returns what the resource has to save if it has this status.
+    /// Builds the state to save from the durable fields of `status`.
     pub fn new<K: Durable>(resource: &K, status: &impl Serialize, site: Option<&str>) -> Self {
         let Value::Object(mut status) = json!(status) else { return Self::default() };
         let has_ended = matches!(status.get("phase").and_then(Value::as_str), Some("Completed" | "Failed"));
@@ -59,8 +61,8 @@ impl Saved {
     }
 }
 
-/// Returns the branch of a resource in the Kubernetes cluster `site`. A restored resource gets a new one, unless it provably takes the place
-/// of its original.
+/// Returns the resource's [`Saved::branch`] in the Kubernetes cluster `site`. A restored resource gets a new branch,
+/// unless it provably replaces its original.
 pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
     let saved = Saved::of(resource)?;
     let is_in_place =
@@ -76,7 +78,7 @@ pub fn new_branch(resource: &impl Resource) -> String {
     name::short_uid(resource)
 }
 
-/// A kind whose status has fields that the operator can't observe again.
+/// A kind with status fields that can't be rebuilt by observation.
 pub trait Durable: Resource {
     /// Returns whether a field of the status is saved. `has_ended` is true in the phases `Completed` and `Failed`.
     fn is_durable(field: &str, has_ended: bool) -> bool;
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restored_resource_keeps_its_branch_only_in_the_place_of_its_original() {
+    fn restored_resource_gets_new_branch_unless_restored_in_place() {
         let saved = json!({"uid": "old", "namespace": "ns", "name": "a", "site": "here"});
         let of = |uid: &str, namespace: &str, name: &str, site: Option<&str>| {
             let metadata = json!({"uid": uid, "namespace": namespace, "name": name, "annotations": {label::SAVED: saved.to_string()}});

@@ -13,7 +13,7 @@ use crate::certificates::wanted::{self, Kind};
 use crate::crd::EtcdCluster;
 use crate::desired::name;
 
-/// Age at which a Secret is read again. A change by the user is noticed within this time.
+/// Bounds how long a user's change to a Secret goes unnoticed.
 const AGE: Duration = Duration::from_secs(300);
 
 struct Kept {
@@ -57,7 +57,7 @@ impl Secrets {
         }
     }
 
-    /// Forgets all clusters except these.
+    /// Drops the entries of clusters that aren't in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
         self.kept.lock().retain(|uid, _| uids.contains(uid));
     }
@@ -66,7 +66,7 @@ impl Secrets {
 /// Returns the names of the Secrets that the operator writes, and of those from which it copies certificates.
 fn names(cluster: &EtcdCluster) -> Vec<String> {
     let mut names = vec![name::authority_secret(&cluster.name_any())];
-    // Secrets of a side without TLS are included, because members may still be switching.
+    // Include the Secrets even if client or peer TLS is disabled, because members may still be switching.
     for kind in [Kind::Server, Kind::Client, Kind::Peer] {
         names.push(wanted::secret(cluster, kind));
         names.extend(wanted::source(cluster, kind));

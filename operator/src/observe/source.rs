@@ -1,4 +1,4 @@
-//! Finds the data that the first member of a cluster starts from.
+//! Resolves the bootstrap source: the backup or etcd cluster from which the first member gets its data.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Client;
@@ -47,7 +47,7 @@ pub async fn of(
     })
 }
 
-/// Returns the EtcdBackup that `origin` names. For an EtcdRestore that has begun, returns its stored copy, because schedules and users may
+/// Returns the EtcdBackup that `origin` names. For an EtcdRestore that has started, returns its stored copy, because schedules and users may
 /// delete the EtcdBackup.
 pub async fn backup(
     client: &Client,
@@ -64,7 +64,8 @@ pub async fn backup(
     Ok(found.and_then(|backup| backup.0.ok()))
 }
 
-/// Returns which Secret or claim of a store doesn't exist. Without this check, the pod would wait for it and report nothing.
+/// Describes the first missing Secret or PVC that a backup store references. Without this check, the pod would stay
+/// pending without a useful error.
 pub async fn missing(
     client: &Client,
     namespace: &str,

@@ -1,4 +1,4 @@
-//! The input of a plan.
+//! The observed state of a cluster: the planner's only input.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +22,10 @@ use crate::desired::backup::origin::From;
 use crate::desired::platform::Platform;
 use crate::desired::volume;
 
-/// Time that a storage class normally needs to provide a volume.
+/// A PVC that is pending for longer than this is reported in the status.
 const PROVIDED: SignedDuration = SignedDuration::from_secs(30);
 
-/// The observed state from which a plan is made.
+/// A snapshot of the Kubernetes and etcd state from which the next step is planned.
 #[derive(Clone, Debug)]
 pub struct World {
     pub cluster: EtcdCluster,
@@ -35,22 +35,22 @@ pub struct World {
     pub retired: Vec<Member>,
     /// The EtcdRestore that is replacing the cluster's data.
     pub restore: Option<RestoreRequest>,
-    /// Names of member records that belong to an earlier cluster of the same name.
+    /// Names of EtcdMembers that belong to an earlier cluster of the same name.
     pub left: Vec<String>,
-    /// Claims that members of an earlier cluster have left. Empty as soon as this cluster has formed.
+    /// PVCs left by an earlier cluster of the same name. Empty once this cluster has formed.
     pub kept: Vec<PersistentVolumeClaim>,
     pub fleet: Fleet,
     /// Whether a backup of the cluster is being taken.
     pub is_backed_up: bool,
-    /// Sizes to which Kubernetes refuses to enlarge a volume.
+    /// Sizes for which the API server has rejected a PVC expansion.
     pub refused_sizes: Vec<Quantity>,
-    /// Status of the mirror of another etcd, or why it isn't available.
+    /// Status of the migration mirror, or why it isn't available.
     pub mirrored: Option<Result<Mirrored, String>>,
     pub etcd: Etcd,
     pub now: Timestamp,
-    /// Image for members if the resource doesn't name one.
+    /// Image for members if the spec doesn't name one.
     pub default_image: String,
-    /// Image for pods that work with backups.
+    /// Image for pods that run `quorate-backup`.
     pub worker_image: String,
     pub platform: Platform,
     /// Data that the first member starts from.
@@ -66,7 +66,7 @@ pub struct World {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Authentication {
     pub status: AuthStatus,
-    /// Whether they match the resource.
+    /// Whether users, roles and authentication match the spec.
     pub is_ready: bool,
     pub reason: Reason,
     pub message: String,
@@ -87,7 +87,7 @@ pub fn leaving(members: &[Member], rows: &[Row]) -> BTreeSet<u64> {
     members.iter().filter(goes).filter_map(|member| Some(member.row(rows)?.id)).collect()
 }
 
-/// An EtcdRestore that has begun.
+/// An EtcdRestore in progress.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RestoreRequest {
     pub name: String,
@@ -108,8 +108,8 @@ pub struct Member {
 }
 
 impl World {
-    /// Returns the number of members that should run. `replicas: 0` takes effect only when no running member depends on a deleted claim;
-    /// until then, the previous number counts.
+    /// Returns the desired number of members. `replicas: 0` takes effect only once no running member has a terminating
+    /// PVC. Until then, the previous number applies.
     pub fn wanted(&self) -> usize {
         match usize::try_from(self.cluster.spec.replicas).unwrap_or_default() {
             0 if self.members.iter().any(Member::would_lose_data) => {
@@ -131,17 +131,18 @@ impl World {
         self.cluster.spec.spanning().is_some()
     }
 
-    /// Returns whether the member belongs to this resource. If the cluster has no members in other Kubernetes clusters, every member does.
+    /// Returns whether this EtcdCluster manages the member. Always true unless the cluster spans several Kubernetes
+    /// clusters.
     pub fn is_own(&self, row: &Row) -> bool {
         !self.is_spanning() || self.member_of(row).is_some()
     }
 
-    /// Returns the voters that belong to this resource.
+    /// Returns the voters that this EtcdCluster manages.
     pub fn own_voters<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a Row> {
         view.voters().filter(|row| self.is_own(row))
     }
 
-    /// Returns whether the member's record says that it has to leave.
+    /// Returns whether the member's EtcdMember has `spec.leaves` set.
     pub fn is_dismissed(&self, row: &Row) -> bool {
         self.member_of(row).is_some_and(|member| member.object.spec.leaves.is_some())
     }
@@ -166,12 +167,12 @@ impl Member {
         self.object.name_any()
     }
 
-    /// Returns what prevents the member from running: the state of its pod, or a volume that isn't provided.
+    /// Returns why the member can't run: a problem with its pod, or a PVC that isn't provisioned.
     pub fn obstacle(&self, now: Timestamp) -> Option<String> {
         self.pod.as_ref().and_then(pod::obstacle).or_else(|| self.unprovided(now))
     }
 
-    /// Returns the obstacle in parentheses, for the end of a sentence. Returns an empty text if nothing prevents the member from running.
+    /// Returns why the member can't run, in parentheses for appending to a message, or an empty string.
     pub fn obstacle_in_brackets(&self, now: Timestamp) -> String {
         self.obstacle(now).map(|why| format!(" ({why})")).unwrap_or_default()
     }
@@ -184,18 +185,19 @@ impl Member {
         let class = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref()).unwrap_or_default();
         waits.then(|| {
             format!(
-                "its volume {} isn't provisioned: look at the events of the claim, and at its storage class {class:?}",
+                "its PVC {} isn't provisioned: check the PVC's events and the storage class {class:?}",
                 claim.name_any()
             )
         })
     }
 
-    /// Returns whether the member has a claim that wasn't deleted.
+    /// Returns whether the member has a PVC that wasn't deleted.
     pub fn has_claim(&self) -> bool {
         self.volume.as_ref().is_some_and(|claim| claim.metadata.deletion_timestamp.is_none())
     }
 
-    /// Returns whether the member's claim was deleted while its pod runs. Kubernetes deletes the data when the pod ends.
+    /// Returns whether the member's PVC was deleted while its pod runs. Kubernetes deletes the data when the pod
+    /// terminates.
     pub fn would_lose_data(&self) -> bool {
         let is_deleted = |claim: &PersistentVolumeClaim| claim.metadata.deletion_timestamp.is_some();
         self.volume.as_ref().is_some_and(is_deleted) && self.pod.as_ref().is_some_and(|pod| !pod::is_leaving(pod))
@@ -206,12 +208,12 @@ impl Member {
         self.volume.as_ref().is_some_and(|claim| claim.labels().contains_key(label::RESTORE))
     }
 
-    /// Returns the name of the disk that the operator retains for the member.
+    /// Returns the name of the PV that the operator retains for the member.
     pub fn kept_disk(&self) -> Option<&str> {
         self.object.annotations().get(label::DISK).map(String::as_str)
     }
 
-    /// Returns whether the operator's finalizer protects the claim.
+    /// Returns whether the operator's finalizer protects the PVC.
     pub fn is_held(&self) -> bool {
         self.volume.as_ref().is_some_and(volume::is_held)
     }
@@ -234,8 +236,8 @@ impl Member {
         rows.iter().find(|row| self.is(row))
     }
 
-    /// Returns whether this is the member's entry in the list. Its peer URL may change, and so may its id: a server that has lost a part of
-    /// its data lets the others replace it by a new member at the same URL.
+    /// Matches a member list entry by id or peer URL, because either can change. A server that has lost part of its
+    /// data rejoins with a new id at the same URL.
     fn is(&self, row: &Row) -> bool {
         self.id() == Some(row.id) || row.has(&self.object.spec.peer_url)
     }

@@ -1,7 +1,6 @@
-//! Computes changes of users, roles and permissions. The functions are pure.
+//! Diffs the declared users, roles and permissions against those in etcd.
 //!
-//! No user may lose access in between. So missing roles, users and permissions are added first, surplus ones are removed after that, and
-//! authentication is enabled last.
+//! No user may lose access midway, so additions come first, removals second, and enabling authentication last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +13,7 @@ use crate::observe::members::auth::{Accounts, Password, Permissions, Range, Text
 /// Entry in the status for a user without a password.
 pub const NO_PASSWORD: &str = "none";
 
-/// Roles and users that the resource declares, with the passwords.
+/// Roles and users that the spec declares, with the passwords.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeclaredAccounts {
     pub roles: BTreeMap<String, Permissions>,
@@ -142,8 +141,8 @@ fn user_changes(
     surplus.extend(left.map(|role| Change::RevokeRole { user: user(), role: role.clone() }));
 }
 
-/// Returns the status to write before anything is changed. It lists all users and roles that are about to be created, so that the operator
-/// can delete them later.
+/// Returns the status to write ahead of any change. It lists all users and roles that are about to be created, so that
+/// the operator knows that it owns them and may delete them later.
 pub fn intend(known: AuthStatus, wanted: &DeclaredAccounts, root_secret: &str, cluster_id: String) -> AuthStatus {
     let is_same = known.cluster_id.as_ref() == Some(&cluster_id);
     let mut users = known.users;
@@ -186,7 +185,7 @@ pub fn settle(status: &mut AuthStatus, wanted: &DeclaredAccounts) {
     status.roles.retain(|role| wanted.roles.contains_key(role));
 }
 
-/// Returns the roles and users that the resource declares. `password` looks up a key of a Secret.
+/// Returns the roles and users that the spec declares. `password` looks up a key of a Secret.
 pub fn wanted(auth: &Auth, root_secret: &str, password: impl Fn(&str, &str) -> Password) -> DeclaredAccounts {
     let roles = auth.roles.iter().map(|role| {
         let mut permissions = Permissions::new();
@@ -286,14 +285,14 @@ mod tests {
                     assert!(found.users.get_mut(&user).unwrap().remove(&role), "{change}")
                 }
                 Change::Enable => {
-                    assert!(found.users[ROOT].contains(ROOT), "nobody could get in");
+                    assert!(found.users[ROOT].contains(ROOT), "root would be locked out");
                     found.is_enabled = true;
                 }
                 Change::Disable => found.is_enabled = false,
             }
         }
 
-        /// Makes at most `limit` changes, as if the operator stopped then. Returns how many changes were planned.
+        /// Applies at most `limit` changes, as if the operator then crashed. Returns the number of planned changes.
         fn look(&mut self, auth: &Value, secrets: &[(&str, &str)], known: &mut AuthStatus, limit: usize) -> usize {
             let wanted = wanted(&serde_json::from_value(auth.clone()).unwrap(), "a-root", |name, _| {
                 let found = secrets.iter().find(|(secret, _)| *secret == name);
@@ -340,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn declared_users_and_roles_are_created_before_authentication_is_enabled() {
+    fn users_and_roles_are_created_before_auth_is_enabled() {
         let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
         sim.settle(&declared(), &SECRETS, &mut known);
         let text = str::to_owned;
@@ -353,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_check_is_completed_by_the_next_one() {
+    fn interrupted_auth_sync_completes_in_next_reconcile() {
         let all = Sim::default().look(&declared(), &SECRETS, &mut AuthStatus::default(), 0);
         assert!(all > 8, "{all}");
         for limit in 0..all {
@@ -373,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn every_difference_from_the_declaration_is_corrected() {
+    fn spec_changes_are_applied_to_users_and_roles() {
         let mut narrow = declared();
         narrow["roles"][0]["permissions"] = json!([{"access": "Read", "key": "app/a"}]);
         let mut without = declared();
@@ -400,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn manual_changes_of_declared_users_are_reverted_and_other_users_stay() {
+    fn manual_changes_are_reverted_but_unmanaged_users_stay() {
         let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
         sim.settle(&declared(), &SECRETS, &mut known);
         sim.found.is_enabled = false;
@@ -417,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_user_without_its_secret_waits_and_root_exists_in_any_case() {
+    fn missing_secret_delays_only_its_user_and_never_root() {
         let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
         sim.settle(&declared(), &[], &mut known);
         assert!(sim.found.is_enabled && !sim.found.users.contains_key("app") && sim.found.users.contains_key("robot"));
@@ -430,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_of_a_backup_give_way_to_those_of_the_secrets() {
+    fn passwords_are_reset_from_secrets_after_restore() {
         let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
         sim.settle(&declared(), &SECRETS, &mut known);
         sim.passwords = sim.passwords.keys().map(|user| (user.clone(), Some("old".to_owned()))).collect();
@@ -441,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_as_etcdctl_makes_them() {
+    fn permission_ranges_match_etcdctl() {
         for (permission, wanted) in [
             (json!({"key": "a"}), (b"a".to_vec(), vec![])),
             (json!({"key": "a", "rangeEnd": "c"}), (b"a".to_vec(), b"c".to_vec())),
@@ -459,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_never_printed() {
+    fn change_formatting_redacts_password() {
         let change = Change::AddUser { user: "app".to_owned(), password: Some(Text("secret".to_owned())), from: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
     }

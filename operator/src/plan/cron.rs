@@ -1,4 +1,4 @@
-//! Reads the cron lines and time zones of resources. Errors name the field.
+//! Parses cron expressions and time zones. Errors name the spec field.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
@@ -6,12 +6,12 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
 pub fn zone(field: &str, name: &str) -> Result<TimeZone, String> {
-    TimeZone::get(name).map_err(|_| format!("{field}: {name:?} is no time zone; use a name such as Europe/Berlin"))
+    TimeZone::get(name).map_err(|_| format!("{field}: {name:?} is not a time zone; use a name such as Europe/Berlin"))
 }
 
-/// A valid cron line.
+/// A valid cron expression.
 pub struct Line<'a> {
-    /// Path of the resource's field that has the line.
+    /// Path of the spec field, for error messages.
     field: &'a str,
     text: &'a str,
     times: Cron,
@@ -21,7 +21,7 @@ impl<'a> Line<'a> {
     pub fn parse(field: &'a str, text: &'a str) -> Result<Self, String> {
         let bad = |why: String| {
             format!(
-                "{field}: {text:?} is no cron line of five fields (minute hour day month weekday), such as \"0 3 * * *\": {why}"
+                "{field}: {text:?} is not a cron expression of five fields (minute hour day month weekday), such as \"0 3 * * *\": {why}"
             )
         };
         let fields = text.split_whitespace().count();
@@ -35,14 +35,14 @@ impl<'a> Line<'a> {
         Ok(Self { field, text, times })
     }
 
-    /// Returns the first time after `now`.
+    /// Returns the first occurrence after `now`.
     pub fn next(&self, now: &Zoned) -> Result<Timestamp, String> {
         let next = self.times.find_next_occurrence(now, false);
         let next = next.map_err(|_| format!("{}: {:?} matches no date", self.field, self.text))?;
         Ok(next.timestamp())
     }
 
-    /// Returns the last time until `now`, if there is one.
+    /// Returns the latest occurrence at or before `now`.
     pub fn last(&self, now: &Zoned) -> Option<Timestamp> {
         self.times.find_previous_occurrence(now, true).ok().map(|time| time.timestamp())
     }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_as_by_a_cron_job() {
+    fn cron_macros_and_steps_match_kubernetes_cronjob() {
         let monday = "2026-01-05T01:30:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::UTC);
         let next = |text| Ok::<_, String>(Line::parse("spec.schedule", text)?.next(&monday)?.to_string());
         for (text, time) in [

@@ -1,4 +1,4 @@
-//! Finds what is valid, but probably not what the user wants. The functions are pure.
+//! Warnings about specs that are valid, but probably not what the user meant.
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kube::ResourceExt;
@@ -9,7 +9,7 @@ use crate::crd::condition;
 use crate::crd::status::EtcdClusterStatus;
 use crate::observe::World;
 
-/// Returns a reason and a sentence for each mistake that this reconcile is the first to see.
+/// Returns an event reason and a message for each newly detected warning.
 pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
     let (cluster, mut found) = (&world.cluster, Vec::new());
     let is_seen = |status: &EtcdClusterStatus| {
@@ -52,7 +52,7 @@ mod tests {
     use crate::plan::fixture::Sim;
 
     #[test]
-    fn millibytes_and_an_empty_start_beside_kept_volumes_get_warnings() {
+    fn millibyte_memory_and_unused_retained_pvcs_cause_warnings() {
         let reasons = |world: &World| {
             find(world, &crate::plan::next(world)).into_iter().map(|(reason, _)| reason).collect::<Vec<_>>()
         };

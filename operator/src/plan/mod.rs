@@ -1,9 +1,14 @@
-//! Decides what to do next. The functions are pure: from the observed state they compute a [`Decision`], with at most one [`Step`] that
-//! changes the members. [`next`] has the order of precedence.
+//! The planner: pure functions from the observed state to a [`Decision`] with at most one [`Step`]. [`next`] defines
+//! the order of precedence.
 //!
-//! - [`membership`]: adds, removes and replaces members. [`rollout`]: restarts them. [`storage`]: their PVCs and databases.
-//! - [`recovery`]: gives a cluster data from elsewhere. [`backup`]: backups and their schedules ([`cron`]).
-//! - [`auth`]: users and roles. [`mistake`]: what is valid, but probably not wanted. [`readiness`]: the conditions that all kinds have.
+//! - [`membership`]: adds, removes and replaces members.
+//! - [`rollout`]: rolling updates.
+//! - [`storage`]: PVCs, PVs, the backend quota and defragmentation.
+//! - [`recovery`]: disaster recovery, restores and migration.
+//! - [`backup`]: backups and their [`cron`] schedules.
+//! - [`auth`]: users and roles.
+//! - [`mistake`]: likely misconfigurations.
+//! - [`readiness`]: the conditions that all kinds share.
 
 pub mod auth;
 pub mod backup;
@@ -42,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn all_first_members_are_made_before_any_is_waited_for() {
+    fn spanning_cluster_creates_all_initial_members_before_waiting() {
         let mut sim = spanning();
         for name in ["e-1", "e-2"] {
             let decision = sim.reconcile(Fault::None);
@@ -53,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_member_waits_for_a_learner_elsewhere() {
+    fn scale_up_waits_for_remote_learner() {
         let mut sim = Sim::settled(2);
         sim.cluster.spec.bootstrap = spanning().cluster.spec.bootstrap;
         sim.rows.push(Row {
@@ -76,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn members_elsewhere_are_neither_strangers_nor_counted() {
+    fn remote_members_are_neither_removed_nor_counted_as_replicas() {
         let mut sim = Sim::settled(2);
         sim.cluster.spec.bootstrap = spanning().cluster.spec.bootstrap;
         sim.rows.push(Row {

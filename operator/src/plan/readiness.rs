@@ -1,19 +1,20 @@
-//! The conditions by which GitOps tools judge a resource of any kind. They follow kstatus, the library of Flux and Helm: it counts a resource
-//! as ready only if `status.observedGeneration` is its generation and `Ready` is true, and as failed if `Stalled` is true.
+//! The `Ready` and `Stalled` conditions for GitOps health checks. They follow kstatus, which Flux and Helm use: a
+//! resource is ready only if `status.observedGeneration` is current and `Ready` is true, and failed if `Stalled` is
+//! true.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::crd::condition::{READY, STALLED};
 
-/// How far a resource is.
+/// A resource's progress towards its spec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// Everything is as the resource says.
+    /// The observed state matches the spec.
     Ready,
-    /// The operator is working on it, or waits for something that may still come.
+    /// The operator is reconciling, or waiting for a dependency.
     InProgress,
-    /// Only the user can help, by changing the resource or creating another one.
+    /// No progress is possible until the user changes or recreates the resource.
     Stalled,
 }
 
@@ -36,7 +37,7 @@ pub fn condition(
     }
 }
 
-/// Returns the conditions of a resource that asks for a single piece of work. The condition `type_` is true when this is done.
+/// Returns the conditions of a one-shot resource, such as an EtcdBackup. The condition `type_` becomes true on success.
 pub fn of_work(
     before: &[Condition],
     type_: &str,
@@ -78,7 +79,7 @@ pub(crate) mod tests {
     use crate::plan::next;
     use crate::status;
 
-    /// Returns what kstatus makes of a resource whose kind it doesn't know.
+    /// Reimplements the kstatus result for a custom resource.
     pub(crate) fn kstatus(generation: Option<i64>, status: &impl Serialize) -> &'static str {
         let status = json!(status);
         let generations = generation.zip(status["observedGeneration"].as_i64());
@@ -92,12 +93,12 @@ pub(crate) mod tests {
         match (status_of("Stalled"), status_of("Ready")) {
             (Some(true), _) => "Failed",
             (_, Some(false)) => "InProgress",
-            // This is also the verdict on resources without any status.
+            // kstatus also returns this for a resource without a status.
             (_, Some(true) | None) => "Current",
         }
     }
 
-    /// Returns the verdict on the simulated cluster after a reconcile.
+    /// Returns the simulated cluster's kstatus after a reconcile.
     fn verdict(sim: &Sim) -> &'static str {
         let world = sim.world();
         kstatus(sim.cluster.metadata.generation, &status::of(&world, &next(&world)))
@@ -117,7 +118,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_resource_that_no_operator_has_looked_at_is_not_ready() {
+    fn unreconciled_resource_is_not_ready() {
         let mut kinds = 0;
         for (file, definition) in crd::definitions() {
             let definition = json!(definition);
@@ -131,7 +132,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_cluster_is_ready_when_all_its_members_serve() {
+    fn new_cluster_is_ready_when_all_members_serve() {
         let mut sim = Sim::new(3);
         sim.cluster.metadata.generation = Some(1);
         while sim.rows.iter().filter(|row| !row.is_learner).count() < 3 {
@@ -144,7 +145,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_change_is_over_when_the_last_member_serves_with_it() {
+    fn cluster_is_not_ready_until_rolling_update_completes() {
         let mut sim = settled();
         sim.cluster.metadata.generation = Some(2);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
@@ -161,7 +162,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_hibernated_cluster_is_ready_when_its_pods_are_gone() {
+    fn hibernated_cluster_is_ready_when_pods_are_gone() {
         let mut sim = settled();
         sim.scale(0);
         assert_eq!(verdict(&sim), "InProgress");
@@ -170,7 +171,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_paused_cluster_is_ready_if_there_is_nothing_to_change() {
+    fn paused_cluster_is_ready_without_pending_changes() {
         let mut sim = settled();
         sim.cluster.spec.paused = true;
         assert_eq!(verdict(&sim), "Current");
@@ -179,7 +180,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_cluster_that_only_its_user_can_help_has_failed() {
+    fn invalid_version_stalls_cluster_but_rejected_object_does_not() {
         let mut sim = settled();
         sim.cluster.spec.version = Some("3.9.0".to_owned());
         assert_eq!(verdict(&sim), "Failed");
@@ -190,12 +191,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_error_makes_no_new_generation_ready_and_no_old_one_unready() {
+    fn transient_error_keeps_ready_only_for_observed_generation() {
         let mut sim = settled();
         let world = sim.world();
         sim.cluster.status = Some(status::of(&world, &next(&world)));
         let failed = |sim: &Sim, is_lasting: bool| {
-            let status = status::of_failure(&sim.cluster, "no answer", is_lasting, sim.now);
+            let status = status::of_failure(&sim.cluster, "no response", is_lasting, sim.now);
             kstatus(sim.cluster.metadata.generation, &status)
         };
         assert_eq!((failed(&sim, false), failed(&sim, true)), ("Current", "InProgress"));

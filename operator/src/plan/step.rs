@@ -1,4 +1,4 @@
-//! The types of a plan: a step, and the state that is reported to the user.
+//! The planner's output: the next step, and a summary for the status.
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -10,38 +10,38 @@ use crate::crd::status::Phase;
 /// A single change. After each one, the operator observes everything again.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Creates the record of a new member. This comes before every other change for that member.
+    /// Creates the EtcdMember. This precedes every other step for that member, so that an interrupted join can resume.
     Intend(Box<EtcdMember>),
-    /// Adds the member to the cluster as a learner.
+    /// Calls MemberAdd to add the member as a learner.
     Announce {
         member: String,
         peer_url: String,
     },
-    /// Copies the member's id and its initial cluster from the cluster's member list into the record.
+    /// Copies the member's id and initial cluster from etcd's member list into the EtcdMember.
     Record {
         member: String,
         id: u64,
         initial_cluster: String,
     },
-    /// Selects the member that starts a new one-member cluster from its own data.
+    /// Selects the member that restarts with `--force-new-cluster` after quorum loss.
     Elect {
         member: String,
     },
-    /// Records that the member has joined, so that it can never form a cluster again.
+    /// Records that the member has joined, so that it never bootstraps a cluster again.
     Disarm {
         member: String,
     },
-    /// Makes the learner a voter.
+    /// Promotes the learner to voter.
     Promote {
         member: String,
         id: u64,
     },
-    /// Records that the member has to leave. This comes before anything else happens to it.
+    /// Sets `spec.leaves` on the EtcdMember. This precedes every other step of a removal.
     Dismiss {
         member: String,
         why: Leaves,
     },
-    /// Records that the member makes way for the data of the EtcdRestore with this uid.
+    /// Marks the member as replaced by the EtcdRestore with this uid. It is stopped, but keeps its data.
     Retire {
         member: String,
         restore: String,
@@ -50,24 +50,24 @@ pub enum Step {
     Reinstate {
         member: String,
     },
-    /// Makes the mirror of the other etcd finish. After that, this cluster takes over.
+    /// Completes a migration: the mirror stops, and this cluster starts serving clients.
     CutOver,
     HandOver {
         from: u64,
         to: u64,
     },
-    /// Writes the member's new peer URL into its record. The cluster's member list is updated after that.
+    /// Writes the new peer URL to the EtcdMember. [`Step::Update`] follows.
     Readdress {
         member: String,
         peer_url: String,
     },
-    /// Writes the member's new peer URL into the cluster's member list.
+    /// Calls MemberUpdate with the new peer URL.
     Update {
         member: String,
         id: u64,
         peer_url: String,
     },
-    /// Removes the member from the cluster's member list. `member` is its name, if it has a record.
+    /// Calls MemberRemove. `member` is the name of the EtcdMember, if there is one.
     Remove {
         member: Option<String>,
         id: u64,
@@ -81,38 +81,39 @@ pub enum Step {
         volume: String,
         uid: String,
     },
-    /// Asks for a larger volume.
+    /// Raises the PVC's storage request.
     GrowVolume {
         volume: String,
         size: Quantity,
     },
-    /// Lets the database grow up to this size. The operator writes it into the status, and restarts the members with it.
+    /// Records a larger backend quota in the status, which triggers a rolling update.
     RaiseQuota {
         bytes: i64,
     },
-    /// Lets the members have the operator's new defaults. The operator writes that into the status, and restarts the members.
+    /// Records the operator's new defaults in the status, which triggers a rolling update.
     AdoptDefaults,
     /// Returns the free space in the member's database to the disk.
     Defragment {
         member: String,
         id: u64,
     },
-    /// Removes all old revisions.
+    /// Compacts the MVCC history up to this revision.
     Compact {
         revision: i64,
     },
-    /// Lets clients write again after this member had reported a full database.
+    /// Disarms this member's NOSPACE alarm.
     ClearAlarm {
         id: u64,
     },
-    /// Deletes the member's record. This comes last, so that an interrupted removal can be continued.
+    /// Deletes the EtcdMember. This comes last, so that an interrupted removal can be continued.
     Forget {
         member: String,
     },
 }
 
 impl Step {
-    /// Returns the name of the step, for the status and for events.
+    /// Returns the step's name in the status, event reasons, logs and metrics. These names are a stable interface, so
+    /// some differ from the variant names.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Intend(_) => "Intend",
@@ -143,7 +144,7 @@ impl Step {
 }
 
 impl Step {
-    /// Returns the name of the member that the step changes, if it has a record.
+    /// Returns the name of the EtcdMember that the step affects.
     pub fn member(&self) -> Option<&str> {
         match self {
             Self::Intend(member) => member.metadata.name.as_deref(),
@@ -179,7 +180,7 @@ impl Step {
 pub struct Decision {
     pub step: Option<Step>,
     pub situation: Situation,
-    /// Pod for which the step makes room. The step is skipped if Kubernetes would refuse this pod.
+    /// Replacement for the pod that the step removes. The step is skipped if this pod fails a dry run.
     pub makes_room_for: Option<Box<Pod>>,
 }
 
@@ -188,12 +189,11 @@ impl Decision {
         Self { makes_room_for: Some(Box::new(pod)), ..self }
     }
 
-    /// Removes the step from the decision.
     pub fn hold(self) -> Self {
         Self { step: None, makes_room_for: None, ..self }
     }
 
-    /// Adds the volumes that Kubernetes doesn't let grow to the reported state. Other changes continue.
+    /// Adds rejected PVC expansions to the summary. Other changes continue.
     pub fn with_small_volumes(mut self, refusals: &[String]) -> Self {
         if refusals.is_empty() {
             return self;
@@ -206,7 +206,7 @@ impl Decision {
         self
     }
 
-    /// Adds the objects that Kubernetes refuses to the reported state.
+    /// Adds the API server's rejections to the summary.
     pub fn despite(mut self, refusals: &[String]) -> Self {
         if refusals.is_empty() {
             return self;
@@ -222,7 +222,7 @@ impl Decision {
     }
 }
 
-/// The state of the cluster: a phase, a reason and one sentence.
+/// The phase, condition reason and message for the cluster's status.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Situation {
     pub phase: Phase,

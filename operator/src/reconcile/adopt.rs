@@ -1,4 +1,4 @@
-//! Gives a cluster back its status and the objects that have lost their owners. [`crate::plan::recovery::adopt`] decides which.
+//! Adopts orphaned objects and restores a cluster's saved status, as planned by [`crate::plan::recovery::adopt`].
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::observe::saved::{self, Saved};
 use crate::plan::recovery::adopt::{self, Restored, Return};
 use crate::{events, status};
 
-/// Returns the time until the next reconcile if this one must end here, because something has changed or is still missing.
+/// Returns a requeue delay if the reconcile must stop here, because objects were adopted or are still missing.
 pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Duration>> {
     let records = cache::of(&context.caches.members, cluster);
     // The cached cluster may lack the status that the last reconcile has written.
@@ -40,7 +40,7 @@ pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Resul
         adopt_records(cluster, &orphans, context).await?;
         return Ok(Some(AFTER_STEP));
     }
-    // A new cluster doesn't take over an authority whose key an earlier cluster's users may have.
+    // A new cluster must not adopt an earlier cluster's CA, whose key that cluster's users may have.
     if !records.iter().any(|record| member::is_own(cluster, record)) && cluster.spec.kept_volumes().is_none() {
         return Ok(None);
     }
@@ -84,7 +84,7 @@ async fn adopt_records(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: 
         return Ok(());
     }
     if Saved::of(cluster).is_none() {
-        // Nothing shows where these members are from.
+        // The members' origin is unknown, so treat the cluster as a possible copy.
         let saved = Saved::new(cluster, &cluster.status.clone().unwrap_or_default(), context.site().await?);
         save(context, cluster, &Saved { branch: Some(saved::new_branch(cluster)), ..saved }).await?;
     }
@@ -122,12 +122,12 @@ async fn adopt_secrets(cluster: &EtcdCluster, context: &Context) -> kube::Result
     adopt_all(cluster, &[], secrets, context).await
 }
 
-/// Returns whether there is an owner. The object stays as it is if it has changed since it was read.
+/// Sets the owner reference, unless the object has changed since it was read. Returns false if `owner` is `None`.
 async fn set_owner<K: Objects>(object: &K, owner: Option<OwnerReference>, context: &Context) -> kube::Result<bool> {
     let Some(owner) = owner else { return Ok(false) };
     let api: Api<K> = Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
     let patch = json!({"metadata": {"ownerReferences": [owner], "resourceVersion": object.meta().resource_version}});
-    tracing::info!(kind = %K::kind(&()), name = object.name_any(), namespace = object.namespace(), "adopts an object");
+    tracing::info!(kind = %K::kind(&()), name = object.name_any(), namespace = object.namespace(), "adopting an orphaned object");
     act::gone(api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await)?;
     Ok(true)
 }

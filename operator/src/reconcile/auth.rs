@@ -28,7 +28,7 @@ use crate::{act, digest};
 
 /// Length of a generated password. It has 190 bits of randomness.
 const CHARACTERS: usize = 32;
-/// Shortest time between two checks if nothing has changed. Each request to the members adds a log entry.
+/// Minimum interval between checks of an unchanged spec. Each Auth RPC adds a Raft log entry.
 const OFTEN: Duration = Duration::from_secs(15);
 
 /// Result of the last check for each cluster, by uid.
@@ -62,7 +62,7 @@ impl Looks {
         self.last.lock().insert(cluster.uid().unwrap_or_default(), look);
     }
 
-    /// Forgets all clusters except these.
+    /// Drops the entries of clusters that aren't in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
         self.last.lock().retain(|uid, _| uids.contains(uid));
     }
@@ -73,7 +73,7 @@ fn is_ready(cluster: &EtcdCluster) -> bool {
     conditions.into_iter().any(|one| one.type_ == condition::AUTH_READY && one.status == "True")
 }
 
-/// Changes users and roles to match the resource. Returns `None` if no check was due or possible. If a member refuses a change, the result
+/// Changes users and roles to match the spec. Returns `None` if no check was due or possible. If a member refuses a change, the result
 /// reports that, and the reconcile continues.
 pub async fn reconcile(world: &World, asked: &Asked, context: &Context) -> kube::Result<Option<Authentication>> {
     let cluster = &world.cluster;
@@ -184,7 +184,7 @@ impl Site<'_> {
         Ok(told(Reason::NotRoot, words))
     }
 
-    /// Reads the Secrets with passwords. They aren't watched.
+    /// Reads the password Secrets, which aren't watched. Creates root's Secret if the spec names none.
     async fn secrets(&self, root_secret: &str) -> kube::Result<Vec<Secret>> {
         let cluster = &self.world.cluster;
         let namespace = cluster.namespace().unwrap_or_default();
@@ -208,7 +208,7 @@ impl Site<'_> {
         Ok(secrets)
     }
 
-    /// Makes the changes that are needed, and returns their descriptions.
+    /// Applies the necessary changes, and returns their descriptions.
     async fn bring(&self, wanted: &DeclaredAccounts, status: &mut AuthStatus) -> Result<Vec<String>, Stopped> {
         let cluster = &self.world.cluster;
         let said = self.client.auth_status().await?;
@@ -252,7 +252,6 @@ impl Site<'_> {
     }
 }
 
-/// Reason why not all changes were made.
 enum Stopped {
     Kubernetes(kube::Error),
     Etcd(etcd_client::Error),

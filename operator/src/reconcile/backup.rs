@@ -1,4 +1,4 @@
-//! Reconciles an `EtcdBackup`. One Job takes the backup, and the last message of its pod becomes the status.
+//! Reconciles an `EtcdBackup`. One Job takes the backup, and the termination message of its pod becomes the status.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result
         return Ok(Action::requeue(WAITING));
     }
     let is_leaving = backup.metadata.deletion_timestamp.is_some();
-    // Nothing is observed for a backup that has ended.
+    // A finished backup no longer depends on its Job.
     let take = if is_leaving || !has_ended(&backup) {
         follow(&context.client, &namespace, &job::name_of_take(&name), &uid).await?
     } else {
@@ -102,8 +102,8 @@ fn schedule_of(backup: &EtcdBackup, context: &Context) -> Option<Arc<EtcdBackupS
     find(&context.schedules, &backup.namespace()?, backup.labels().get(label::SCHEDULE)?)
 }
 
-/// Handles the EtcdBackups whose data the Job has deleted from the store. Those of schedules are deleted. A user's stays and says so: a
-/// GitOps tool would create it again, and it would take a new backup under the old name.
+/// Handles the EtcdBackups whose data the Job has pruned. Scheduled backups are deleted. User-created backups are only
+/// marked as pruned: a GitOps tool would recreate them, which would take a new backup under the old name.
 async fn note_pruned(backup: &EtcdBackup, take: &Outcome, context: &Context) -> kube::Result<()> {
     let namespace = backup.namespace().unwrap_or_default();
     let others = backups_of(context, &namespace, &backup.spec.cluster_name);
@@ -190,7 +190,7 @@ async fn obstacle(
         .map(|other| ("WaitingForAnother", format!("waiting for EtcdBackup {} of the same cluster", other.name_any()))))
 }
 
-/// Publishes an event that says why the data can't be deleted yet, unless the status has said the same before.
+/// Publishes why the backup's data can't be deleted yet, unless the status already has the same message.
 async fn publish_refusal(backup: &EtcdBackup, status: &EtcdBackupStatus, context: &Context) {
     let is_known = backup.status.as_ref().is_some_and(|before| before.message == status.message);
     if !is_known {
@@ -219,7 +219,7 @@ mod tests {
     use crate::reconcile::fixture;
 
     #[tokio::test]
-    async fn a_backup_waits_until_its_cluster_has_a_member() {
+    async fn backup_waits_until_cluster_has_member() {
         let cluster = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {}, "status": {"clusterId": "c1"}});
         let clusters = fixture::cache(vec![serde_json::from_value(cluster).unwrap()]);
         let context = fixture::context(fixture::api(|_, sent| (200, sent)).0, clusters);
@@ -228,9 +228,9 @@ mod tests {
         assert_eq!(found.map(|(reason, _)| reason), Some("ClusterNotFormed"));
     }
 
-    /// A quota of the namespace allows no more Jobs.
+    /// The namespace's ResourceQuota allows no more Jobs.
     #[tokio::test]
-    async fn a_refused_deletion_of_the_data_is_reported_once_and_tried_again() {
+    async fn rejected_deletion_job_is_reported_once_and_retried() {
         let metadata = json!({"name": "b", "namespace": "ns", "uid": "b-uid", "finalizers": [FINALIZER],
             "creationTimestamp": "2026-11-28T05:00:00Z", "deletionTimestamp": "2026-11-28T06:00:00Z"});
         let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Delete"});

@@ -1,4 +1,4 @@
-//! Reconciles an `EtcdCluster`. Each reconcile makes at most one step.
+//! Reconciles an `EtcdCluster`. Each reconcile executes at most one step.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,11 +31,11 @@ use crate::{events, status};
 
 /// Number of consecutive failures after which the conditions of a cluster count as unknown.
 const LASTING: u32 = 3;
-/// Number of consecutive refusals by the members that aren't reported, about one a second. Members refuse changes for some seconds after
-/// each new member, and during elections.
+/// Number of consecutive etcd errors that are retried without being reported, at about one per second. etcd rejects
+/// membership changes for a few seconds after a member joins, and during elections.
 const PASSING: u32 = 10;
-/// Time until the next reconcile of a cluster that needs no change. Certificates expire, and a member can stop answering while its pod
-/// looks healthy.
+/// Resync interval in steady state. Certificates expire, and a member can become unresponsive while its pod looks
+/// healthy.
 const AT_REST: Duration = Duration::from_secs(60);
 
 /// The observed state of a cluster, the open connections to its members, and the decision.
@@ -49,7 +49,7 @@ pub async fn reconcile(cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Resu
     let started = Instant::now();
     let uid = cluster.uid().unwrap_or_default();
     if cluster.metadata.deletion_timestamp.is_some() {
-        // The cluster owns all its objects, so Kubernetes deletes them, except for the volumes that outlive it.
+        // Kubernetes garbage-collects the cluster's objects, except for retained PVCs.
         return Ok(Action::await_change());
     }
     let (is_observed, done) = match adopt::run(&cluster, &context).await {
@@ -73,7 +73,7 @@ pub async fn reconcile(cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Resu
 async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Option<Observation>, Error> {
     match observe(cluster, context.caches.objects(cluster), context, false).await {
         Ok(observation) if is_at_rest(&observation) => return Ok(Some(observation)),
-        // A cache can lag, so a change is decided only after reading everything from the API server.
+        // The cache can be stale, so reread everything from the API server before changing anything.
         Ok(_) | Err(Error::Certificates(_)) => {}
         Err(error) => return Err(error),
     }
@@ -81,7 +81,7 @@ async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Op
     observe(&cluster, objects, context, true).await.map(Some)
 }
 
-/// Carries out the decision: updates users, roles, objects and the status, and then takes the step.
+/// Updates users, roles, objects and the status, and then executes the planned step.
 async fn carry_out(
     Observation { mut world, asked, decision }: Observation,
     context: &Context,
@@ -119,7 +119,7 @@ fn delay_without_step(world: &World, decision: &Decision, is_refused: bool) -> D
     exchange.map_or(delay, |wait| wait.min(delay))
 }
 
-/// Takes one step. Before that, it protects the member's disk if the step could cost its data.
+/// Executes a step, after protecting the member's PV if the step could lose its data.
 async fn take_step(
     step: &Step,
     namespace: &str,
@@ -148,7 +148,7 @@ async fn take_step(
     Ok(Action::requeue(AFTER_STEP))
 }
 
-/// Logs a step. Its details can be long, because some steps contain whole objects.
+/// Logs a step. The details are at debug level, because some steps contain whole objects.
 fn log(cluster: &EtcdCluster, step: &Step, why: &str) {
     let (name, namespace) = (cluster.name_any(), cluster.namespace());
     tracing::info!(cluster = name, namespace, step = step.kind(), member = step.member(), "{why}");
@@ -176,7 +176,7 @@ async fn ensure(
         }
         None => true,
     };
-    // The first member isn't created while other owners have objects with the names that the cluster needs.
+    // Don't bootstrap while objects with other owners occupy names that the cluster needs.
     let is_in_the_way = world.members.is_empty() && refusals.has_foreign();
     let decision = if taken && !is_in_the_way { decision } else { decision.hold() };
     let (words, mut small) = (refusals.into_words(), small.into_words());
@@ -184,7 +184,7 @@ async fn ensure(
     Ok((decision.despite(&words).with_small_volumes(&small), !words.is_empty() || !small.is_empty()))
 }
 
-/// Replaces a growth that Kubernetes would refuse by the next step without it.
+/// Dry-runs a planned PVC expansion, and replans without it if the API server rejects it.
 async fn check_growth(
     namespace: &str,
     world: &World,
@@ -214,7 +214,7 @@ async fn check_growth(
     Ok(decision)
 }
 
-/// Returns the name of a claim's storage class.
+/// Returns the name of a PVC's storage class.
 fn class_of<'a>(world: &'a World, volume: &str) -> &'a str {
     let mut claims = world.members.iter().filter_map(|member| member.volume.as_ref());
     let claim = claims.find(|claim| claim.name_any() == volume);
@@ -267,7 +267,7 @@ async fn observe(
     let site = rotation::Site { client: &context.client, cluster, members: &targets, now, is_fresh: afresh };
     let certificates = match (site.update(&mut secrets).await, issued) {
         (Ok(certificates), Ok(())) => certificates,
-        // The members continue with the certificates that they have.
+        // The members keep their current certificates.
         (Ok(certificates), Err(error)) => Certificates { trouble: Some(act::sentence(&error)), ..certificates },
         (Err(_), Err(error)) => return Err(error),
         (Err(error), Ok(())) => return Err(error.into()),
@@ -332,15 +332,15 @@ fn is_at_rest(Observation { world, decision, .. }: &Observation) -> bool {
         && world.certificates.trouble.is_none()
         && world.restore.is_none()
         && world.retired.is_empty()
-        // The cached cluster may lack the branch that its adoption has just saved.
+        // The cached EtcdCluster may lack the saved-state annotation that adoption has just written.
         && Saved::of(&world.cluster).is_some()
         && !world.members.iter().any(lacks_something)
 }
 
-/// Returns a name with a random suffix of five characters. No member has it, and names of former members practically never repeat.
+/// Returns an unused member name with a random five-character suffix, so that names practically never repeat.
 ///
-/// The first member's name isn't random. If two operators act at the same time, or the API server carries out a request late, only one
-/// record is made. Each of two first members would form a cluster.
+/// The first member's name is deterministic, to prevent split brain. Otherwise two concurrent operators or a delayed
+/// API request could create two first members, and each would bootstrap a cluster.
 fn fresh_name<'a>(cluster: &EtcdCluster, members: impl Iterator<Item = &'a Member> + Clone) -> String {
     const CHARACTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let cluster_name = cluster.name_any();
@@ -372,7 +372,7 @@ async fn monitor(namespace: &str, world: &World, context: &Context) -> kube::Res
 async fn issue(cluster: &EtcdCluster, context: &Context) -> Result<(), Error> {
     let uid = cluster.uid().unwrap_or_default();
     let wanted = json!(issuer::certificates(cluster)).to_string();
-    // If Kubernetes doesn't know the kind, the next reconcile tries again.
+    // If cert-manager's CRD isn't installed, the next reconcile retries.
     if context.unwatched.is_due(&uid, "Certificate", &wanted)
         && issuer::apply(&context.client, cluster).await.map_err(rotation::Error::from)?
     {
@@ -394,7 +394,7 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
     saved.members =
         world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
     if cluster.spec.kept_volumes().is_some() && cluster.formed_id().is_none() {
-        // The volumes may be copies of those of a running cluster.
+        // The PVCs may be clones from a cluster that still runs.
         saved.branch = Some(new_branch(cluster));
     }
     Ok(saved::save(context, cluster, &saved).await?)
@@ -438,9 +438,9 @@ mod tests {
     use crate::plan::fixture::Sim;
     use crate::reconcile::fixture;
 
-    /// The step contains the whole record of the new member.
+    /// The step contains the whole EtcdMember, which must not be logged at info level.
     #[test]
-    fn a_step_takes_one_short_line_of_the_log() {
+    fn step_logs_one_short_line() {
         let (mut reader, writer) = std::io::pipe().unwrap();
         let lines = tracing_subscriber::fmt().json().flatten_event(true);
         let lines = lines.with_writer(move || writer.try_clone().unwrap()).finish();
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_member_has_the_same_name_for_every_operator() {
+    fn only_first_member_name_is_deterministic() {
         let cluster = Sim::settled(1).cluster;
         let first = || fresh_name(&cluster, std::iter::empty());
         assert_eq!(first(), first());
@@ -468,7 +468,7 @@ mod tests {
 
     /// etcd refuses the next member until all others have been connected for some seconds.
     #[tokio::test]
-    async fn a_refusal_that_is_over_within_seconds_is_not_reported() {
+    async fn transient_etcd_rejection_is_not_reported() {
         let (client, requests) = fixture::api(|_, _| (404, json!({"status": "Failure", "code": 404})));
         let context = fixture::context(client, fixture::cache(Vec::new()));
         let cluster = Sim::settled(1).cluster;
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_are_counted_together_only_if_they_say_the_same() {
+    async fn events_are_aggregated_only_with_identical_message() {
         let (client, requests) = fixture::api(|_, sent| (200, sent));
         let context = fixture::context(client, fixture::cache(Vec::new()));
         let cluster = Sim::settled(1).cluster;
@@ -500,7 +500,7 @@ mod tests {
 
     /// The storage class has no `allowVolumeExpansion`.
     #[tokio::test]
-    async fn members_restart_with_other_changes_while_their_volumes_can_not_grow() {
+    async fn rejected_pvc_expansion_does_not_block_rolling_update() {
         let message = "only dynamically provisioned pvc can be resized";
         let refusal = json!({"status": "Failure", "code": 403, "reason": "Forbidden", "message": message});
         let (client, _) = fixture::api(move |_, _| (403, refusal.clone()));
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_pod_ends_while_the_webhook_for_the_next_one_can_not_be_reached() {
+    async fn pod_dry_run_fails_when_admission_webhook_is_unreachable() {
         let message = "Internal error occurred: failed calling webhook \"pods.test\": connection refused";
         let refusal = json!({"status": "Failure", "code": 500, "reason": "InternalError", "message": message});
         let (client, _) = fixture::api(move |_, _| (500, refusal.clone()));

@@ -1,4 +1,4 @@
-//! A Kubernetes API whose responses come from a function, and caches that no watch fills.
+//! Test fixtures: a mock Kubernetes API and static caches.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
 
@@ -27,8 +27,8 @@ use crate::observe::secrets::Secrets;
 /// Method and path of each request, in order.
 pub(crate) type Requests = Arc<Mutex<Vec<String>>>;
 
-/// Returns a client, and the list of its requests. `answer` gets the method and path of a request, and its body. It returns the code and the
-/// body of the response.
+/// Returns a mock client and its request log. `answer` maps a request's method, path and body to the response's status
+/// code and body.
 pub(crate) fn api(answer: impl Fn(&str, Value) -> (u16, Value) + Send + Sync + 'static) -> (Client, Requests) {
     let requests = Requests::default();
     let (answer, list) = (Arc::new(answer), requests.clone());
@@ -47,7 +47,7 @@ pub(crate) fn api(answer: impl Fn(&str, Value) -> (u16, Value) + Send + Sync + '
     (Client::new(service, "default"), requests)
 }
 
-/// Returns a complete cache with these objects.
+/// Returns a synced cache with these objects.
 pub(super) fn cache<K: Resource<DynamicType = ()> + Clone + 'static>(objects: Vec<K>) -> Store<K> {
     let (store, mut writer) = reflector::store();
     writer.apply_watcher_event(&Event::Init);
@@ -58,14 +58,14 @@ pub(super) fn cache<K: Resource<DynamicType = ()> + Clone + 'static>(objects: Ve
     store
 }
 
-/// Returns the context of an operator that has read all objects.
+/// Returns a context whose caches have synced.
 pub(super) fn context(client: Client, clusters: Store<EtcdCluster>) -> Arc<Context> {
     let context = starting_context(client, clusters);
     context.is_complete.set(true).unwrap();
     context
 }
 
-/// Returns the context of an operator that still waits for its caches.
+/// Returns a context whose caches haven't synced yet.
 pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> Arc<Context> {
     let caches = Caches {
         members: cache(Vec::new()),

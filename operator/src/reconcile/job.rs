@@ -1,5 +1,5 @@
-//! Follows the Jobs that run `quorate-backup`. A sidecar that a webhook has injected may never exit, so that Kubernetes never sees the end
-//! of such a Job's pod.
+//! Tracks `quorate-backup` Jobs. An injected sidecar may never exit, in which case Kubernetes never marks the Job as
+//! finished.
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -17,8 +17,8 @@ pub(super) struct Followed {
     lingers: Option<String>,
 }
 
-/// Returns the result of the Job with this name, if the object with the uid `owner` owns it. Ends the pods in which only a sidecar has
-/// outlived a failure, so that the Job tries again.
+/// Returns the result of the named Job, if `owner` is its owner's uid. Terminates failed pods that only a sidecar keeps
+/// running, so that the Job retries.
 pub(super) async fn follow(client: &Client, namespace: &str, name: &str, owner: &str) -> kube::Result<Followed> {
     let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
     let is_ours = |job: &Job| is_owned_by(job, Some(owner));
@@ -30,7 +30,7 @@ pub(super) async fn follow(client: &Client, namespace: &str, name: &str, owner: 
         let has_deadline = pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds == Some(1));
         match job::exit_code_beside_sidecar(pod) {
             Some(0) => lingers = Some(name.to_owned()),
-            // Unlike a deletion, this keeps the pod's message and log.
+            // Unlike deleting the pod, a deadline preserves its termination message and log.
             Some(_) if !has_deadline => {
                 let deadline = Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 1}}));
                 act::gone(api.patch(&pod.name_any(), &PatchParams::default(), &deadline).await)?;
@@ -46,7 +46,7 @@ impl Followed {
         Self { outcome: Outcome::Absent, lingers: None }
     }
 
-    /// Deletes the Job if only a sidecar still runs. The Job's report is lost then, so it must be in a status first.
+    /// Deletes the Job if only a sidecar still runs. This discards the Job's report, so write it to the status first.
     pub(super) async fn end(self, client: &Client, namespace: &str) -> kube::Result<()> {
         let Some(name) = self.lingers else { return Ok(()) };
         let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);

@@ -1,4 +1,4 @@
-//! Runs the mirror, which copies writes from another etcd to this cluster until this cluster takes over.
+//! Runs the migration mirror, which copies writes from the source etcd cluster until the cut-over.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub async fn mirrored(cluster: &EtcdCluster, context: &Context) -> Option<Result
     Some(observed::status(&pod).await)
 }
 
-/// Keeps the mirror running until this cluster takes over.
+/// Keeps the mirror's Deployment running until the cut-over.
 pub async fn mirror(namespace: &str, world: &World, context: &Context) -> kube::Result<()> {
     let cluster = &world.cluster;
     let Some(asked) = cluster.spec.migrate() else { return Ok(()) };
@@ -53,8 +53,8 @@ pub async fn mirror(namespace: &str, world: &World, context: &Context) -> kube::
     keep_deployment(context, &uid, namespace, &name, wanted.as_ref(), pod.is_some()).await
 }
 
-/// Ends the migration: the mirror confirms that this cluster has all data of the other etcd. The status records that before clients are
-/// sent here.
+/// Completes the migration: the mirror confirms that this cluster has all of the source's data. The status records that
+/// before the Service routes clients here.
 pub async fn cut_over(namespace: &str, world: &World, context: &Context) -> Result<Action, Error> {
     let cluster = &world.cluster;
     let pod = observed::pod_of(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());

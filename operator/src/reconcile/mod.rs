@@ -1,6 +1,6 @@
-//! Reconciles the resources, with one file for each kind. A reconcile observes the state, plans the next action, carries it out and updates
-//! the status. [`cluster`] does this for an `EtcdCluster`; [`backup`], [`schedule`] and [`restore_request`] (an `EtcdRestore`) work in the same way.
-//! [`undecodable`] reports the resources that no reconcile gets.
+//! The reconcilers: [`cluster`], [`backup`], [`schedule`] and [`restore_request`]. Each observes the state, plans the
+//! next action, executes it and updates the status. [`undecodable`] reports resources that can't be decoded and so
+//! never reach a reconciler.
 
 mod adopt;
 mod auth;
@@ -47,9 +47,9 @@ use crate::observe::fleet::Fleet;
 use crate::observe::secrets::Secrets;
 use crate::{act, digest};
 
-/// Time until the next attempt while the user has to fix a Secret or another object that isn't watched.
+/// Retry interval while the user has to fix an unwatched object, such as a Secret.
 pub const TROUBLED: Duration = Duration::from_secs(5);
-/// Time until the next check of something that causes no event, such as the progress of a learner.
+/// Poll interval for changes that trigger no watch event, such as a learner's progress.
 const WAITING: Duration = Duration::from_secs(2);
 /// Time until the next reconcile after a step. Its effect should be visible by then.
 const AFTER_STEP: Duration = Duration::from_millis(200);
@@ -68,23 +68,23 @@ pub enum Error {
     Panicked,
 }
 
-/// Everything that the reconciles share.
+/// State shared by all reconcilers.
 pub struct Context {
     pub client: Client,
-    /// Image for members if the resource doesn't name one.
+    /// Image for members if the spec doesn't name one.
     pub image: String,
-    /// Image for pods that work with backups.
+    /// Image for pods that run `quorate-backup`.
     pub worker_image: String,
     pub platform: Platform,
     /// Id of the defaults of this operator.
     pub defaults: String,
-    /// Limit on the clusters that are updated at the same time.
+    /// Maximum number of clusters that update concurrently.
     pub updates_at_once: usize,
     pub turns: Turns,
     pub caches: Caches,
     pub clusters: Store<EtcdCluster>,
     pub schedules: Store<EtcdBackupSchedule>,
-    /// True when all caches are complete, or false if the operator stops before that.
+    /// Set to true once all caches have synced, or to false if the operator shuts down first.
     pub is_complete: SetOnce<bool>,
     /// Id of this Kubernetes cluster, once it has been read.
     pub site: OnceCell<Option<String>>,
@@ -97,7 +97,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// Removes everything that is stored about deleted resources.
+    /// Drops the in-memory state of deleted resources.
     pub fn retain(&self) {
         let clusters: HashSet<String> = uids(&self.clusters);
         self.secrets.retain(&clusters);
@@ -114,16 +114,16 @@ impl Context {
         self.unwatched.retain(&all);
     }
 
-    /// Waits until the caches are complete. After a start of the operator, everything that they don't have yet would count as deleted.
-    /// Returns false if the operator stops.
+    /// Waits for the initial cache sync. Before it, uncached objects would look deleted. Returns false on shutdown.
     pub async fn knows_all(&self) -> bool {
         *self.is_complete.wait().await
     }
 
-    /// Waits for the caches on behalf of all callers of [`Context::knows_all`], until `stop` ends. Returns whether they are complete.
+    /// Waits for the cache sync on behalf of all callers of [`Context::knows_all`]. Returns false if `stop` resolves
+    /// first.
     ///
-    /// kube's `wait_until_ready` wakes only the task that has called it last, and each reconcile is a task. So no reconcile calls it,
-    /// and this function runs in the task of the controllers, which call it too.
+    /// kube's `wait_until_ready` wakes only the last task that called it, and each reconcile is a task. So reconciles
+    /// never call it, and this function runs in the same task as the controllers, which also call it.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
         let Caches { members, pods, volumes, services, budgets, backups, restores, faults: _ } = &self.caches;
         let all = async {
@@ -143,7 +143,7 @@ impl Context {
             all = all => all.is_ok(),
             () = stop => false,
         };
-        // Fails only if there is a response already.
+        // Fails only if the value is already set.
         let _ = self.is_complete.set(is_complete);
         is_complete
     }
@@ -170,8 +170,8 @@ fn find<K: Resource<DynamicType = ()> + Clone + 'static>(
     store.find(|object| object.namespace().as_deref() == Some(namespace) && object.name_any() == name)
 }
 
-/// Reads an object from the API server. Its cached copy can lag, and a decision based on that could be repeated. Returns `None` if the
-/// object was deleted.
+/// Rereads an object from the API server, because a stale cached copy could cause an action to be repeated. Returns
+/// `None` if the object was deleted.
 async fn fresh<K>(client: &Client, object: &K) -> kube::Result<Option<K>>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
@@ -215,8 +215,8 @@ fn name_what_is_gone(before: &Value, after: &mut Value) {
     }
 }
 
-/// Creates, updates or deletes a Deployment. Does nothing if the wanted Deployment is unchanged, except for a regular check. `uid` is the
-/// uid of its owner.
+/// Creates, updates or deletes a Deployment. If the desired Deployment is unchanged, it is only resynced periodically.
+/// `uid` identifies its owner.
 async fn keep_deployment(
     context: &Context,
     uid: &str,
@@ -235,7 +235,7 @@ async fn keep_deployment(
             act::apply(&context.client, namespace, wanted).await?;
         }
         None => {
-            // A backup of Kubernetes restores the Deployment without its owner.
+            // A Deployment restored from a Kubernetes backup has no owner reference.
             let is_ours = |found: Deployment| match found.owner_references() {
                 [] => found.labels().get(label::MANAGED_BY.0).is_some_and(|by| by == label::MANAGED_BY.1),
                 _ => is_owned_by(&found, Some(uid)),
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_waiting_reconciles_continue_when_the_caches_are_complete_or_the_operator_stops() {
+    async fn all_waiting_reconciles_wake_on_cache_sync_or_shutdown() {
         for stops in [false, true] {
             let (clusters, mut writer) = reflector::store();
             let context = fixture::starting_context(fixture::api(|_, sent| (200, sent)).0, clusters);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_a_status_lacks_are_removed_at_any_depth() {
+    fn status_patch_nulls_removed_fields_recursively() {
         let before = json!({"a": 1, "recorder": {"phase": "Recording", "gap": {"after": 1}}, "list": [{"x": 1}], "gone": {"b": 2}});
         let mut after = json!({"a": 2, "recorder": {"phase": "Recording"}, "list": [{"y": 1}]});
         name_what_is_gone(&before, &mut after);

@@ -1,4 +1,4 @@
-//! Runs the rehearsals of a schedule: restores a backup into a temporary cluster, and asks its member for the hash of the data.
+//! Runs a schedule's restore drills: restores a backup into a temporary cluster and verifies it with HashKV.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::plan::backup::rehearsal::{self, Decision, Seen};
 use crate::plan::backup::schedule;
 use crate::{act, desired};
 
-/// Continues or starts a rehearsal. Returns its status, and the time until the next check if the rehearsal needs one.
+/// Starts or continues a restore drill. Returns its status and an optional requeue delay.
 pub async fn rehearse(
     schedule: &EtcdBackupSchedule,
     cluster: Option<&EtcdCluster>,
@@ -39,7 +39,7 @@ pub async fn rehearse(
     if found.as_ref().is_some_and(|found| !is_ours(found)) {
         tracing::warn!(
             cluster = name,
-            "no backup is rehearsed: another EtcdCluster has the name of the temporary cluster"
+            "skipping the restore drill: another EtcdCluster has the name of the temporary cluster"
         );
         return Ok((before, None));
     }

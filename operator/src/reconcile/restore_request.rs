@@ -37,7 +37,7 @@ pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Resu
     advance(restore, &namespace, &context).await
 }
 
-/// Continues a restore that hasn't ended.
+/// Advances an unfinished restore.
 async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Result<Action, Error> {
     let before = restore.status.as_ref().and_then(|status| status.phase);
     let (name, uid) = (restore.name_any(), restore.uid().unwrap_or_default());
@@ -116,7 +116,7 @@ async fn find_source(
     Ok((Some(found), missing.map(Lack::until_made)))
 }
 
-/// Returns the state of the volume for the first new member.
+/// Returns the state of the PVC for the first new member.
 async fn find_copy(client: &Client, namespace: &str, restore: &EtcdRestore, members: &[Member]) -> kube::Result<Copy> {
     let name = name::first_under(&restore.spec.cluster_name, &restore.uid().unwrap_or_default());
     let member = members.iter().find(|member| member.name() == name);
@@ -137,7 +137,7 @@ fn find_other(restore: &EtcdRestore, context: &Context) -> Option<String> {
     context.caches.restores.state().iter().find(goes_first).map(|other| other.name_any())
 }
 
-/// Creates the volume for the first new member, and the Job that fetches the backup's data into it.
+/// Creates the PVC for the first new member, and the Job that fetches the backup's data into it.
 async fn begin_fetch(
     restore: &EtcdRestore,
     cluster: &EtcdCluster,
@@ -153,7 +153,7 @@ async fn begin_fetch(
     act::ensure(&context.client, &namespace, &context.platform.fit(job)).await
 }
 
-/// Returns the status after a refusal of Kubernetes. All other errors are returned.
+/// Converts a rejection by the API server into a status. Propagates other errors.
 fn refused(seen: &Seen<'_>, error: kube::Error) -> kube::Result<EtcdRestoreStatus> {
     if !act::is_refusal(&error) {
         return Err(error);
@@ -161,7 +161,7 @@ fn refused(seen: &Seen<'_>, error: kube::Error) -> kube::Result<EtcdRestoreStatu
     Ok(restore_request::refused(seen, act::is_invalid(&error), &act::sentence(&error)))
 }
 
-/// Deletes the volume for the first new member, if the EtcdRestore still owns it.
+/// Deletes the PVC for the first new member, if the EtcdRestore still owns it.
 async fn discard(client: &Client, namespace: &str, member: &str) -> kube::Result<()> {
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let found = claims.get_opt(&name::volume(member)).await?;
@@ -174,7 +174,7 @@ fn is_waiting(restore: &EtcdRestore) -> bool {
     phase == Some(Phase::Checking)
 }
 
-/// Returns the claims of the cluster that no member uses.
+/// Returns the PVCs of the cluster that no member uses.
 fn unused(cluster: &EtcdCluster, members: &[Member], context: &Context) -> Vec<String> {
     let names: Vec<String> = members.iter().map(|member| name::volume(&member.name())).collect();
     let claims = cache::of(&context.caches.volumes, cluster).into_iter();
@@ -205,9 +205,9 @@ mod tests {
     use super::*;
     use crate::reconcile::fixture;
 
-    /// After a start of the operator, the cache of the clusters may take longer than that of the EtcdRestores.
+    /// At startup, the EtcdCluster cache may sync later than the EtcdRestore cache.
     #[tokio::test]
-    async fn a_restore_does_not_fail_while_the_clusters_are_unknown() {
+    async fn restore_waits_for_cluster_cache_sync() {
         let spec = json!({"clusterName": "a", "origin": {"backupName": "b"}, "confirm": "c1"});
         let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore",
             "metadata": {"name": "r", "namespace": "ns", "uid": "r-uid"}, "spec": spec, "status": {"phase": "Restoring"}});

@@ -1,4 +1,4 @@
-//! Writes the [saved state](crate::observe::saved) of resources, and gives restored resources their status back.
+//! Writes the [saved state](crate::observe::saved) annotation, and reads the status of restored resources from it.
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt;
@@ -52,11 +52,11 @@ pub(super) async fn save<K: Objects>(context: &Context, resource: &K, saved: &Sa
     // With the uid, Kubernetes refuses the patch for another resource of the same name.
     let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: text}}}));
     match api.patch_metadata(&resource.name_any(), &PatchParams::default(), &patch).await {
-        // RBAC rules that were written by hand for an earlier release lack this right. Everything else still works.
+        // Hand-written RBAC rules for an earlier release lack this permission. Everything else still works.
         Err(error) if act::is_refusal(&error) => {
             if context.unwatched.is_due(&uid, label::SAVED, "") {
                 let (name, namespace, why) = (resource.name_any(), resource.namespace(), act::sentence(&error));
-                tracing::warn!(name, namespace, "this resource won't survive a backup of Kubernetes: {why}");
+                tracing::warn!(name, namespace, "this resource won't survive a Kubernetes backup: {why}");
                 context.unwatched.made(&uid, label::SAVED, String::new());
             }
             Ok(())

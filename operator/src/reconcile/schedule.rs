@@ -1,4 +1,4 @@
-//! Reconciles an `EtcdBackupSchedule`. It creates EtcdBackups when they are due, and runs a recorder.
+//! Reconciles an `EtcdBackupSchedule`. It creates EtcdBackups when they are due, and runs the PITR recorder.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
         return Ok(Action::requeue(AFTER_STEP));
     }
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
-    // A recorder or a rehearsal that Kubernetes refuses must not prevent the backups.
+    // A failure to create the PITR recorder or a restore drill must not block backups.
     let recorder = match record(&schedule, cluster.as_deref(), &namespace, &context).await {
         Ok(recorder) => recorder,
         Err(error) => Some(Err(log(&schedule, &error))),
@@ -79,7 +79,7 @@ pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>)
     Ok(Action::requeue(if has_begun { WAITING } else { wait }))
 }
 
-/// Logs an error of the recorder or of a rehearsal, and returns its text.
+/// Logs an error of the PITR recorder or a restore drill, and returns its message.
 fn log(schedule: &EtcdBackupSchedule, error: &Error) -> String {
     let words = act::sentence(error);
     tracing::warn!(schedule = schedule.name_any(), namespace = schedule.namespace(), "{words}");
@@ -139,7 +139,8 @@ fn made_by(schedule: &EtcdBackupSchedule, namespace: &str, context: &Context) ->
     made.map(Arc::unwrap_or_clone).collect()
 }
 
-/// Publishes a warning for each condition that has become false, such as after a gap in the recorded changes. `Ready` only repeats another one.
+/// Publishes a warning for each condition that has become false, for example after a recording gap. Skips `Ready`,
+/// which duplicates another condition.
 async fn warn(
     schedule: &EtcdBackupSchedule,
     status: &crate::crd::schedule::EtcdBackupScheduleStatus,
@@ -166,7 +167,7 @@ mod tests {
     use crate::reconcile::fixture;
 
     #[tokio::test]
-    async fn a_recorder_that_kubernetes_refuses_prevents_no_backup() {
+    async fn rejected_recorder_does_not_block_backups() {
         let spec = json!({"clusterName": "a", "schedule": "0 * * * *", "store": {"s3": {"bucket": "c"}}, "immediate": true, "recorder": {}});
         let metadata =
             json!({"name": "s", "namespace": "ns", "uid": "s-uid", "creationTimestamp": Time(Timestamp::now())});

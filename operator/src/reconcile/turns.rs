@@ -1,4 +1,4 @@
-//! Lets several reconciles decide at the same time without beginning more updates than allowed.
+//! Enforces the limit on concurrent cluster updates across parallel reconciles.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -13,19 +13,21 @@ use crate::observe::fleet::Fleet;
 use crate::plan::rollout::{turn, update};
 use crate::plan::{self, Decision, Step};
 
-/// Time after which the cached status of a cluster says that its update has begun. The API server may need all of it for the status.
+/// Maximum time until a started update shows in the cluster's cached status, allowing for a slow status write.
 const NOTED: Duration = Duration::from_secs(40);
 
 #[derive(Default)]
 pub struct Turns {
-    /// Uids of the clusters whose updates have just begun.
+    /// Uids of the clusters whose updates have just started.
     begun: Mutex<HashMap<String, Instant>>,
-    /// Clusters that wait for others, by uid. A new operator learns them again, because it reconciles every cluster.
+    /// Clusters whose update waits for other clusters, by uid. Rebuilt after a restart, because every cluster is
+    /// reconciled then.
     blocked: Mutex<HashMap<String, turn::Obstacle>>,
 }
 
 impl Turns {
-    /// Makes a plan for a cluster. It knows of all updates that earlier plans have begun. `is_final` is true if the plan is carried out.
+    /// Plans for a cluster, counting the updates that earlier plans have started. `is_final` is true if the plan will
+    /// be executed.
     pub fn plan(&self, world: &mut World, is_final: bool) -> Decision {
         let decision = self.plan_by(plan::next, world, is_final);
         let uid = world.cluster.uid().unwrap_or_default();
@@ -36,17 +38,18 @@ impl Turns {
         decision
     }
 
-    /// Returns the waiting clusters whose obstacle has changed.
+    /// Returns the waiting clusters that are now unblocked, or blocked for another reason.
     pub fn to_wake<'a>(&self, fleet: &'a Fleet, now: Timestamp) -> Vec<&'a EtcdCluster> {
         turn::to_wake(fleet, &self.blocked.lock(), now)
     }
 
-    /// Forgets all clusters except these.
+    /// Drops the entries of clusters that aren't in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
         self.blocked.lock().retain(|uid, _| uids.contains(uid));
     }
 
-    /// Does the same with another function in place of [`plan::next`]. Other clusters can be planned at the same time.
+    /// Plans with `next`, normally [`plan::next`]. The first attempt holds no lock, so clusters can be planned
+    /// concurrently.
     fn plan_by(&self, next: impl Fn(&World) -> Decision, world: &mut World, is_final: bool) -> Decision {
         world.fleet.begun = recent(&mut self.begun.lock());
         let decision = next(world);
@@ -58,7 +61,7 @@ impl Turns {
         let decision = if known == world.fleet.begun {
             decision
         } else {
-            // Another cluster has begun its update meanwhile, so this one may have to wait.
+            // Another cluster has started its update meanwhile, so this one may have to wait.
             world.fleet.begun = known;
             next(world)
         };
@@ -69,7 +72,7 @@ impl Turns {
     }
 }
 
-/// Forgets the updates that the statuses of their clusters must show, and returns the others.
+/// Expires the updates that cached statuses must show by now, and returns the rest.
 fn recent(begun: &mut HashMap<String, Instant>) -> HashSet<String> {
     begun.retain(|_, since| since.elapsed() < NOTED);
     begun.keys().cloned().collect()
@@ -97,12 +100,12 @@ mod tests {
         (first, second)
     }
 
-    /// The statuses of the clusters don't say yet that the first update has begun.
+    /// The cached statuses don't show yet that the first update has started.
     #[test]
-    fn of_two_reconciles_at_the_same_time_one_begins_an_update() {
+    fn only_one_of_two_concurrent_reconciles_starts_update() {
         let turns = Turns::default();
         let (mut first, mut second) = waiting();
-        assert_eq!(turns.plan(&mut first, false).step, Some(Step::AdoptDefaults), "it is only a look");
+        assert_eq!(turns.plan(&mut first, false).step, Some(Step::AdoptDefaults), "a tentative plan reserves no slot");
         assert_eq!(turns.plan(&mut second, true).step, Some(Step::AdoptDefaults));
         assert_eq!(turns.plan(&mut first, true).step, None);
         assert_eq!(*turns.blocked.lock(), [("first".to_owned(), turn::Obstacle::Busy)].into());
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_can_be_planned_while_another_one_is_and_the_update_of_one_of_them_waits() {
+    fn update_is_replanned_if_another_starts_during_planning() {
         let turns = Turns::default();
         let (mut first, second) = waiting();
         let is_first_call = Cell::new(true);

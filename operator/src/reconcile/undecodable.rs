@@ -39,7 +39,8 @@ fn status(kind: &str, object: &Undecodable, now: Timestamp) -> Option<Value> {
     }
     let others = before.into_iter().filter(|condition| ![READY, STALLED].contains(&condition.type_.as_str()));
     let mut status = json!({"observedGeneration": generation, "conditions": others.chain(stalled).collect::<Vec<_>>()});
-    // The phase of a backup or a restore says whether its work is done, and the message of one that has ended is its result.
+    // Keep the phase of a backup or restore, which records whether it has run. Once it has finished, also keep its
+    // message, which holds the result.
     if matches!(kind, "EtcdCluster" | "EtcdBackupSchedule") {
         status["phase"] = json!("Invalid");
     }
@@ -53,7 +54,7 @@ async fn write(context: &Context, kind: &ApiResource, object: &Undecodable, stat
     let metadata = &object.metadata;
     let api: Api<DynamicObject> =
         Api::namespaced_with(context.client.clone(), metadata.namespace.as_deref().unwrap_or_default(), kind);
-    // The user may have corrected the resource meanwhile.
+    // The resource version guards against a concurrent fix by the user.
     let patch = json!({"metadata": {"resourceVersion": metadata.resource_version}, "status": status});
     api.patch_status(metadata.name.as_deref().unwrap_or_default(), &PatchParams::default(), &Patch::Merge(patch))
         .await?;
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_problem_is_reported_once_and_a_completed_backup_stays_completed() {
+    fn decode_error_is_reported_once_and_keeps_completed_phase() {
         let mut object = Undecodable {
             metadata: Default::default(),
             status: json!({"phase": "Completed", "message": "done"}),

@@ -1,4 +1,4 @@
-//! Asks the members for their status and for the member list.
+//! Probes the members with the Status and MemberList RPCs.
 
 use std::sync::Arc;
 
@@ -11,20 +11,20 @@ use super::etcd::{Alarm, Answer, Etcd, Row, Silence, View};
 use crate::crd::auth::ROOT;
 use crate::etcd_client::{Client, Error, Target, Token};
 
-/// Open connections to the members that answered, with their ids.
+/// Open connections to the members that responded, with their member ids.
 #[derive(Debug, Default)]
 pub struct Asked {
     pub clients: Vec<(u64, Client)>,
 }
 
-/// Logs in as `root` with `password` if a member demands that.
+/// Probes all members concurrently. Authenticates as `root` with `password` if a member requires it.
 pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>, password: Option<&Text>) -> (Etcd, Asked) {
     if targets.is_empty() {
         return (Etcd::NoMembers, Asked::default());
     }
     let mut answers = ask_all(targets, tls.as_ref(), None).await;
     if let Some(password) = password.filter(|_| has_denial(&answers)) {
-        // A learner refuses to log in, but accepts the token of a voter.
+        // A learner rejects Authenticate, but accepts a token that a voter has issued.
         for target in targets {
             let Some(token) = log_in(target, tls.clone(), password).await else { continue };
             answers = ask_all(targets, tls.as_ref(), Some(&token)).await;
@@ -74,7 +74,7 @@ pub async fn ask(targets: &[Target], tls: Option<Arc<ClientConfig>>, password: O
     (Etcd::Seen(view), asked)
 }
 
-/// Asks the members that other EtcdClusters manage, at their listed client URLs.
+/// Probes the members that other EtcdClusters manage, at their advertised client URLs.
 pub async fn ask_elsewhere(view: &mut View, own: &[u64], tls: Option<Arc<ClientConfig>>) {
     let rows: Vec<&Row> = view.rows.iter().filter(|row| !own.contains(&row.id)).collect();
     let answers = join_all(rows.iter().map(|row| ask_row(row, tls.clone()))).await;
@@ -115,8 +115,8 @@ async fn log_in(target: &Target, tls: Option<Arc<ClientConfig>>, password: &Text
 
 async fn ask_one(target: &Target, tls: Option<Arc<ClientConfig>>, token: Option<&Token>) -> Result<Answered, Error> {
     let client = Client::connect(target, tls.filter(|_| target.is_secured)).await?.with_token(token.cloned());
-    // A learner refuses this request, and a member without a quorum can't answer it. During an election, the members answer when they have a
-    // leader. So the status comes second: it has to name that leader, and not the former one.
+    // A learner rejects the linearizable MemberList, and a member without quorum can't serve it. During an election it
+    // blocks until there is a leader. Status comes second, so that it reports the new leader.
     let members = match client.members().await {
         Err(error) if error.is_denied() => return Err(error),
         members => members,
@@ -149,9 +149,9 @@ mod tests {
 
     use super::*;
 
-    /// The machine answers, so the network works.
+    /// A refused connection proves that the host is reachable.
     #[tokio::test]
-    async fn members_that_refuse_connections_are_not_cut_off() {
+    async fn connection_refused_is_not_treated_as_partition() {
         // The port belongs to this socket, which doesn't listen.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -10,8 +10,8 @@ use quorate_proto::authpb::permission::Type;
 use crate::crd::auth::Access;
 use crate::etcd_client::{Client, Error};
 
-/// A range of keys as in etcd's API: the first key, and an end that isn't part of the range. An empty end means a single key, and `\0`
-/// means no end.
+/// A key range as in etcd's API: `key` and the exclusive `range_end`. An empty end means a single key, and `\0` means
+/// unbounded.
 pub type Range = (Vec<u8>, Vec<u8>);
 pub type Permissions = BTreeMap<Range, Access>;
 
@@ -23,7 +23,7 @@ pub enum Password {
         text: Text,
         from: String,
     },
-    /// The password isn't available. The text says why.
+    /// The password isn't available. The message says why.
     Missing(String),
 }
 
@@ -37,7 +37,7 @@ impl fmt::Debug for Text {
     }
 }
 
-/// Roles and users as the members have them.
+/// The roles and users that exist in etcd.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Accounts {
     pub is_enabled: bool,
@@ -71,13 +71,13 @@ pub async fn found(client: &Client, is_enabled: bool) -> Result<Accounts, Error>
 /// Reads a password from a Secret. Removes a line break at the end, because text editors add one.
 pub fn password(secrets: &[Secret], name: &str, key: &str) -> Password {
     let Some(secret) = secrets.iter().find(|secret| secret.name_any() == name) else {
-        return Password::Missing(format!("there is no Secret {name}; make it with the key {key}"));
+        return Password::Missing(format!("there is no Secret {name}; create it with the key {key}"));
     };
     let Some(bytes) = secret.data.as_ref().and_then(|data| data.get(key)) else {
         return Password::Missing(format!("Secret {name} has no key {key}; put the password there"));
     };
     let Ok(text) = std::str::from_utf8(&bytes.0) else {
-        return Password::Missing(format!("Secret {name}: {key} is not UTF-8; put a text there"));
+        return Password::Missing(format!("Secret {name}: {key} is not UTF-8; store the password as a UTF-8 string"));
     };
     let text = text.strip_suffix('\n').map_or(text, |text| text.strip_suffix('\r').unwrap_or(text));
     if text.is_empty() {

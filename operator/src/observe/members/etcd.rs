@@ -2,35 +2,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Result of asking all members.
+/// Result of probing all members.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Etcd {
-    /// No member has a pod to ask.
+    /// No member has a pod to probe.
     NoMembers,
-    /// No member returned a list that a quorum agrees with. This doesn't mean that the list is empty.
+    /// No member served a linearizable MemberList, so the membership is unknown.
     Silent(Silence),
     Seen(View),
 }
 
-/// State of members that returned no member list.
+/// What the operator knows when no member serves a linearizable MemberList.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Silence {
     /// Errors of the members, in one line.
     pub why: String,
-    /// Status of each member that answered, by member id.
+    /// Status of each member that responded, by member id.
     pub answers: BTreeMap<u64, Answer>,
-    /// Whether the operator could connect to no member, although nothing refused the connections. The members may serve others.
+    /// Whether the operator seems partitioned from all members: every connection failed without being refused. The
+    /// members may still serve clients.
     pub is_cut_off: bool,
-    /// Whether a member refuses the operator because authentication is on. The operator counts as cut off then.
+    /// Whether a member denies the operator access because authentication is enabled. Implies `is_cut_off`.
     pub is_denied: bool,
 }
 
-/// A member list that a quorum agrees with, and the status of each member.
+/// A linearizable member list, and the status of each member.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     pub cluster_id: u64,
     pub rows: Vec<Row>,
-    /// Status of each member that answered, by member id.
+    /// Status of each member that responded, by member id.
     pub answers: BTreeMap<u64, Answer>,
     /// Ids of members whose pods are being deleted, or are gone. They may respond for a few more seconds, but don't count as ready.
     pub leaving: BTreeSet<u64>,
@@ -54,10 +55,10 @@ impl Row {
     }
 }
 
-/// The status of a member.
+/// A member's response to the Status RPC.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
-    /// Name of the member's record.
+    /// Name of the EtcdMember.
     pub member: String,
     pub cluster_id: u64,
     pub version: String,
@@ -65,13 +66,13 @@ pub struct Answer {
     pub database_bytes: i64,
     /// Size of the data in the database, including old revisions.
     pub in_use_bytes: i64,
-    /// Newest revision.
+    /// Current MVCC revision.
     pub revision: i64,
-    /// Index of the last applied log entry.
+    /// Raft applied index.
     pub applied: u64,
-    /// Index of the last log entry that the member knows to be committed.
+    /// Raft commit index, as known to this member.
     pub committed: u64,
-    /// Current term of the member. Its last log entry can have a lower one.
+    /// Current Raft term. The member's last Raft log entry can have a lower term.
     pub term: u64,
     pub is_learner: bool,
     /// Id of the leader. 0 if the member knows no leader.
@@ -87,7 +88,8 @@ pub enum Alarm {
     Corrupt,
     /// The database has reached its quota, so writes are refused.
     NoSpace,
-    /// The member's disk is full. Writes are refused while this is true for most members. This alarm ends by itself.
+    /// The member's disk is full. Writes are rejected while this is true for a majority. This alarm clears
+    /// automatically.
     FullDisk,
 }
 
@@ -123,7 +125,7 @@ impl View {
         self.rows.iter().find(|row| row.id == id)
     }
 
-    /// Returns whether the member answers, follows the leader, and isn't about to stop.
+    /// Returns whether the member responds, follows the current leader, and isn't terminating.
     pub fn is_ready(&self, id: u64) -> bool {
         let leader = self.leader();
         leader != 0
@@ -164,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alarms_are_found_among_a_members_errors() {
+    fn alarms_are_parsed_from_status_errors() {
         assert_eq!(
             Alarm::parse("memberID:10501334649042878790 alarm:NOSPACE "),
             Some((10501334649042878790, Alarm::NoSpace))

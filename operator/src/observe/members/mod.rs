@@ -1,4 +1,5 @@
-//! Reads the state of a cluster from its members: [`ask`] makes the calls, [`etcd`] has the responses, [`auth`] the users and roles.
+//! Reads a cluster's state through the etcd API: [`ask`] sends the RPCs, [`etcd`] has the result types, and [`auth`]
+//! reads users and roles.
 
 pub mod ask;
 pub mod auth;

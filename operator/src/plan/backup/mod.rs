@@ -1,4 +1,5 @@
-//! Decides the next action for an `EtcdBackup`. [`schedule`] does so for an `EtcdBackupSchedule`, and [`rehearsal`] for its test restores.
+//! Plans the next action for an `EtcdBackup`. [`schedule`] plans for an `EtcdBackupSchedule`, and [`rehearsal`] for its
+//! restore drills.
 
 pub mod rehearsal;
 pub mod schedule;
@@ -17,34 +18,34 @@ use crate::desired::backup::{job, worker};
 use crate::desired::quantity;
 use crate::observe::job::{Failure, Outcome};
 
-/// Reason for a backup that is being retried, or whose pod can't run. Other backups don't wait for it.
+/// Condition reason for a backup that is retrying, or whose pod can't run. Other backups don't wait for it.
 const HELD_UP: &str = "HeldUp";
 
-/// Time that a backup waits for another one that uses a different store.
+/// Maximum time that a backup waits for another backup to a different store.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(15);
 
-/// Difference between the clocks of the operator and the API server that is tolerated.
+/// Tolerated clock skew between the operator and the API server.
 const SKEW: SignedDuration = SignedDuration::from_secs(10);
 
-/// Reason for a resource whose store or encryption names an object that doesn't exist.
+/// Condition reason: the store or encryption settings reference a missing object.
 pub const REFERENCE_MISSING: &str = "ReferenceMissing";
 
-/// Reason for a resource whose Job is invalid for Kubernetes.
+/// Condition reason: the API server rejects the Job as invalid.
 pub const JOB_REFUSED: &str = "JobRefused";
 
 /// Finalizer that keeps the resource until its data is deleted from the store.
 pub const FINALIZER: &str = "quorate.io/backup-data";
 
-/// Everything that the decision depends on.
+/// Observed state of an EtcdBackup and its Jobs.
 pub struct Seen<'a> {
     pub backup: &'a EtcdBackup,
-    /// Problem that prevents the backup from starting: a reason and a sentence.
+    /// Why the backup can't start: a condition reason and a message.
     pub obstacle: Option<(&'static str, String)>,
     pub take: Outcome,
     pub delete: Outcome,
-    /// Whether the namespace is being deleted. Nothing can be created in it then.
+    /// No Job can be created in a terminating namespace.
     pub is_ending: bool,
-    /// Whether the resource may be the copy of one that still exists. The data belongs to the original then.
+    /// Whether this may be a restored copy of an EtcdBackup that still exists and owns the data.
     pub is_copy: bool,
     pub now: Timestamp,
 }
@@ -59,7 +60,6 @@ impl<'a> Seen<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     Nothing,
-    /// Adds the finalizer.
     Protect,
     Release,
     Take,
@@ -120,8 +120,9 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     }
 }
 
-/// Returns the status of an EtcdBackup that a backup of Kubernetes has restored. It must not run again: retention would replace the real
-/// backups by copies of the present data. `saved` is the status of the original. Returns `None` if the backup is new, or never began.
+/// Returns the status of an EtcdBackup that was restored from a Kubernetes backup. It must not run again: retention
+/// would replace the real backups with copies of the current data. `saved` is the original's status. Returns `None` if
+/// the backup is new or never started.
 pub fn restored(
     backup: &EtcdBackup,
     saved: Option<EtcdBackupStatus>,
@@ -136,7 +137,7 @@ pub fn restored(
     let message = match saved.phase {
         Some(phase @ (Phase::Completed | Phase::Failed)) => return Some(ended(&seen, saved, phase).status),
         Some(Phase::Running) => {
-            "create another EtcdBackup: this one was restored from a backup of Kubernetes while it ran"
+            "create another EtcdBackup: this one was restored from a Kubernetes backup while it ran"
         }
         _ if is_older(backup, schedule?) => {
             "use `quorate-backup list` to find the data: this EtcdBackup was restored without its saved state, and doesn't run again"
@@ -170,14 +171,14 @@ pub fn has_pruned(backup: &EtcdBackup, take: &Outcome, other: &EtcdBackup) -> bo
         && report["prunedIds"].as_array().into_iter().flatten().any(|pruned| id.is_some_and(|id| pruned == id))
 }
 
-/// Returns the status of a backup whose data the retention of a schedule has deleted.
+/// Returns the status of a backup that a schedule's retention policy has pruned.
 pub fn pruned(backup: &EtcdBackup, now: Timestamp) -> EtcdBackupStatus {
     let message = "the retention of a schedule with the same store and prefix has deleted the data".to_owned();
     say(&Seen::without_jobs(backup, now), backup.status.clone().unwrap_or_default(), Phase::Failed, "Pruned", message)
         .status
 }
 
-/// Returns why the data of a deleted EtcdBackup stays in its store, although the resource asks for its deletion.
+/// Returns why the data of a deleted EtcdBackup stays in the store despite `deletionPolicy: Delete`.
 pub fn data_left(seen: &Seen<'_>) -> Option<String> {
     let id = seen.backup.status.as_ref()?.id.as_ref()?;
     let why = match &seen.delete {
@@ -189,8 +190,7 @@ pub fn data_left(seen: &Seen<'_>) -> Option<String> {
     Some(format!("the data of backup {id} stays in its store ({why}); `quorate-backup delete` deletes it"))
 }
 
-/// Repeats the result of a backup that has ended. Users may still change some fields, so the status has to follow the resource's
-/// generation.
+/// Keeps the result of a finished backup, but updates `observedGeneration`, because some spec fields are mutable.
 fn ended(seen: &Seen<'_>, status: EtcdBackupStatus, phase: Phase) -> Decision {
     let complete = status.conditions.iter().find(|condition| condition.type_ == COMPLETE);
     let reason = complete.map_or_else(|| format!("{phase:?}"), |complete| complete.reason.clone());
@@ -198,14 +198,15 @@ fn ended(seen: &Seen<'_>, status: EtcdBackupStatus, phase: Phase) -> Decision {
     say(seen, status, phase, &reason, message)
 }
 
-/// Returns the status of a backup whose Job Kubernetes refuses with these words. An invalid Job stays invalid, so the backup has failed.
+/// Returns the status of a backup whose Job the API server has rejected. Retrying can't fix an invalid Job, so that
+/// fails the backup.
 pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdBackupStatus {
     let before = seen.backup.status.clone().unwrap_or_default();
     let (phase, reason) = if is_invalid { (Phase::Failed, JOB_REFUSED) } else { (Phase::Pending, HELD_UP) };
     say(seen, before, phase, reason, format!("Kubernetes refuses its Job: {words}")).status
 }
 
-/// Returns the status of a backup that stays although it was deleted, because Kubernetes refuses the Job that deletes its data.
+/// Returns the status of a terminating EtcdBackup whose deletion Job the API server has rejected.
 pub fn held_back(seen: &Seen<'_>, words: &str) -> EtcdBackupStatus {
     let mut status = seen.backup.status.clone().unwrap_or_default();
     let message = format!(
@@ -227,7 +228,7 @@ pub fn is_stuck(backup: &EtcdBackup) -> bool {
     conditions.iter().any(|condition| matches!(condition.reason.as_str(), HELD_UP | REFERENCE_MISSING))
 }
 
-/// Returns whether `backup` has to wait until `other`, a backup of the same cluster, has ended. Only one runs at a time, because each reads
+/// Returns whether `backup` has to wait until `other`, a backup of the same cluster, has finished. Only one runs at a time, because each reads
 /// all data of a member. A slow backup may only be waiting for its store, so backups to other stores don't wait for it.
 pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> bool {
     let status = other.status.clone().unwrap_or_default();
@@ -246,7 +247,8 @@ pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> boo
         && !is_stuck(other)
 }
 
-/// Handles the deletion of the resource. Its data is deleted from the store first, if that is wanted and possible.
+/// Finalizes a deleted EtcdBackup: first deletes its data from the store, if the policy requires that and it is
+/// possible.
 fn leave(seen: &Seen<'_>, status: EtcdBackupStatus, is_protected: bool) -> Decision {
     if is_protected && seen.backup.spec.deletion_policy == DeletionPolicy::Retain {
         return Decision { act: Act::Release, status };
@@ -260,11 +262,11 @@ fn leave(seen: &Seen<'_>, status: EtcdBackupStatus, is_protected: bool) -> Decis
     let act = match &seen.delete {
         _ if !is_protected => Act::Nothing,
         _ if seen.is_ending || seen.is_copy || !has_data => Act::Release,
-        // The Job has to end first. Otherwise it could write more data after the deletion.
+        // Stop the backup Job first, or it could upload more data after the deletion.
         _ if matches!(seen.take, Outcome::Running { .. }) => Act::Stop,
         Outcome::Absent => Act::Delete,
         Outcome::Running { .. } => Act::Nothing,
-        // A failed deletion doesn't keep the resource. An event reports the failure, and a schedule's next pruning can still delete the
+        // A failed deletion doesn't block the finalizer. An event reports the failure, and a schedule's next pruning can still delete the
         // data.
         Outcome::Succeeded(_) | Outcome::Failed(_) => Act::Release,
     };
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_waits_runs_and_completes_with_the_report_of_its_pod() {
+    fn backup_goes_from_pending_to_completed_with_job_report() {
         let new = backup(json!({}));
         let waits =
             decide(&new, |seen| seen.obstacle = Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())));
@@ -389,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_reported_with_its_reason_and_not_tried_again() {
+    fn failed_backup_reports_reason_and_is_not_retried() {
         let failure = Failure { reason: "StoreMissing".to_owned(), message: "no bucket c".to_owned(), tries: 2 };
         let failed = decide(&backup(json!({})), |seen| seen.take = Outcome::Failed(failure.clone())).status;
         assert_eq!((failed.phase, failed.conditions[0].reason.as_str()), (Some(Phase::Failed), "StoreMissing"));
@@ -397,14 +399,15 @@ mod tests {
     }
 
     #[test]
-    fn tools_wait_for_a_backup_and_see_that_it_failed() {
+    fn kstatus_reflects_backup_phase() {
         let new = backup(json!({}));
         assert_eq!(kstatus(None, &decide(&new, |_| {}).status), "InProgress");
         let done = decide(&new, |seen| seen.take = Outcome::Succeeded(None)).status;
         let failed = decide(&new, |seen| seen.take = Outcome::Failed(Failure::default())).status;
         for (mut status, verdict) in [(done, "Current"), (failed, "Failed")] {
             assert_eq!(kstatus(None, &status), verdict);
-            // An earlier release of the operator knew only the first condition. A user has changed the deletion policy since then.
+            // Simulate a status from an earlier operator release, which wrote only the first condition, followed by a
+            // spec change.
             status.conditions.truncate(1);
             let mut changed = backup(json!({"status": status}));
             changed.metadata.generation = Some(2);
@@ -413,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_of_a_backup_is_deleted_with_it_only_on_request() {
+    fn backup_data_is_deleted_only_with_delete_policy() {
         let metadata = |finalizers: Value| {
             json!({"name": "b", "namespace": "ns", "uid": "4f3a9c1e-0000", "creationTimestamp": "2026-11-28T05:00:00Z",
             "deletionTimestamp": "2026-11-28T06:00:00Z", "finalizers": finalizers})
@@ -433,7 +436,7 @@ mod tests {
         assert_eq!(decide(&just_begun, |_| {}).act, Act::Release);
         let noted = decide(&just_begun, |seen| seen.take = Outcome::Running { failed: 0, trouble: None });
         assert_eq!((noted.act, noted.status.id.is_some()), (Act::Nothing, true));
-        // A deletion that Kubernetes refuses again and again can be given up.
+        // Switching to `Retain` unblocks a deletion whose Job keeps being rejected.
         let given_up = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Retain"});
         let given_up = json!({"spec": given_up, "metadata": metadata(json!([FINALIZER])), "status": {"id": "x"}});
         assert_eq!(decide(&backup(given_up), |_| {}).act, Act::Release);
@@ -442,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_fails_repeatedly_does_not_delay_others() {
+    fn retrying_backup_does_not_block_others() {
         let after = |failed: i32, trouble: Option<&str>| {
             let trouble = trouble.map(str::to_owned);
             let status =
@@ -456,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_with_a_refused_job_does_not_delay_others() {
+    fn backup_with_rejected_job_does_not_block_others() {
         for (is_invalid, phase, reason) in [(true, Phase::Failed, JOB_REFUSED), (false, Phase::Pending, HELD_UP)] {
             let new = backup(
                 json!({"metadata": {"name": "a", "uid": "another", "creationTimestamp": "2026-11-28T04:00:00Z"}}),
@@ -474,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_never_answers_holds_up_no_backup_that_goes_to_another() {
+    fn hung_store_does_not_block_backups_to_other_stores() {
         let other = |bucket: &str, phase: &str| {
             backup(json!({
                 "metadata": {"name": "a-hole", "uid": "another", "creationTimestamp": "2026-11-28T04:59:59Z"},
@@ -486,13 +489,13 @@ mod tests {
         for phase in ["Running", "Pending"] {
             assert!(waits(&other("hole", phase), "2026-11-28T05:00:10Z"));
             assert!(!waits(&other("hole", phase), "2026-11-28T05:00:20Z"));
-            assert!(waits(&other("c", phase), "2026-11-28T06:00:00Z"), "it would wait there too");
+            assert!(waits(&other("c", phase), "2026-11-28T06:00:00Z"), "both use the same store");
         }
         assert!(!waits(&other("c", "Completed"), "2026-11-28T05:00:10Z"));
     }
 
     #[test]
-    fn a_backup_from_a_backup_of_kubernetes_never_runs_again() {
+    fn backup_restored_from_kubernetes_backup_never_reruns() {
         let now = Timestamp::UNIX_EPOCH;
         let phase = |backup: &EtcdBackup, saved: Value, schedule: Option<&EtcdBackupSchedule>| {
             restored(backup, serde_json::from_value(saved).unwrap(), schedule, now)
@@ -513,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_leaves_the_data_to_its_original() {
+    fn deleting_restored_copy_keeps_backup_data() {
         let mut copy = backup(json!({"status": {"phase": "Completed", "id": "x"}}));
         copy.spec.deletion_policy = DeletionPolicy::Delete;
         copy.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
@@ -524,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_whose_data_was_pruned_is_recognised_and_not_ready() {
+    fn pruned_backup_is_detected_and_marked_failed() {
         let take = Outcome::Succeeded(Some(json!({"prunedIds": ["x"]})));
         let is_pruned = |id: Value| has_pruned(&backup(json!({})), &take, &backup(json!({"status": {"id": id}})));
         assert!(is_pruned(json!("x")) && !is_pruned(json!("y")) && !is_pruned(Value::Null));
@@ -533,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_fit_the_labels_of_the_job() {
+    fn job_name_and_labels_fit_63_characters() {
         let mut long = backup(json!({}));
         long.metadata.name = Some("b".repeat(77));
         let metadata = job::delete(&long, "image").metadata;

@@ -1,5 +1,5 @@
-//! Decides the next step of a rehearsal. It restores the newest backup into a temporary cluster, compares the data, and deletes the
-//! cluster. The functions are pure.
+//! Plans restore drills (`spec.rehearsal`). A drill restores the newest backup into a temporary cluster, compares the
+//! KV hash, and deletes the cluster.
 
 use std::time::Duration;
 
@@ -13,23 +13,24 @@ use crate::crd::rehearsal::{RehearsalPhase, RehearsalStatus};
 use crate::crd::schedule::EtcdBackupSchedule;
 use crate::desired::backup::rehearsal;
 
-/// Time between two checks of a running rehearsal. Events of its cluster don't trigger a reconcile of the schedule.
+/// A running drill is polled, because changes to its temporary cluster don't trigger a reconcile of the schedule.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Time before the next attempt to delete the temporary cluster, or to start a rehearsal.
+/// Time before the next attempt to delete the temporary cluster, or to start a restore drill.
 const AGAIN: Duration = Duration::from_secs(15);
 
-/// Everything that the decision depends on.
+/// Observed state of a schedule's restore drill.
 pub struct Seen<'a> {
     pub schedule: &'a EtcdBackupSchedule,
     /// The cluster that the schedule backs up.
     pub cluster: Option<&'a EtcdCluster>,
-    /// The backup that is being rehearsed, or the newest completed one.
+    /// The backup under test, or else the newest completed backup.
     pub backup: Option<&'a EtcdBackup>,
-    /// The temporary cluster of this rehearsal or of the last one.
+    /// The temporary cluster of the current or previous drill.
     pub rehearsed: Option<&'a EtcdCluster>,
-    /// Hash of the restored keys at the backup's revision, or why the member doesn't return it. `None` until the cluster serves.
+    /// HashKV of the restored cluster at the backup's revision, or the RPC error. `None` until the cluster is
+    /// available.
     pub hash: Option<Result<i64, String>>,
-    /// The last time at which a rehearsal was due.
+    /// The last time at which a restore drill was due.
     pub due: Option<Timestamp>,
     pub now: Timestamp,
 }
@@ -51,7 +52,7 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     let limit = SignedDuration::from_secs(asked.deadline_seconds);
     match status {
         Some(status) if status.phase == RehearsalPhase::Running => run(seen, status, limit),
-        // The cluster of the last rehearsal has to be deleted first.
+        // The cluster of the last restore drill has to be deleted first.
         status if seen.rehearsed.is_some() => {
             Decision { delete: true, status, wait: Some(AGAIN), ..Decision::default() }
         }
@@ -89,7 +90,7 @@ fn run(seen: &Seen<'_>, status: RehearsalStatus, limit: SignedDuration) -> Decis
     };
     let wanted = seen.backup.filter(|backup| backup.name_any() == status.backup);
     let Some(wanted) = wanted.and_then(|backup| backup.status.as_ref()) else {
-        let message = format!("EtcdBackup {} was deleted during its rehearsal", status.backup);
+        let message = format!("EtcdBackup {} was deleted during its restore drill", status.backup);
         return over(status, RehearsalPhase::Failed, message);
     };
     let revision = wanted.revision.unwrap_or_default();
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_backup_is_restored_into_a_member_that_no_client_of_the_cluster_reaches() {
+    fn drill_restores_newest_backup_into_isolated_cluster() {
         assert_eq!(at(&Value::Null, None, None, "2026-11-28T04:59:59Z"), Decision::default());
         let begun = at(&Value::Null, None, None, "2026-11-28T05:00:01Z");
         let made = begun.create.unwrap();
@@ -201,13 +202,13 @@ mod tests {
         assert_eq!(origin.worker.labels["azure.workload.identity/use"], "true");
         let status = begun.status.unwrap();
         assert_eq!((status.phase, status.backup.as_str()), (RehearsalPhase::Running, "s-1"));
-        // If the new cluster isn't visible yet, the plan creates it again with the same name, which has no effect.
+        // If the new cluster isn't visible yet, it is created again under the same name, which is idempotent.
         let again = at(&running(), None, None, "2026-11-28T05:00:02Z");
         assert_eq!(again.create.unwrap().name_any(), made.name_any());
     }
 
     #[test]
-    fn it_passes_with_the_backups_hash_and_fails_with_another_or_in_silence() {
+    fn drill_passes_on_matching_hash_and_fails_on_mismatch_or_timeout() {
         let made = cluster();
         let waits = at(&running(), Some(&made), None, "2026-11-28T05:00:30Z");
         assert_eq!((waits.create, waits.delete, waits.status.unwrap().finished), (None, false, None));
@@ -215,7 +216,7 @@ mod tests {
             (Some(Ok(42)), "2026-11-28T05:00:30Z", RehearsalPhase::Passed, "restored in 30 s"),
             (Some(Ok(41)), "2026-11-28T05:00:30Z", RehearsalPhase::Failed, "hash 41 at revision 7"),
             (None, "2026-11-28T05:01:01Z", RehearsalPhase::Failed, "doesn't serve after 60 s"),
-            (Some(Err("no answer".to_owned())), "2026-11-28T05:01:01Z", RehearsalPhase::Failed, "no answer"),
+            (Some(Err("no response".to_owned())), "2026-11-28T05:01:01Z", RehearsalPhase::Failed, "no response"),
         ] {
             let over = at(&running(), Some(&made), hash, now);
             let status = over.status.unwrap();
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn leftovers_are_deleted_and_each_time_has_one_rehearsal() {
+    fn finished_drill_is_cleaned_up_and_not_repeated() {
         let passed =
             json!({"phase": "Passed", "due": DUE, "backup": "s-1", "started": DUE, "finished": DUE, "lastPassed": DUE});
         let made = cluster();

@@ -1,4 +1,4 @@
-//! Decides the next action for an `EtcdBackupSchedule`. The functions are pure.
+//! Plans the next action for an `EtcdBackupSchedule`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,19 +19,18 @@ use crate::observe::follower::Recorded;
 use crate::plan::cron;
 use crate::plan::readiness::{self, Readiness};
 
-/// Time between two checks of the recorder.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// Time between two checks if there is no recorder. The end of a backup triggers a reconcile anyway.
+/// Requeue interval without a PITR recorder. A finishing backup triggers a reconcile anyway.
 const SELDOM: Duration = Duration::from_secs(600);
-/// Time between two checks for a missing cluster or Secret. Their creation triggers no reconcile.
+/// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
 const OBSTRUCTED: Duration = Duration::from_secs(5);
 /// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next upload count too.
 const LAG: i64 = 100_000;
 
-/// Everything that the decision depends on.
+/// Observed state of a schedule, its backups and its PITR recorder.
 pub struct Seen<'a> {
     pub schedule: &'a EtcdBackupSchedule,
-    /// Problem that prevents backups: a reason and a sentence.
+    /// Why no backup can start: a condition reason and a message.
     pub obstacle: Option<(&'static str, String)>,
     /// Id of the cluster that exists now, in hexadecimal. `None` until it has formed.
     pub cluster_id: Option<String>,
@@ -39,7 +38,7 @@ pub struct Seen<'a> {
     pub backups: Vec<EtcdBackup>,
     /// Status of the recorder, or why it isn't available.
     pub recorder: Option<Result<Recorded, String>>,
-    /// Status of the last rehearsal.
+    /// Status of the last restore drill.
     pub rehearsal: Option<RehearsalStatus>,
     pub now: Timestamp,
 }
@@ -88,8 +87,8 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     let failed = decision.status.last_failure.as_ref().filter(|_| decision.status.consecutive_failures > 0);
     let failed = failed.map(|failure| format!("{} failed: {}", failure.name, failure.message));
     let (phase, message) = match (is_running, held_up(&seen.backups).or_else(|| failed.clone()), failed) {
-        (true, Some(trouble), _) => (Phase::Running, format!("a backup is under way; {trouble}")),
-        (true, None, _) => (Phase::Running, "a backup is under way".to_owned()),
+        (true, Some(trouble), _) => (Phase::Running, format!("a backup is running; {trouble}")),
+        (true, None, _) => (Phase::Running, "a backup is running".to_owned()),
         (false, _, Some(failed)) => (Phase::Failing, failed),
         _ => (Phase::Waiting, format!("the next backup is due at {}", times.next)),
     };
@@ -97,7 +96,8 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     end(seen, decision, phase, ("True", "AsWanted"), message)
 }
 
-/// Returns the status of a schedule that a backup of Kubernetes has restored. A rehearsal that was running has lost its cluster.
+/// Returns the status of a schedule that was restored from a Kubernetes backup. Drops a running restore drill, whose
+/// cluster is gone.
 pub fn restored(mut saved: EtcdBackupScheduleStatus) -> EtcdBackupScheduleStatus {
     saved.rehearsal.take_if(|rehearsal| rehearsal.phase == RehearsalPhase::Running);
     EtcdBackupScheduleStatus { phase: Some(Phase::Waiting), ..saved }
@@ -119,13 +119,13 @@ fn times(seen: &Seen<'_>) -> Result<Times, String> {
     times_of(schedule, "spec.schedule", &schedule.spec.schedule, dealt, seen.now)
 }
 
-/// Returns the last time at which a rehearsal was due. [`next`] reports an invalid cron line.
+/// Returns the last time at which a restore drill was due. [`next`] reports an invalid cron expression.
 pub fn rehearsal_due(schedule: &EtcdBackupSchedule, now: Timestamp) -> Option<Timestamp> {
     let line = &schedule.spec.rehearsal.as_ref()?.schedule;
     times_of(schedule, "spec.rehearsal.schedule", line, None, now).ok()?.due
 }
 
-/// Returns the due times of the cron line `text` in this field. `dealt` is the last due time that was handled.
+/// Returns the due times of the cron expression `text` in this field. `dealt` is the last due time that was handled.
 fn times_of(
     schedule: &EtcdBackupSchedule,
     field: &str,
@@ -137,12 +137,12 @@ fn times_of(
     let line = cron::Line::parse(field, text)?;
     let next = line.next(&zoned)?;
     let made = schedule.metadata.creation_timestamp.as_ref();
-    // A restored schedule doesn't make up for the time in which it didn't exist.
+    // A restored schedule doesn't catch up on runs from before its creation.
     let dealt = dealt.max(made).map_or(now, |time| time.0);
     Ok(Times { due: line.last(&zoned).filter(|last| *last > dealt), next })
 }
 
-/// Returns the problem of a backup that can't continue, such as a missing Secret.
+/// Returns why a backup is stuck, such as a missing Secret.
 fn held_up(backups: &[EtcdBackup]) -> Option<String> {
     let backup = backups.iter().find(|backup| is_unfinished(backup) && is_stuck(backup))?;
     Some(format!("{}: {}", backup.name_any(), backup.status.as_ref()?.message.as_ref()?))
@@ -154,7 +154,7 @@ fn is_unfinished(backup: &EtcdBackup) -> bool {
         && !matches!(phase, Some(backup::Phase::Completed | backup::Phase::Failed))
 }
 
-/// Replaces a backup that can't continue, after a change of the schedule that may have corrected the cause.
+/// Recreates a stuck backup after a change to the schedule, which may have fixed the cause.
 fn restart_stuck(seen: &Seen<'_>, decision: &mut Decision) -> Option<String> {
     let schedule = seen.schedule;
     let is_changed = schedule.status.as_ref()?.observed_generation != schedule.metadata.generation;
@@ -184,7 +184,7 @@ fn begin(seen: &Seen<'_>, times: &Times, decision: &mut Decision) -> Option<Stri
     if let Some((name, why)) = at_once
         && unfinished.is_empty()
         && decision.status.consecutive_failures == 0
-        // If this backup exists and didn't help, only the regular ones continue.
+        // If this extra backup already exists and didn't help, fall back to the regular schedule.
         && seen.backups.iter().all(|backup| backup.name_any() != name)
     {
         decision.create = Some(new_backup(seen.schedule, name));
@@ -231,7 +231,8 @@ fn another_cluster<'a>(seen: &'a Seen<'_>, decision: &Decision) -> Option<&'a St
     seen.cluster_id.as_ref().filter(|now| *now != of)
 }
 
-/// Returns another backup of the schedule. The names of regular ones contain their due time, so that a second attempt to create one fails.
+/// Builds an EtcdBackup from the schedule. The names of regular backups contain their due time, which prevents
+/// duplicates.
 pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
     let spec = schedule.spec.clone();
     let labels = BTreeMap::from([
@@ -259,8 +260,8 @@ pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
     }
 }
 
-/// Updates the results of finished backups. Selects the EtcdBackups to delete: those whose data the store doesn't have any more, and
-/// surplus failed ones.
+/// Records the results of finished backups, and selects EtcdBackups for deletion: pruned backups, and failed backups
+/// beyond `failedHistoryLimit`.
 fn history(seen: &Seen<'_>, decision: &mut Decision) {
     let status = &mut decision.status;
     let ended = |phase: backup::Phase| {
@@ -389,9 +390,9 @@ fn end(
         match (rehearsal.phase, &rehearsal.last_passed) {
             (RehearsalPhase::Passed, _) => say(REHEARSED, ("True", "Passed", &words)),
             (RehearsalPhase::Failed, _) => say(REHEARSED, ("False", "RehearsalFailed", &words)),
-            (RehearsalPhase::Running, Some(_)) => say(REHEARSED, ("True", "Running", "another rehearsal is under way")),
+            (RehearsalPhase::Running, Some(_)) => say(REHEARSED, ("True", "Running", "another restore drill is running")),
             (RehearsalPhase::Running, None) => {
-                say(REHEARSED, ("Unknown", "Running", "the first rehearsal is under way"))
+                say(REHEARSED, ("Unknown", "Running", "the first restore drill is running"))
             }
         }
     }
@@ -412,7 +413,7 @@ fn end(
     }
     let readiness = match (phase, scheduled) {
         (Phase::Invalid, _) => Readiness::Stalled,
-        // A schedule without backups is what the resource asks for then.
+        // A suspended schedule matches its spec, so it is ready.
         (Phase::Suspended, _) | (_, "True") => Readiness::Ready,
         _ => Readiness::InProgress,
     };
@@ -478,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_made_at_its_time_once() {
+    fn backup_is_created_once_when_due() {
         let new = schedule(json!({}), json!({}));
         let early = at(&new, "2026-11-28T04:59:59Z", Vec::new());
         assert_eq!((created(&early), early.status.next_time.as_deref()), (None, Some("2026-11-28T05:00:00Z")));
@@ -492,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_missed_backup_is_taken_and_not_too_late() {
+    fn only_latest_missed_backup_runs_within_starting_deadline() {
         let new = schedule(json!({}), json!({}));
         assert_eq!(created(&at(&new, "2026-11-28T09:10:00Z", Vec::new())).as_deref(), Some("s-20261128090000"));
         let strict = schedule(json!({"startingDeadlineSeconds": 60}), json!({}));
@@ -503,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_backup_skips_the_next_one_or_is_replaced_by_it() {
+    fn concurrency_policy_skips_or_replaces_backup() {
         let runs = || vec![backup("s-1", json!({"phase": "Running"}))];
         let left_out = at(&schedule(json!({}), json!({})), "2026-11-28T05:00:01Z", runs());
         assert_eq!(created(&left_out), None);
@@ -514,13 +515,13 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_schedule_and_an_invalid_time_zone_are_reported() {
+    fn invalid_cron_expression_or_time_zone_is_reported() {
         for (spec, words) in [
             (json!({"schedule": "0 3 * *"}), "it has 4 fields"),
             (json!({"schedule": "0 3 * * * *"}), "it has 6 fields"),
-            (json!({"schedule": "61 3 * * *"}), "spec.schedule: \"61 3 * * *\" is no cron line"),
+            (json!({"schedule": "61 3 * * *"}), "spec.schedule: \"61 3 * * *\" is not a cron expression"),
             (json!({"schedule": "0 3 31 2 *"}), "matches no date"),
-            (json!({"timeZone": "Europe/Nowhere"}), "spec.timeZone: \"Europe/Nowhere\" is no time zone"),
+            (json!({"timeZone": "Europe/Nowhere"}), "spec.timeZone: \"Europe/Nowhere\" is not a time zone"),
         ] {
             let told = at(&schedule(spec, json!({})), "2026-11-28T05:00:01Z", Vec::new());
             assert_eq!((created(&told), told.status.phase), (None, Some(Phase::Invalid)));
@@ -529,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_is_ready_when_it_is_followed_whatever_comes_of_its_backups() {
+    fn schedule_readiness_ignores_backup_failures() {
         let verdict = |spec: Value, backups: Vec<EtcdBackup>| {
             kstatus(None, &at(&schedule(spec, json!({})), "2026-11-28T04:59:59Z", backups).status)
         };
@@ -549,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_zone_through_its_changes() {
+    fn due_times_follow_daylight_saving_time() {
         let berlin = |now: &str| {
             let schedule = schedule(json!({"schedule": "30 3 * * *", "timeZone": "Europe/Berlin"}), json!({}));
             at(&schedule, now, Vec::new()).status.next_time.unwrap()
@@ -559,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_missed_during_a_suspension_are_not_taken() {
+    fn backups_missed_while_suspended_are_skipped() {
         let paused = at(&schedule(json!({"suspend": true}), json!({})), "2026-11-28T09:10:00Z", Vec::new());
         assert_eq!((created(&paused), paused.status.phase), (None, Some(Phase::Suspended)));
         let resumed = schedule(json!({}), json!({"lastTime": paused.status.last_time}));
@@ -567,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_backups_are_reported_and_resources_without_a_backup_are_deleted() {
+    fn history_reports_results_and_deletes_stale_resources() {
         let backups = || {
             vec![
                 good("old", "2026-11-28T03:00:05Z", 3),
@@ -591,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_from_before_a_restoration_and_in_another_store_stay() {
+    fn backups_of_other_cluster_ids_or_stores_are_kept() {
         let in_other_place = |change: fn(&mut EtcdBackup)| {
             let mut backup = good("old", "2026-11-28T03:00:05Z", 3);
             change(&mut backup);
@@ -605,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn the_schedule_reports_errors_of_the_store_while_a_backup_is_tried_again() {
+    fn schedule_reports_store_error_while_backup_retries() {
         let mut one = failed("b", "2026-11-28T05:10:00Z");
         let status = one.status.as_mut().unwrap();
         status.phase = Some(backup::Phase::Running);
@@ -617,17 +618,17 @@ mod tests {
                 .message
                 .unwrap()
         };
-        assert_eq!(told(vec![one]), "a backup is under way; b: trying again, failed attempts: 1 (no such bucket)");
+        assert_eq!(told(vec![one]), "a backup is running; b: trying again, failed attempts: 1 (no such bucket)");
         let new = backup("c", json!({"phase": "Running"}));
-        assert_eq!(told(vec![failed("b", "2026-11-28T05:10:00Z"), new]), "a backup is under way; b failed: no bucket");
+        assert_eq!(told(vec![failed("b", "2026-11-28T05:10:00Z"), new]), "a backup is running; b failed: no bucket");
     }
 
     #[test]
-    fn the_schedule_of_rehearsals_is_checked_and_their_result_is_a_condition() {
+    fn drill_schedule_is_validated_and_result_sets_condition() {
         let wrong = schedule(json!({"rehearsal": {"schedule": "61 0 * * *"}}), json!({}));
         let told = at(&wrong, "2026-11-28T05:30:00Z", Vec::new()).status;
         assert_eq!(told.phase, Some(Phase::Invalid));
-        assert!(told.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is no cron line"));
+        assert!(told.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is not a cron expression"));
         let fine = schedule(json!({"rehearsal": {"schedule": "0 5 * * *"}}), json!({}));
         assert_eq!(rehearsal_due(&fine, "2026-11-28T04:59:00Z".parse().unwrap()), None);
         assert_eq!(rehearsal_due(&fine, "2026-11-28T05:30:00Z".parse().unwrap()), "2026-11-28T05:00:00Z".parse().ok());
@@ -654,7 +655,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_reported_and_closed_by_a_backup() {
+    fn recording_gap_is_reported_and_closed_by_backup() {
         let spec = json!({"recorder": {}, "schedule": "0 0 * * *"});
         let with = |status: Value, backups: Vec<EtcdBackup>| {
             let schedule = schedule(spec.clone(), status);
@@ -682,7 +683,7 @@ mod tests {
 
     /// The revisions of a restored cluster can be lower than those of the gap.
     #[test]
-    fn a_gap_that_its_backup_does_not_cover_prevents_no_other_backup() {
+    fn uncovered_recording_gap_does_not_block_scheduled_backups() {
         let schedule = schedule(json!({"recorder": {}}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
         let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
         let decision = next(&Seen {
@@ -698,7 +699,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_took_the_place_of_another_is_backed_up_at_once() {
+    fn changed_cluster_id_triggers_immediate_backup() {
         let status = json!({"lastTime": "2026-11-28T05:00:00Z"});
         let schedule = schedule(json!({}), status);
         let mut last = good("s-1", "2026-11-28T05:00:10Z", 7);
@@ -723,7 +724,7 @@ mod tests {
     }
 
     #[test]
-    fn the_jobs_of_each_backup_have_names_that_kubernetes_takes() {
+    fn scheduled_job_names_fit_63_characters() {
         let mut schedule = schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
         schedule.metadata.name = Some("s".repeat(40));
         let mut last = good("s-1", "2026-11-28T05:00:10Z", 7);
@@ -745,9 +746,9 @@ mod tests {
         }
     }
 
-    /// Its id has the time at which the resource was created, which is before that of the oldest backup.
+    /// The delayed backup's id contains its resource's creation time, which precedes the oldest backup in the store.
     #[test]
-    fn a_delayed_backup_keeps_its_resource() {
+    fn delayed_backup_is_not_mistaken_for_pruned() {
         let mut delayed = good("delayed", "2026-11-28T05:00:00Z", 9);
         delayed.status.as_mut().unwrap().id = Some("20261128T030000Z".to_owned());
         let backups = vec![good("other", "2026-11-28T04:00:00Z", 5), delayed];
@@ -755,7 +756,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stuck_backup_starts_again_when_its_schedule_changes() {
+    fn stuck_backup_restarts_when_schedule_changes() {
         let condition = json!({"type": "Complete", "status": "Unknown", "reason": "HeldUp", "message": "", "lastTransitionTime": "2026-11-28T04:30:00Z"});
         let stuck = backup("s-1", json!({"phase": "Running", "conditions": [condition]}));
         let mut changed = schedule(json!({"retries": 1}), json!({"observedGeneration": 1}));
@@ -767,7 +768,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_secret_is_looked_for_again_within_seconds() {
+    fn missing_secret_is_rechecked_within_seconds() {
         let (schedule, obstacle) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
         let now = "2026-11-28T04:40:00Z".parse().unwrap();
         let seen =

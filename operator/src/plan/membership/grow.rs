@@ -1,4 +1,5 @@
-//! Adds a member: creates its record, adds it to the cluster as a learner, starts it, and makes it a voter when it has caught up.
+//! Bootstrap and scale-up. A new member gets an EtcdMember, is added as a learner, starts, and is promoted to voter
+//! once it has caught up.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -14,10 +15,10 @@ use crate::observe::{Member, View, World, job, pod};
 use crate::plan::step::{Decision, Situation, Step};
 use crate::plan::storage::claim;
 
-/// Bytes of the database that a new member copies per second, on a slow disk or network.
+/// Assumed snapshot transfer rate on a slow disk or network.
 const COPIED_PER_SECOND: i64 = 10 << 20;
 
-/// Creates the record of the first member of a new cluster.
+/// Bootstraps a new cluster by creating its first EtcdMember.
 pub fn form(world: &World) -> Decision {
     let member = match (&world.restore, &world.from) {
         // The EtcdRestore has already fetched the data of this member.
@@ -29,7 +30,7 @@ pub fn form(world: &World) -> Decision {
     Situation::new(Phase::Forming, Reason::Forming, message).with(Step::Intend(Box::new(member)))
 }
 
-/// Reports that the data to start from isn't available.
+/// Reports that the bootstrap source is unavailable.
 fn without_data(world: &World, lack: &Lack) -> Decision {
     if lack.is_final(world.cluster.metadata.creation_timestamp.as_ref(), world.now) {
         let message = format!(
@@ -66,8 +67,8 @@ pub fn begin(world: &World, why: &str) -> Decision {
     Situation::new(Phase::Forming, reason, format!("waiting for the first member to serve{why}{cure}")).waiting()
 }
 
-/// Creates the record of the next first member, if the cluster spans several Kubernetes clusters. All first members start at the same time
-/// and find each other.
+/// Creates the next initial EtcdMember of a cluster that spans several Kubernetes clusters. All initial members start
+/// together and discover each other.
 pub fn form_spanning(world: &World) -> Option<Decision> {
     let spanning = world.cluster.spec.spanning()?;
     if world.members.len() >= world.wanted() {
@@ -84,8 +85,8 @@ fn growing(message: String) -> Situation {
     Situation::new(Phase::Changing, Reason::Growing, message)
 }
 
-/// Completes the record of a member that the cluster already lists. The response to the announcement may have been lost, or the operator
-/// may have stopped before it updated the record. A member that was replaced after a loss of data has another id.
+/// Copies a member's id from etcd's member list into its EtcdMember. This also covers a lost MemberAdd response, an
+/// operator crash, and a member that rejoined with a new id after data loss.
 pub fn record(world: &World, view: &View) -> Option<Decision> {
     let (member, row) = world.members.iter().find_map(|member| {
         let row = member.row(&view.rows)?;
@@ -99,12 +100,12 @@ pub fn record(world: &World, view: &View) -> Option<Decision> {
     Some(growing(format!("{} is in the cluster's member list", member.name())).with(step))
 }
 
-/// Returns whether the member has a record, but isn't in the cluster's member list yet.
+/// Returns whether the EtcdMember hasn't been added to etcd's member list yet.
 fn is_intent(member: &Member, view: &View) -> bool {
     member.object.spec.id.is_none() && presence::may_begin(member) && member.row(&view.rows).is_none()
 }
 
-/// Returns the number of this resource's voters that don't have to leave.
+/// Counts this EtcdCluster's voters that aren't marked for removal.
 fn staying(world: &World, view: &View) -> usize {
     world.own_voters(view).filter(|row| !world.is_dismissed(row)).count()
 }
@@ -113,7 +114,7 @@ pub fn announce(world: &World, view: &View) -> Option<Decision> {
     let member = world.members.iter().find(|member| is_intent(member, view))?;
     let name = member.name();
     if staying(world, view) >= claim::wanted(world, view) {
-        return Some(growing(format!("{name} is not wanted any more")).with(Step::Forget { member: name }));
+        return Some(growing(format!("{name} is no longer needed")).with(Step::Forget { member: name }));
     }
     if !quorum_rules::can_add(view) {
         // Failed voters are repaired or replaced first.
@@ -121,30 +122,30 @@ pub fn announce(world: &World, view: &View) -> Option<Decision> {
     }
     // `settle_learner` handles the learners of this EtcdCluster first, so this learner belongs to another EtcdCluster.
     if let Some(learner) = view.learners().next() {
-        let message = format!("{name} joins after member {:x}, which has no vote yet", learner.id);
+        let message = format!("{name} joins after member {:x}, which is still a learner", learner.id);
         return Some(growing(message).waiting());
     }
     let step = Step::Announce { member: name.clone(), peer_url: member.object.spec.peer_url.clone() };
     Some(growing(format!("{name} joins the cluster")).with(step))
 }
 
-/// Returns how long a new member may take to catch up. Copying a large database takes time.
+/// Returns how long a learner may take to catch up. The timeout grows with the database size.
 fn patience(world: &World, view: &View) -> SignedDuration {
     let bytes = view.answers.values().map(|answer| answer.database_bytes).max().unwrap_or_default();
     SignedDuration::from_secs(world.cluster.spec.repair.learner_timeout_seconds + bytes / COPIED_PER_SECOND)
 }
 
-/// Makes the learner a voter, gives it up, or waits for it to catch up.
+/// Promotes the learner, marks it for removal, or waits for it to catch up.
 pub fn settle_learner(world: &World, view: &View) -> Option<Decision> {
     let (row, member) = view.learners().find_map(|row| Some((row, world.member_of(row)?)))?;
     let name = member.name();
     if staying(world, view) >= claim::wanted(world, view) {
         let step = Step::Dismiss { member: name.clone(), why: Leaves::ScaleDown };
-        return Some(growing(format!("{name} is not wanted any more")).with(step));
+        return Some(growing(format!("{name} is no longer needed")).with(step));
     }
     if member.would_lose_data() {
         let step = Step::Dismiss { member: name.clone(), why: Leaves::Replaced };
-        let message = format!("{name} is replaced by another member (its claim was deleted)");
+        let message = format!("{name} is replaced by another member (its PVC was deleted)");
         return Some(Situation::new(Phase::Changing, Reason::Replacing, message).with(step));
     }
     if row.name.is_empty() || !view.has_caught_up(row.id) {
@@ -166,10 +167,10 @@ pub fn settle_learner(world: &World, view: &View) -> Option<Decision> {
     }
     if !quorum_rules::can_promote(view, row.id) {
         return Some(
-            growing(format!("{name} has caught up; waiting for the other members to serve before it votes")).waiting(),
+            growing(format!("{name} has caught up; waiting for the other members to serve before it is promoted")).waiting(),
         );
     }
-    Some(growing(format!("{name} has caught up and gets its vote")).with(Step::Promote { member: name, id: row.id }))
+    Some(growing(format!("{name} has caught up and is promoted to voter")).with(Step::Promote { member: name, id: row.id }))
 }
 
 fn lacks_members(world: &World, view: &View) -> bool {
@@ -177,7 +178,7 @@ fn lacks_members(world: &World, view: &View) -> bool {
     staying < claim::wanted(world, view)
 }
 
-/// Creates the record of another member, if there are fewer than wanted.
+/// Creates an EtcdMember if there are fewer than desired.
 pub fn intend(world: &World, view: &View) -> Option<Decision> {
     if !lacks_members(world, view) || !quorum_rules::can_add(view) {
         return None;
@@ -190,7 +191,7 @@ pub fn intend(world: &World, view: &View) -> Option<Decision> {
     Some(growing(format!("{} joins the cluster", member.name_any())).with(Step::Intend(Box::new(member))))
 }
 
-/// Reports that another member is wanted, but the cluster can't accept one because too many voters are unavailable.
+/// Reports a scale-up that is blocked because too many voters are unavailable.
 pub fn hold(world: &World, view: &View) -> Option<Decision> {
     if !lacks_members(world, view) || quorum_rules::can_add(view) {
         return None;

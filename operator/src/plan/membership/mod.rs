@@ -1,7 +1,8 @@
-//! The order of precedence: first interrupted changes, then repairs, then new changes.
+//! Plans membership changes. Interrupted changes come first, then repairs, then new changes.
 //!
-//! - [`grow`], [`shrink`], [`replace`], [`readdress`] (peer TLS on or off): the steps of each change, which can continue after an interruption.
-//! - [`presence`]: which members need a pod and a PVC. [`quorum_rules`]: which steps are safe for the quorum.
+//! - [`grow`], [`shrink`], [`replace`], [`readdress`]: the steps of each change, which can resume after a crash.
+//! - [`presence`]: which members need a pod and a PVC.
+//! - [`quorum_rules`]: which steps preserve quorum.
 
 pub mod grow;
 pub mod presence;
@@ -68,7 +69,7 @@ fn without_members(world: &World) -> Decision {
             Reason::UnknownMember,
             format!(
                 "waiting until the EtcdMembers of another EtcdCluster of this name are gone ({}), because its members may still run. If you \
-                 delete them, their members end, and this cluster starts without data",
+                 delete them, their pods are deleted, and this cluster starts without data",
                 world.left.join(", ")
             ),
         )
@@ -80,7 +81,7 @@ fn without_members(world: &World) -> Decision {
             Phase::Unavailable,
             Reason::QuorumLost,
             format!(
-                "restore the EtcdMembers from a backup of Kubernetes, or create this EtcdCluster again with bootstrap.volumes: all EtcdMembers \
+                "restore the EtcdMembers from a Kubernetes backup, or create this EtcdCluster again with bootstrap.volumes: all EtcdMembers \
                  of cluster {id:x} are gone, and the operator forms no empty cluster in its place"
             ),
         )
@@ -93,7 +94,7 @@ fn hibernate(world: &World) -> Decision {
         return decision;
     }
     let pods = || world.members.iter().filter_map(|member| member.pod.as_ref());
-    let stopping = Situation::new(Phase::Changing, Reason::Hibernated, "the members stop; their volumes stay");
+    let stopping = Situation::new(Phase::Changing, Reason::Hibernated, "the members stop; their PVCs are kept");
     match pods().find(|pod| !pod::is_leaving(pod)) {
         Some(pod) => stopping.with(replace::delete_pod(pod)),
         None if pods().any(|pod| !pod::is_out_of_reach(pod, world.now)) => stopping.waiting(),
@@ -101,25 +102,25 @@ fn hibernate(world: &World) -> Decision {
     }
 }
 
-/// Reports a hibernated cluster, and claims that were deleted while no pod held them. Members that hadn't joined yet and members that had
-/// to leave don't count: their data isn't needed.
+/// Reports a hibernated cluster, and PVCs that were deleted while no pod used them. Ignores members that never joined
+/// or are marked for removal, because their data isn't needed.
 fn hibernated(world: &World) -> Decision {
     let is_missed = |member: &&Member| member.object.spec.leaves.is_none() && !presence::may_begin(member);
     let staying: Vec<&Member> = world.members.iter().filter(is_missed).collect();
     let held = staying.iter().filter(|member| member.is_held() && !member.has_claim());
     let held: Vec<String> = held.map(|member| name::volume(&member.name())).collect();
     if !held.is_empty() {
-        let message = format!("the members are stopped; deleted claims ({}) {}", held.join(", "), claim::HELD);
+        let message = format!("the members are stopped; deleted PVCs ({}) {}", held.join(", "), claim::HELD);
         return Situation::new(Phase::Hibernated, Reason::VolumesLeaving, message).waiting();
     }
     let lost = staying.iter().filter(|member| claim::has_lost_data(world, member));
     let without: Vec<String> = lost.map(|member| member.name()).collect();
     if without.is_empty() {
-        let message = "the members are stopped; their volumes are kept";
+        let message = "the members are stopped; their PVCs are kept";
         return Situation::new(Phase::Hibernated, Reason::Hibernated, message).waiting();
     }
     let message = format!(
-        "the members are stopped, and the volumes of {} of {} were deleted ({})",
+        "the members are stopped, and the PVCs of {} of {} were deleted ({})",
         without.len(),
         staying.len(),
         without.join(", ")
@@ -127,7 +128,8 @@ fn hibernated(world: &World) -> Decision {
     Situation::new(Phase::Hibernated, Reason::VolumesLeaving, message).waiting()
 }
 
-/// Handles a cluster whose member list isn't available. The members stay as they are, unless the user has consented to a recovery.
+/// Plans for a cluster whose member list is unavailable. Membership stays unchanged unless the user has consented to
+/// disaster recovery.
 fn silent(world: &World, silence: &Silence) -> Decision {
     let why = if silence.why.is_empty() { String::new() } else { format!(" ({})", silence.why) };
     if let Some(decision) = revive::identify(world, &silence.answers) {
@@ -157,7 +159,7 @@ fn silent(world: &World, silence: &Silence) -> Decision {
     let what = if silence.is_cut_off {
         format!("the operator reaches no member{why}, and Kubernetes considers no pod ready")
     } else {
-        format!("no quorum of the members answers{why}")
+        format!("no quorum of the members responds{why}")
     };
     without_quorum(world, &what)
 }
@@ -200,7 +202,7 @@ fn with_view(world: &World, view: &View) -> Decision {
         detach::wait,
     ];
     if !quorum_rules::can_change(view) {
-        // A quorum has just confirmed the list. So a recovery may continue, but no new one begins.
+        // A quorum has just served the member list, so a disaster recovery may continue but must not start.
         return recover::proceed(world).unwrap_or_else(|| lost_quorum(world, view));
     }
     steps.iter().find_map(|step| step(world, view)).unwrap_or_else(|| steady(world, view))
@@ -213,7 +215,7 @@ fn obstacles(world: &World) -> String {
     for member in &world.members {
         let Some(why) = member.obstacle(world.now) else {
             if member.object.spec.leaves.is_none() && claim::has_lost_data(world, member) {
-                deleted += &format!("; the volume of {} was deleted", member.name());
+                deleted += &format!("; the PVC of {} was deleted", member.name());
             }
             continue;
         };
@@ -226,8 +228,8 @@ fn obstacles(world: &World) -> String {
     shared.iter().map(|(names, why, _)| format!("; {} can't run: {why}", names.join(", "))).chain([deleted]).collect()
 }
 
-/// Returns the voters because of which the operator doesn't see a quorum, although one has just confirmed the member list: the operator can't
-/// reach them. Members that are starting don't count, because they may not have listened yet when they were asked.
+/// Returns the voters that the operator can't reach, if they keep it from seeing the quorum that has just served the
+/// member list. Ignores starting members, which may not have been listening yet when they were probed.
 pub fn out_of_reach<'a>(world: &World, view: &'a View) -> Vec<&'a Row> {
     let stays = |row: &&Row| !view.leaving.contains(&row.id);
     if quorum_rules::can_change(view) || view.voters().filter(stays).count() < quorum_size(view.voters().count()) {
@@ -238,7 +240,7 @@ pub fn out_of_reach<'a>(world: &World, view: &'a View) -> Vec<&'a Row> {
     view.voters().filter(stays).filter(is_silent).collect()
 }
 
-/// Reports that some members returned a list, but too few voters follow the leader to agree on a change, as far as the operator can see.
+/// Reports that the member list was served, but the operator sees too few ready voters for a membership change.
 fn lost_quorum(world: &World, view: &View) -> Decision {
     let silent: Vec<String> = out_of_reach(world, view).into_iter().map(|row| world.with_obstacle(row)).collect();
     if !silent.is_empty() {
@@ -250,10 +252,10 @@ fn lost_quorum(world: &World, view: &View) -> Decision {
         return Situation::new(Phase::Degraded, Reason::MembersUnreachable, message).waiting();
     }
     let (ready, voters) = (view.ready_voters().len(), view.voters().count());
-    without_quorum(world, &format!("{ready} of {voters} voting members serve, too few to agree on anything"))
+    without_quorum(world, &format!("{ready} of {voters} voting members serve, too few for a quorum"))
 }
 
-/// Reports that no client is served. `what` describes the members that answer.
+/// Reports that the cluster is unavailable. `what` describes the probe result.
 fn without_quorum(world: &World, what: &str) -> Decision {
     let (obstacles, advice) = (obstacles(world), advice::without_quorum(world));
     if let Some(reason) = roll::interruption(world) {
@@ -263,7 +265,7 @@ fn without_quorum(world: &World, what: &str) -> Decision {
         return Situation::new(Phase::Changing, reason, message).waiting();
     }
     let message = format!("{advice}. The members are left as they are: {what}{obstacles}");
-    // Full disks may be the cause. Larger ones interrupt nothing.
+    // Full disks may be the cause, and expanding a PVC disrupts nothing.
     match volume::next_growth(world, None) {
         Some((step, growth)) => {
             Situation::new(Phase::Unavailable, Reason::QuorumLost, format!("{message}; {growth}")).with(step)
@@ -272,20 +274,20 @@ fn without_quorum(world: &World, what: &str) -> Decision {
     }
 }
 
-/// Completes the record of a member that has come back with its volume.
+/// Records the id of a member that was recreated from a retained PVC.
 fn identify(world: &World, view: &View) -> Option<Decision> {
     revive::identify(world, &view.answers)
 }
 
-/// Records that a serving member has joined, so that it can't form another cluster on an empty volume.
+/// Marks a serving member as joined, so that it can't bootstrap a second cluster on an empty volume.
 fn disarm(world: &World, view: &View) -> Option<Decision> {
     let armed = world.members.iter().find(|member| {
         member.object.spec.begins != Begins::Joined
             && member.row(&view.rows).is_some_and(|row| !row.name.is_empty() && view.is_ready(row.id))
             && member.id().is_some()
     })?;
-    // Members that a recovery has removed don't know that, and would form a quorum with their old data. They have no pods while the survivor
-    // is recovering, so their records are deleted before that ends.
+    // Prevent split brain: members that a disaster recovery has removed don't know it, and could form a quorum with
+    // their old data. They have no pods while the survivor is recovering, so delete their EtcdMembers first.
     if armed.object.spec.begins == Begins::Recovering
         && let Some(decision) = shrink::finish_departure(world, view)
     {
@@ -338,7 +340,7 @@ fn steady(world: &World, view: &View) -> Decision {
         return situation.waiting();
     }
     if let Some(left) = world.members.iter().find(|member| member.row(&view.rows).is_none()) {
-        let message = format!("{}; waiting for the pod of the former member {} to end", all_serve(wanted), left.name());
+        let message = format!("{}; waiting for the pod of the former member {} to terminate", all_serve(wanted), left.name());
         return Situation::new(Phase::Changing, Reason::Shrinking, message).waiting();
     }
     if let Some(decision) = migrate::follow(world) {
@@ -398,7 +400,7 @@ mod tests {
     use crate::plan::step::Step;
 
     #[test]
-    fn a_volume_that_is_not_provided_is_reported() {
+    fn unprovisioned_pvc_is_reported() {
         let mut sim = Sim::new(1);
         sim.reconcile(Fault::None);
         sim.breathe();
@@ -409,11 +411,11 @@ mod tests {
         world.members[0].volume = serde_json::from_value(claim).unwrap();
         world.members[0].pod = None;
         let message = next(&world).situation.message;
-        assert!(message.contains("its volume data-a isn't provisioned") && message.contains("\"fast\""), "{message}");
+        assert!(message.contains("its PVC data-a isn't provisioned") && message.contains("\"fast\""), "{message}");
     }
 
     #[test]
-    fn a_first_member_that_can_not_fetch_its_data_gets_advice_that_can_be_followed() {
+    fn failed_bootstrap_fetch_reports_error_and_remedy() {
         let mut sim = Sim::new(1);
         sim.reconcile(Fault::None);
         sim.breathe();
@@ -433,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn no_member_is_created_while_members_of_an_earlier_cluster_exist() {
+    fn bootstrap_waits_for_members_of_earlier_cluster_to_be_deleted() {
         let mut world = Sim::new(3).world();
         world.left = vec!["a-old".to_owned()];
         let decision = next(&world);
@@ -444,12 +446,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_forms_from_one_member_and_grows_by_learners() {
+    fn cluster_bootstraps_from_one_member_and_adds_learners() {
         let sim = Sim::settled(3);
         let joining = ["Intend", "Announce", "Record", "Promote"];
         let expected = [&["Intend", "Record", "Disarm"][..], &joining, &["Disarm"], &joining, &["Disarm"]].concat();
-        // The record of a learner says that it has joined as soon as the learner serves. That can be before or after its promotion, so the
-        // order doesn't count.
+        // A learner is marked as joined as soon as it serves, which can be before or after its promotion, so ignore the
+        // order.
         let mut kinds = sim.kinds();
         let mut expected = expected;
         kinds.sort_unstable();
@@ -460,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_says_that_its_member_may_form_a_cluster_until_the_member_has_served() {
+    fn first_pod_needs_cluster_state_existing_after_bootstrap() {
         let mut sim = Sim::new(3);
         sim.reconcile(Fault::None);
         sim.breathe();
@@ -472,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn at_rest_nothing_is_done() {
+    fn converged_cluster_needs_no_steps() {
         let mut sim = Sim::settled(3);
         let before = sim.done.len();
         for _ in 0..10 {
@@ -484,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_follower_leaves_first_and_the_leader_hands_over_before_it_goes() {
+    fn scale_down_removes_newest_follower_and_keeps_leader() {
         let mut sim = Sim::settled(3);
         let newest = sim.rows[2].name.clone();
         sim.scale(2);
@@ -500,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_must_leave_hands_over_first() {
+    fn leader_transfers_leadership_before_removal() {
         let mut sim = Sim::settled(3);
         let leader = sim.leader;
         let name = sim.name_of(leader);
@@ -513,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_members_volume_goes_or_stays_by_the_policy() {
+    fn scale_down_applies_pvc_reclaim_policy() {
         for (policy, left) in [(Policy::Delete, 2), (Policy::Retain, 3)] {
             let mut sim = Sim::settled(3);
             sim.cluster.spec.storage.reclaim.on_scale_down = policy;
@@ -525,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_learner_that_is_not_wanted_any_more_is_removed_and_never_promoted() {
+    fn cancelled_scale_up_removes_learner_without_promotion() {
         let mut sim = Sim::settled(2);
         sim.scale(3);
         while sim.done.last().map(Step::kind) != Some("Announce") {
@@ -541,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_the_cluster_never_heard_of_is_dropped_when_it_is_not_wanted() {
+    fn cancelled_scale_up_deletes_member_not_yet_added() {
         let mut sim = Sim::settled(1);
         sim.scale(2);
         sim.breathe();
@@ -554,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_request_for_the_list_does_not_count_as_an_empty_list() {
+    fn failed_member_list_is_not_treated_as_empty() {
         let mut sim = Sim::settled(3);
         sim.down = sim.rows.iter().map(|row| row.id).collect();
         sim.scale(1);
@@ -565,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_volume_is_replaced_under_a_new_name_and_id() {
+    fn member_with_lost_pvc_is_replaced_under_new_name_and_id() {
         let mut sim = Sim::settled(3);
         let lost = sim.follower();
         let name = sim.name_of(lost);
@@ -576,9 +578,9 @@ mod tests {
         assert!(!sim.records.contains_key(&name) && sim.rows.iter().all(|row| row.id != lost));
     }
 
-    /// A server that has lost a part of its data lets the others replace it by a new member with the same name and peer URL.
+    /// A server that has lost part of its data rejoins with a new id, but the same name and peer URL.
     #[test]
-    fn a_member_that_returns_under_another_id_keeps_its_pod_and_its_record() {
+    fn member_rejoining_with_new_id_keeps_pod_and_resource() {
         for has_started in [false, true] {
             let mut sim = Sim::settled(3);
             let (id, before) = (sim.follower(), sim.done.len());
@@ -596,13 +598,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_replaced_if_it_reports_damaged_data_and_not_for_other_errors() {
+    fn member_is_replaced_for_corruption_but_not_other_errors() {
         let mut sim = Sim::settled(3);
         let damaged = sim.follower();
         sim.says_at_its_end(damaged, "failed to start the member: the log of this member can't be used: it was cut");
         sim.settle();
         assert!(sim.rows.iter().all(|row| row.id != damaged));
-        assert_eq!(sim.volumes.len(), 4, "the damaged volume is kept");
+        assert_eq!(sim.volumes.len(), 4, "the corrupt member's PVC is kept");
 
         for said in [
             "failed to start the member: address already in use",
@@ -620,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_on_a_silent_node_is_replaced_after_the_configured_time() {
+    fn member_on_unreachable_node_is_replaced_after_timeout() {
         let mut sim = Sim::settled(3);
         let gone = sim.follower();
         sim.loses_its_node(gone);
@@ -634,15 +636,15 @@ mod tests {
         assert_eq!(sim.rows.len(), 3);
     }
 
-    /// All members were away for longer than a single one may be, and two of them are back first.
+    /// All members are down for longer than the replacement timeout, and two of them recover first.
     #[test]
-    fn the_last_member_to_return_after_a_lost_quorum_is_not_replaced_at_once() {
+    fn replacement_timeout_restarts_when_quorum_returns() {
         let mut sim = Sim::settled(3);
         let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
         ids.iter().for_each(|id| sim.loses_its_node(*id));
         sim.now += SignedDuration::from_secs(600);
         assert_eq!(sim.settle().situation.phase, Phase::Unavailable);
-        // The members answer a moment before their pods are ready.
+        // The members respond shortly before their pods are ready.
         sim.down = vec![ids[2]];
         sim.breathe();
         assert_eq!(sim.reconcile(Fault::None).step, None);
@@ -668,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_does_not_catch_up_is_replaced_later_if_it_has_more_to_copy() {
+    fn learner_timeout_scales_with_database_size() {
         for (mib, seconds) in [(0, 600), (2000, 800)] {
             let (mut sim, learner) = with_a_learner();
             sim.database_bytes = mib << 20;
@@ -687,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_whose_data_is_damaged_is_not_waited_for() {
+    fn corrupt_learner_is_replaced_immediately() {
         let (mut sim, learner) = with_a_learner();
         sim.says_at_its_end(learner, "failed to start the member: the store of this member can't be used");
         let decision = sim.reconcile(Fault::None);
@@ -695,7 +697,7 @@ mod tests {
     }
 
     #[test]
-    fn no_member_is_replaced_against_the_policy_or_without_a_quorum_of_the_others() {
+    fn replacement_requires_auto_repair_and_quorum() {
         let mut off = Sim::settled(3);
         off.cluster.spec.repair.auto = Auto::Disabled;
         let lost = off.follower();
@@ -712,7 +714,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_never_started_is_removed_if_no_record_knows_it_and_one_that_runs_is_reported() {
+    fn unmanaged_member_is_removed_only_if_never_started() {
         let mut sim = Sim::settled(3);
         let stranger = |name: &str| Row {
             id: 0xbad,
@@ -733,7 +735,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_are_of_another_cluster_are_left_alone() {
+    fn cluster_id_mismatch_blocks_changes() {
         let mut sim = Sim::settled(3);
         sim.cluster.status.as_mut().unwrap().cluster_id = Some("ffff".to_owned());
         sim.scale(1);
@@ -743,7 +745,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_records_are_gone_no_second_cluster_is_formed() {
+    fn deleting_all_members_does_not_bootstrap_empty_cluster() {
         let mut sim = Sim::settled(3);
         sim.records.clear();
         sim.pods.clear();
@@ -753,7 +755,7 @@ mod tests {
     }
 
     #[test]
-    fn hibernation_stops_the_pods_and_keeps_the_members_and_their_volumes() {
+    fn hibernation_stops_pods_and_keeps_members_and_pvcs() {
         let mut sim = Sim::settled(3);
         let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
         sim.scale(0);
@@ -766,9 +768,9 @@ mod tests {
         assert_eq!(sim.rows.iter().map(|row| row.id).collect::<Vec<_>>(), ids);
     }
 
-    /// The claim was deleted by force while its pod runs. After the end of that pod, the other member would have no quorum.
+    /// The PVC was force-deleted while its pod runs. Once that pod stops, the other member would have no quorum.
     #[test]
-    fn a_member_without_a_volume_leaves_before_the_cluster_hibernates() {
+    fn member_without_pvc_is_removed_before_hibernation() {
         let mut sim = Sim::settled(2);
         let lost = sim.name_of(sim.follower());
         sim.volumes.remove(&name::volume(&lost)).unwrap();
@@ -781,7 +783,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_was_evicted_is_replaced_and_its_volume_is_not() {
+    fn evicted_pod_is_recreated_with_same_pvc() {
         let mut sim = Sim::settled(3);
         let evicted = sim.follower();
         let name = sim.name_of(evicted);
@@ -793,10 +795,10 @@ mod tests {
     }
 
     proptest! {
-        /// The operator stops at any point and `replicas` changes often. In the end the cluster has the wanted size. The simulation panics if a
-        /// step would cost the quorum.
+        /// The operator crashes at random points while `replicas` keeps changing. The simulation panics if a step would
+        /// lose quorum.
         #[test]
-        fn an_operator_that_ends_at_any_point_continues_from_there(
+        fn scaling_converges_despite_operator_crashes(
             wishes in prop::collection::vec((1i32..6, 0usize..12), 1..6),
             faults in prop::collection::vec(prop_oneof![3 => Just(Fault::None), 1 => Just(Fault::Before), 1 => Just(Fault::After)], 72),
             first in 1i32..4,

@@ -1,4 +1,4 @@
-//! Decides which members need a pod and a volume, and which ones take clients.
+//! Decides which members need a pod and a PVC, and which receive client traffic.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -20,7 +20,7 @@ use crate::plan::storage::{detach, volume};
 pub fn is_forgotten(world: &World, member: &Member) -> bool {
     match &world.etcd {
         Etcd::Seen(view) => {
-            // A member that has come back with its volume has no id until it answers, but the list has its name.
+            // A member recreated from a retained PVC has no id until it responds, so match it by name.
             let is_missed = || revive::is_unknown(member) && view.rows.iter().all(|row| row.name != member.name());
             member.row(&view.rows).is_none() && (member.id().is_some() || is_missed())
         }
@@ -30,7 +30,7 @@ pub fn is_forgotten(world: &World, member: &Member) -> bool {
 
 /// Returns whether the member should have a pod.
 pub fn wants_pod(world: &World, member: &Member) -> bool {
-    // Data in memory is lost when the pod ends.
+    // Data in memory is lost when the pod terminates.
     let is_kept = if world.has_volumes() { member.volume.is_some() } else { member.pod.is_some() };
     let has_data = is_kept || may_begin(member);
     world.wanted() > 0
@@ -43,7 +43,7 @@ pub fn wants_pod(world: &World, member: &Member) -> bool {
         && !restore::is_taken_back(world, member)
 }
 
-/// Returns why the data that the member starts from isn't available.
+/// Returns why the member's bootstrap source is unavailable.
 pub fn lack<'a>(world: &'a World, member: &Member) -> Option<&'a Lack> {
     match &world.from {
         From::Missing(lack) if member.object.spec.begins == Begins::Forming && !member.has_fetched() => Some(lack),
@@ -51,13 +51,12 @@ pub fn lack<'a>(world: &'a World, member: &Member) -> Option<&'a Lack> {
     }
 }
 
-/// Returns the pod that the member should have.
 pub fn pod_of(world: &World, member: &Member) -> Pod {
     let image = version::choose(world).image;
     world.platform.fit(desired::pod::pod(&world.cluster, &member.object, &build(world, member, &image)))
 }
 
-/// Returns the intent of this pod.
+/// Returns the spec hash of the member's desired pod.
 pub fn intent_of(world: &World, member: &Member) -> String {
     let image = version::choose(world).image;
     desired::pod::intent(&world.cluster, &member.object, &build(world, member, &image))
@@ -80,20 +79,21 @@ pub fn lacks_pod(world: &World, member: &Member) -> bool {
     member.pod.is_none() && wants_pod(world, member) && !detach::stays_stopped(world, member)
 }
 
-/// Returns the members that are starting, or that will start when their old pods have ended. It isn't known yet whether they can serve.
+/// Returns the members that are starting, or will start once their old pods have terminated. Their health isn't known
+/// yet.
 pub fn starting(world: &World) -> impl Iterator<Item = &Member> {
     world.members.iter().filter(move |member| is_starting(world, member))
 }
 
-/// Returns whether the member is starting, or will start when its old pod has ended.
+/// Returns whether the member is starting, or will start once its old pod has terminated.
 pub fn is_starting(world: &World, member: &Member) -> bool {
-    // A member that starts for longer than this counts as failed, like one that is unreachable for as long.
+    // A slow start has the same timeout as an unreachable member.
     let limit = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
     let comes_back = || world.has_volumes() && (member.has_claim() || member.kept_disk().is_some());
     match &member.pod {
         Some(pod) if pod::is_leaving(pod) => !pod::is_out_of_reach(pod, world.now) && comes_back(),
         Some(pod) => pod::is_starting(pod, world.now, limit),
-        // Without a claim, the retained disk first gets a new one.
+        // A retained PV without a PVC is about to get a new PVC.
         None => wants_pod(world, member) || member.volume.is_none() && member.kept_disk().is_some(),
     }
 }
@@ -104,13 +104,14 @@ pub fn has_old_files(world: &World, pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && world.certificates.hash.as_ref().is_some_and(|hash| !is_noted(hash))
 }
 
-/// Returns whether the pod lacks the annotation that lets the cluster autoscaler remove its node. Release 0.1 created pods without it.
+/// Returns whether the pod lacks the cluster autoscaler's `safe-to-evict` annotation. Release 82d7c89 created pods
+/// without it.
 pub fn holds_its_node(world: &World, pod: &Pod) -> bool {
     desired::pod::may_move(&world.cluster) && !pod::is_leaving(pod) && !pod.annotations().contains_key(label::EVICTABLE)
 }
 
-/// Returns whether the member may run now. While one member recovers the cluster from its own data, no other member may run, and it starts
-/// only after all the others have ended.
+/// Returns whether the member may run now. During disaster recovery only the survivor runs, and only after all other
+/// members have stopped.
 fn may_run_now(world: &World, member: &Member) -> bool {
     let Some(survivor) = recover::survivor(world) else { return true };
     let is_gone = |other: &Member| other.pod.as_ref().is_none_or(|pod| pod::is_out_of_reach(pod, world.now));
@@ -118,26 +119,25 @@ fn may_run_now(world: &World, member: &Member) -> bool {
     member.name() == survivor.name() && others.all(is_gone)
 }
 
-/// Returns whether to create a volume for the member. A member that has had data never gets an empty volume.
+/// Returns whether to create a PVC for the member. A member that has had data never gets an empty PVC.
 pub fn wants_volume(world: &World, member: &Member) -> bool {
     world.has_volumes() && member.volume.is_none() && may_begin(member) && wants_pod(world, member)
 }
 
-/// Returns whether the member's pod still says that the member may form a cluster, although it has served. On an empty volume, it would
-/// form another one under the same ids.
+/// Returns whether the pod still has the initial cluster state `new` although its member has served. On an empty
+/// volume, it would bootstrap a second cluster with the same ids.
 pub fn could_form_again(member: &Member) -> bool {
     let is_new = |pod: &Pod| pod.annotations().get(label::STATE).is_some_and(|state| state == desired::pod::NEW);
     member.object.spec.begins != Begins::Forming && member.pod.as_ref().is_some_and(is_new)
 }
 
-/// Returns whether the Service sends clients to the member. Members that have to leave lose their clients first, so that these go to
-/// others.
+/// Returns whether the client Service should select the member. Members marked for removal are drained first.
 pub fn takes_clients(world: &World, view: &View, member: &Member) -> bool {
     may_take_clients(world, member) && member.row(&view.rows).is_some_and(|row| !row.is_learner && !row.name.is_empty())
 }
 
-/// Returns whether the member took clients when the operator last got a member list. Its new pod must join the Service even if the operator
-/// gets no list now.
+/// Returns whether the member served clients when the member list was last available. Its new pod must join the Service
+/// even while the operator can't read the list.
 pub fn has_taken_clients(world: &World, member: &Member) -> bool {
     may_take_clients(world, member) && member.object.spec.begins == Begins::Joined
 }

@@ -1,29 +1,30 @@
-//! Rules that protect the quorum. Each one compares the voters that serve with the quorum that is needed before and after a step.
+//! Quorum safety checks. Each compares the ready voters with the quorum size before and after a step.
 
 use std::collections::BTreeSet;
 
 use crate::observe::{Etcd, View, World, pod};
 use crate::quorum_size::quorum_size;
 
-/// Returns whether enough voters serve to agree on a change of members.
+/// Returns whether enough voters are ready to commit a membership change.
 pub fn can_change(view: &View) -> bool {
     let voters = view.voters().count();
     view.ready_voters().len() >= quorum_size(voters)
 }
 
-/// Returns whether the members answer and have a quorum.
+/// Returns whether the operator sees a quorum of ready voters.
 pub fn has_quorum(world: &World) -> bool {
     matches!(&world.etcd, Etcd::Seen(view) if can_change(view))
 }
 
-/// Returns whether the operator reaches no member, although Kubernetes considers some of them ready. Without a quorum, no member is ready.
-/// So the members probably serve, and only the operator's way to them is broken.
+/// Returns whether the operator reaches no member although some pods are ready. Readiness requires quorum, so the
+/// cluster is probably healthy and only the operator is partitioned.
 pub fn is_cut_off(world: &World) -> bool {
     let is_silent = matches!(&world.etcd, Etcd::Silent(silence) if silence.is_cut_off);
     is_silent && world.members.iter().filter_map(|member| member.pod.as_ref()).any(pod::is_ready)
 }
 
-/// Returns whether etcd would accept another member. Its rule: the serving voters must also be a quorum of a cluster with one more voter.
+/// Mirrors etcd's strict reconfiguration check: the ready voters must also be a quorum of a cluster with one more
+/// voter.
 pub fn can_add(view: &View) -> bool {
     let voters = view.voters().count();
     voters == 1 || view.ready_voters().len() >= quorum_size(voters + 1)
@@ -58,7 +59,6 @@ pub fn can_restart(view: &View, id: u64) -> bool {
     !serves || view.voters().count() <= 2 || others_serve(view, id)
 }
 
-/// Returns whether the other members have a quorum.
 pub fn others_serve(view: &View, id: u64) -> bool {
     let mut ready = view.ready_voters();
     ready.remove(&id);

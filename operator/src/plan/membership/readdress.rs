@@ -1,6 +1,5 @@
-//! Switches TLS among the members on or off, one member at a time: the new peer URL goes into the member's record, then into the cluster's
-//! member list, and then the member restarts. All members get certificates first, so that members with the old and the new scheme can reach
-//! each other.
+//! Enables or disables peer TLS, one member at a time: writes the new peer URL to the EtcdMember, calls MemberUpdate,
+//! and restarts the member. All members get certificates first, so that `http` and `https` peers can reach each other.
 
 use kube::ResourceExt;
 
@@ -24,13 +23,14 @@ pub fn mode_of_newcomers(world: &World) -> Mode {
     if world.members.iter().all(can_reach) { wanted } else { Mode::Disabled }
 }
 
-/// Returns whether the member's record has another scheme than the one that the member listens with. A restart ends this.
+/// Returns whether the scheme of the EtcdMember's peer URL differs from the pod's listener, so that the member must
+/// restart.
 pub fn is_under_way(member: &Member) -> bool {
     let is_secured = name::is_secured(&member.object.spec.peer_url);
     member.pod.as_ref().is_some_and(|pod| pod::has_secured_peers(pod) != is_secured)
 }
 
-/// Returns whether members need certificates for each other. They do as long as any member is reached by TLS.
+/// Returns whether pods need peer certificates. They do as long as any peer URL is `https`.
 pub fn needs_certificates(world: &World) -> bool {
     let is_secured = |member: &Member| name::is_secured(&member.object.spec.peer_url);
     world.cluster.spec.tls.peer.mode != Mode::Disabled || world.members.iter().any(is_secured)
@@ -77,7 +77,7 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
     if view.leader() == id
         && let Some(to) = shrink::heir(view, id)
     {
-        let message = format!("{name} is the leader, and hands leadership over before it gets a new peer URL");
+        let message = format!("{name} is the leader, and transfers leadership before it gets a new peer URL");
         return Some(changing(message).with(Step::HandOver { from: id, to }));
     }
     let peer_url = wanted(&member.object);
@@ -100,7 +100,7 @@ mod tests {
         sim.rows.iter().all(|row| row.peer_urls.iter().all(|url| name::is_secured(url)))
     }
 
-    /// Returns a cluster of three whose members use no TLS among themselves.
+    /// Returns a three-member cluster without peer TLS.
     fn plain() -> Sim {
         Sim::prepared("plain".to_owned(), || {
             let mut sim = Sim::new(3);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn members_get_certificates_first_and_then_another_scheme_one_at_a_time_and_the_leader_last() {
+    fn peer_tls_rolls_out_certificates_before_urls() {
         let mut sim = plain();
         let begin = sim.done.len();
         sim.cluster.spec.tls.peer.mode = Mode::Auto;
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_joins_in_the_middle_can_be_reached_by_all() {
+    fn scale_up_during_peer_tls_switch_converges() {
         let mut sim = plain();
         sim.cluster.spec.tls.peer.mode = Mode::Auto;
         sim.scale(5);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_known_by_their_urls_in_any_case() {
+    fn peer_urls_match_case_insensitively() {
         let mut sim = Sim::settled(1);
         for record in sim.records.values_mut() {
             record.spec.id = None;
@@ -156,7 +156,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
         /// In the simulation, members reach each other only with the listed scheme, and by TLS only if they have certificates.
         #[test]
-        fn a_quorum_serves_throughout_whenever_the_operator_ends_and_the_mode_changes_back(
+        fn peer_tls_switch_keeps_quorum_despite_crashes_and_reversals(
             looks in prop::collection::vec((0usize..3, 0u8..20), 1..80)
         ) {
             let mut sim = plain();

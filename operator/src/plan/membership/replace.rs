@@ -1,5 +1,4 @@
-//! Replaces members that can't come back. The operator needs evidence for that, and dismisses a member only while the others have a quorum
-//! without it.
+//! Replaces permanently failed members. This requires evidence of the failure, and a quorum without the member.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
@@ -14,8 +13,8 @@ use crate::observe::{Member, Row, View, World, pod};
 use crate::plan::rollout::roll;
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Texts in the last message of a server whose data is missing or unusable. They count for servers that name no reason: etcd, and Quorate
-/// 0.1.
+/// Substrings of a termination message that indicate missing or corrupt data. Used for servers that report no exit
+/// reason: etcd, and Quorate releases up to 90d04af5. They must match those servers' wording exactly.
 const DATA_LOST: [&str; 5] = [
     "a part of the data folder is gone",
     "the log of this member can't be used",
@@ -24,10 +23,10 @@ const DATA_LOST: [&str; 5] = [
     "has been permanently removed from the cluster",
 ];
 
-/// Texts by which such a message shows that the data may be intact. The server only can't use it now.
+/// Substrings of a termination message that indicate a transient error, so the data may be intact.
 const PASSING: [&str; 4] = ["(os error", "io error", "permission denied", "no space left on device"];
 
-/// Returns whether the last message of a server says that its data is lost.
+/// Returns whether a termination message reports data loss.
 fn names_lost_data(said: &str) -> bool {
     if let Some(reason) = exit::Reason::of(said) {
         return reason == exit::Reason::DataLost;
@@ -42,13 +41,13 @@ pub fn delete_pod(pod: &Pod) -> Step {
     Step::DeletePod { pod: metadata.name.clone().unwrap_or_default(), uid: metadata.uid.clone().unwrap_or_default() }
 }
 
-/// Deletes a pod that has ended, for example after an eviction or a shutdown of its node. Such a pod never runs again, and the member's
-/// data is in its volume.
+/// Deletes a pod in a terminal phase, for example after an eviction or a node shutdown. It never restarts, and the
+/// member's data is on its PVC.
 pub fn ended_pod(world: &World) -> Option<Decision> {
     let mut pods = world.members.iter().filter_map(|member| member.pod.as_ref());
     let pod = pods.find(|found| !pod::is_leaving(found) && pod::has_ended(found))?;
     let name = pod.metadata.name.clone().unwrap_or_default();
-    let message = format!("the pod of {name} has ended, and another pod takes its place");
+    let message = format!("the pod of {name} has terminated and is recreated");
     Some(Situation::new(Phase::Degraded, Reason::MembersMissing, message).with(delete_pod(pod)))
 }
 
@@ -61,7 +60,7 @@ enum Verdict {
 pub fn dismiss_broken(world: &World, view: &View) -> Option<Decision> {
     let auto = world.cluster.spec.repair.auto;
     let mut held_back = None;
-    // Members that are already to leave are skipped. They may still run because others have to join first.
+    // Skip members that are already marked for removal. They may keep running until replacements have joined.
     let staying = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
     for (member, row) in staying.filter_map(|member| Some((member, member.row(&view.rows)?))) {
         let why = match (find_fault(world, view, member, row), auto) {
@@ -89,7 +88,7 @@ pub fn dismiss_broken(world: &World, view: &View) -> Option<Decision> {
 pub fn lost_data(world: &World, view: &View, member: &Member, row: &Row) -> Option<String> {
     match find_fault(world, view, member, row)? {
         Verdict::DataLost(why) => Some(why),
-        // A learner that still copies the data may be not ready for a long time.
+        // A learner that is receiving a snapshot can be unready for a long time.
         Verdict::Gone(_) => None,
     }
 }
@@ -101,11 +100,11 @@ fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<
     let has_joined = member.object.spec.begins == Begins::Joined;
     if world.has_volumes() && has_joined {
         match &member.volume {
-            // The member's disk is retained and gets a new claim.
+            // The member's PV is retained and gets a new PVC.
             None if member.kept_disk().is_some() => {}
-            None => return Some(Verdict::DataLost("its volume is gone".to_owned())),
+            None => return Some(Verdict::DataLost("its PVC is gone".to_owned())),
             Some(volume) if volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost") => {
-                return Some(Verdict::DataLost("its volume is lost".to_owned()));
+                return Some(Verdict::DataLost("its PVC has lost its PV".to_owned()));
             }
             Some(_) => {}
         }
@@ -119,19 +118,19 @@ fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<
     }
     let limit = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
     let (since, what) = if has_joined && let Some(since) = pod::bound_elsewhere_since(pod) {
-        (since, "the node with its volume has accepted no pods")
+        (since, "the node with its PV has accepted no pods")
     } else {
         (pod::unready_since(pod).filter(|_| pod::has_run(pod))?, "it hasn't been ready")
     };
     if pod::crashes(pod) && roll::is_trial(world, member) {
         return None;
     }
-    // When a lost quorum comes back, other members may still be starting. They get the whole time from then on.
+    // Restart the timeout when quorum returns, because other members may still be starting.
     let counted = if world.is_spanning() { since } else { since.max(served_since(world)?) };
     (world.now.duration_since(counted) > limit).then(|| Verdict::Gone(format!("{what} since {since}")))
 }
 
-/// Returns since when the members have served. Without a quorum, no pod is ready. Returns `None` if no pod is ready yet.
+/// Estimates since when the cluster has had quorum, which pod readiness requires. Returns `None` if no pod is ready.
 fn served_since(world: &World) -> Option<Timestamp> {
     world.members.iter().filter_map(|member| pod::ready_since(member.pod.as_ref()?)).min()
 }
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_lost_data_counts_and_a_named_reason_overrules_the_text() {
+    fn data_loss_check_ignores_io_errors_and_prefers_exit_reason() {
         let unusable = "failed to start the member: the log of this member can't be used";
         for (said, is_lost) in [
             (format!("{unusable}: it was cut"), true),

@@ -1,5 +1,5 @@
-//! Removes a member: records the decision, transfers leadership, and removes the member from the cluster. Then its pod is deleted, its
-//! volume if the policy says so, and finally its record.
+//! Scale-down and member removal: marks the EtcdMember, transfers leadership, and calls MemberRemove. Then deletes the
+//! pod, the PVC if the reclaim policy says so, and finally the EtcdMember.
 
 use super::{presence, quorum_rules, replace};
 use crate::crd::condition::Reason;
@@ -22,8 +22,8 @@ fn shrinking(why: Leaves, message: String) -> Situation {
 
 /// Deletes the objects of a member that the cluster has removed.
 pub fn finish_departure(world: &World, _: &View) -> Option<Decision> {
-    // A member whose pod is still ending is skipped, so that it doesn't delay others. A pod on a dead node never ends, and isn't waited
-    // for.
+    // Skip a member whose pod is still terminating, so that it doesn't delay others. Don't wait for a pod on a dead
+    // node, which never terminates.
     let is_ending = |member: &Member| {
         member.pod.as_ref().is_some_and(|pod| pod::is_leaving(pod) && !pod::is_out_of_reach(pod, world.now))
     };
@@ -34,7 +34,7 @@ pub fn finish_departure(world: &World, _: &View) -> Option<Decision> {
     // A member that the user removed from the cluster is treated like a replaced one.
     let why = member.object.spec.leaves.unwrap_or(Leaves::Replaced);
     let situation =
-        shrinking(why, format!("{} has left the cluster, and its pod and record are deleted", member.name()));
+        shrinking(why, format!("{} has left the cluster, and its pod and EtcdMember are deleted", member.name()));
     match &member.pod {
         Some(pod) if !pod::is_leaving(pod) => Some(situation.with(replace::delete_pod(pod))),
         _ => Some(clear(member, policy(world, member, why), situation)),
@@ -53,7 +53,7 @@ fn policy(world: &World, member: &Member, why: Leaves) -> Policy {
     }
 }
 
-/// Deletes the objects of a member that has stopped: its volume if the policy says so, and its record last.
+/// Deletes a stopped member's PVC if the policy says so, and then its EtcdMember.
 pub fn clear(member: &Member, policy: Policy, situation: Situation) -> Decision {
     match &member.volume {
         Some(volume) if policy == Policy::Delete && volume.metadata.deletion_timestamp.is_none() => {
@@ -65,7 +65,7 @@ pub fn clear(member: &Member, policy: Policy, situation: Situation) -> Decision 
     }
 }
 
-/// Handles members in the cluster's list that have no record. A member that never started is removed. One that has run is only reported,
+/// Handles etcd members that have no EtcdMember. An unstarted member is removed. A started member is only reported,
 /// because the user may have added it.
 pub fn remove_strangers(world: &World, view: &View) -> Option<Decision> {
     if world.is_spanning() {
@@ -86,18 +86,18 @@ pub fn remove_strangers(world: &World, view: &View) -> Option<Decision> {
     Some(Situation::new(Phase::Degraded, Reason::UnknownMember, message).waiting())
 }
 
-/// Removes a member from the cluster, if its record says that it has to leave.
+/// Removes a member that is marked for removal from etcd's member list.
 pub fn depart(world: &World, view: &View) -> Option<Decision> {
     let leaving = world.members.iter().filter_map(|member| {
         let why = member.object.spec.leaves?;
         let row = member.row(&view.rows)?;
-        // A member that can't be spared yet stays until others have joined.
+        // A member whose data is still needed stays until replacements have joined.
         claim::can_leave(world, view, row).then_some((member, why, row))
     });
     let (member, why, row) = leaving.max_by_key(|(_, _, row)| quorum_rules::can_remove(view, row.id))?;
     let name = member.name();
     if !quorum_rules::can_remove(view, row.id) {
-        // If a member has failed permanently, waiting for it would never end. So that member is dismissed first.
+        // Waiting for a permanently failed member would block forever, so replace that member first.
         if let Some(decision) = replace::dismiss_broken(world, view).filter(|decision| decision.step.is_some()) {
             return Some(decision);
         }
@@ -109,15 +109,15 @@ pub fn depart(world: &World, view: &View) -> Option<Decision> {
     {
         let step = Step::HandOver { from: row.id, to: heir };
         return Some(
-            shrinking(why, format!("{name} is the leader, and hands leadership over before it leaves")).with(step),
+            shrinking(why, format!("{name} is the leader, and transfers leadership before it leaves")).with(step),
         );
     }
     let step = Step::Remove { member: Some(name.clone()), id: row.id };
     Some(shrinking(why, format!("{name} leaves the cluster")).with(step))
 }
 
-/// Lets members leave before the cluster hibernates, if they are dismissed already or have lost their volume. Otherwise the others could
-/// lack a quorum when they start again.
+/// Before hibernation, removes members that are marked for removal or have lost their PVC. Otherwise the cluster could
+/// lack quorum when it resumes.
 pub fn before_hibernation(world: &World) -> Option<Decision> {
     let Etcd::Seen(view) = &world.etcd else { return None };
     if let Some(decision) = depart(world, view).filter(|decision| decision.step.is_some()) {
@@ -132,17 +132,17 @@ pub fn before_hibernation(world: &World) -> Option<Decision> {
         row.is_some_and(|row| quorum_rules::can_remove(view, row.id))
     };
     let name = world.members.iter().filter(is_lost).find(can_leave)?.name();
-    let message = format!("{name} has no volume any more, and leaves before the cluster hibernates");
+    let message = format!("{name} has lost its PVC, and leaves before the cluster hibernates");
     Some(shrinking(Leaves::Replaced, message).with(Step::Dismiss { member: name, why: Leaves::Replaced }))
 }
 
-/// Returns the voter that takes over leadership: the one that has applied the most log entries.
+/// Returns the target for a leadership transfer: the ready voter with the highest applied index.
 pub fn heir(view: &View, except: u64) -> Option<u64> {
     let applied = |id: u64| view.answers.get(&id).map(|answer| answer.applied);
     view.ready_voters().into_iter().filter(|id| *id != except).max_by_key(|id| applied(*id))
 }
 
-/// Dismisses the least useful voter, if there are more than wanted.
+/// Marks the lowest-priority voter for removal if there are more voters than desired.
 pub fn dismiss_surplus(world: &World, view: &View) -> Option<Decision> {
     let staying = || world.own_voters(view).filter(|row| !world.is_dismissed(row));
     if staying().count() <= claim::wanted(world, view) {
@@ -154,8 +154,8 @@ pub fn dismiss_surplus(world: &World, view: &View) -> Option<Decision> {
     Some(shrinking(Leaves::ScaleDown, message).with(Step::Dismiss { member: member.name(), why: Leaves::ScaleDown }))
 }
 
-/// Returns a sort key: the member with the lowest key leaves first. The leader has the highest key, followed by members that serve, members
-/// that share their node with no other member, and older members.
+/// Returns a sort key: the member with the lowest key is removed first. In order of importance, it favours the leader,
+/// ready members, members alone on their node, and older members.
 fn usefulness(
     world: &World,
     view: &View,

@@ -1,5 +1,5 @@
-//! Decides how a cluster gets back the objects that have lost their owners: after a restore from a backup of Kubernetes, or after
-//! `kubectl delete --cascade=orphan`. The functions are pure.
+//! Plans the adoption of orphaned objects after a restore from a Kubernetes backup, or after `kubectl delete
+//! --cascade=orphan`.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -12,9 +12,10 @@ use crate::desired::member::{self, is_own};
 use crate::desired::name;
 use crate::observe::saved::Saved;
 
-/// Time in which a tool restores the objects of a namespace. If the operator created one of them first, the tool would report a conflict.
+/// Time allowed for a tool such as Velero to restore the namespace. It would report a conflict if the operator created
+/// an object first.
 const ALL_OBJECTS: SignedDuration = SignedDuration::from_secs(60);
-/// Time for those objects that the operator doesn't wait for, such as pods and Services.
+/// Time allowed for restoring the objects that the operator doesn't check for, such as pods and Services.
 const OTHER_OBJECTS: SignedDuration = SignedDuration::from_secs(5);
 
 /// Returns the saved state of a cluster that was restored without its status. In another namespace, the members would have other DNS names,
@@ -26,7 +27,7 @@ pub fn original(cluster: &EtcdCluster) -> Option<Saved> {
     Saved::of_original(cluster).filter(|saved| cluster.formed_id().is_none() && is_usable(saved))
 }
 
-/// Objects of a restored cluster that exist.
+/// The cluster's objects that have been restored so far.
 pub struct Restored<'a> {
     pub records: &'a [EtcdMember],
     pub claims: &'a [PersistentVolumeClaim],
@@ -36,7 +37,7 @@ pub struct Restored<'a> {
 
 #[derive(Debug, PartialEq)]
 pub enum Return {
-    /// The text says for what.
+    /// Keep waiting, with this status message.
     Wait(String),
     /// Create these EtcdMembers, and then write the saved status.
     Resume(Vec<EtcdMember>),
@@ -69,7 +70,7 @@ pub fn resume(cluster: &EtcdCluster, saved: &Saved, found: &Restored<'_>) -> Ret
     )
 }
 
-/// Returns whether the operator has made the object for a cluster of this name, and nothing owns it.
+/// Returns whether the operator has created the object for a cluster of this name, and nothing owns it.
 pub fn is_orphan(cluster: &EtcdCluster, object: &impl Resource) -> bool {
     let has = |key: &str, value: &str| object.labels().get(key).is_some_and(|found| found == value);
     object.owner_references().is_empty()
@@ -94,7 +95,7 @@ pub fn records<'a>(cluster: &EtcdCluster, records: &'a [EtcdMember]) -> Vec<&'a 
     records.iter().filter(|record| is_orphan(cluster, *record) && is_reachable(record) && is_related(record)).collect()
 }
 
-/// Returns the owner that a pod, a Service or a PodDisruptionBudget has to get: its member, or the cluster if it belongs to no member.
+/// Returns the owner for an orphaned pod, Service or PDB: its EtcdMember, or else the EtcdCluster.
 pub fn owner(cluster: &EtcdCluster, records: &[EtcdMember], object: &impl Resource) -> Option<OwnerReference> {
     if !is_orphan(cluster, object) {
         return None;
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
     use crate::plan::fixture::Sim;
 
-    /// Returns a cluster, its EtcdMembers and its claims as a backup of Kubernetes restores them.
+    /// Returns a cluster, its EtcdMembers and its PVCs as restored from a Kubernetes backup.
     fn restored() -> (EtcdCluster, Vec<EtcdMember>, Vec<PersistentVolumeClaim>) {
         let sim = Sim::settled(3);
         let mut saved = Saved::new(&sim.cluster, &sim.cluster.status, None);
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_cluster_waits_for_its_objects_and_never_resumes_without_volumes() {
+    fn restored_cluster_waits_for_objects_and_requires_pvcs() {
         let (cluster, records, claims) = restored();
         let saved = original(&cluster).unwrap();
         let after = |seconds, records: &[EtcdMember], claims: &[PersistentVolumeClaim]| {
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_adopted_only_in_their_namespace_and_not_beside_other_data() {
+    fn adoption_requires_same_namespace_and_no_conflicting_members() {
         let (mut cluster, mut found, _) = restored();
         assert_eq!(records(&cluster, &found).len(), 3);
         found[0].metadata.owner_references = Some(member::owner(&cluster).into_iter().collect());

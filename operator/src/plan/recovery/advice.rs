@@ -1,5 +1,5 @@
-//! Advice for users while there is no quorum. Following it must not destroy data that still exists. So members that are starting get time
-//! first, and advice that costs data comes last and names the loss.
+//! Advice in the status message after quorum loss. Following it must not destroy recoverable data, so starting members
+//! get time first, and destructive advice comes last and states what is lost.
 
 use super::recover;
 use crate::observe::{Member, World, pod};
@@ -18,7 +18,7 @@ pub fn without_quorum(world: &World) -> String {
         return "The members are given some time to come back".to_owned();
     }
     if world.is_spanning() {
-        return "Bring back enough members for a quorum, here or elsewhere. Only if they are lost for good, start the member with the newest log \
+        return "Bring back enough members for a quorum, here or elsewhere. Only if they are lost for good, start the member with the most recent Raft log \
                 by hand with --force-new-cluster: everything that only the others had is lost then"
             .to_owned();
     }
@@ -30,7 +30,7 @@ pub fn without_quorum(world: &World) -> String {
     if !endangered.is_empty() {
         let names = endangered.join(", ");
         return format!(
-            "The claims of {names} were deleted, but the data still exists: retain the disks before the pods end, and then create new claims, \
+            "The PVCs of {names} were deleted, but the data still exists: retain the PVs before the pods terminate, and then create new PVCs, \
              see docs/operator/failure-modes.md#a-claim-was-deleted"
         );
     }
@@ -43,21 +43,21 @@ pub fn without_quorum(world: &World) -> String {
     let has_data = |member: &&Member| member.volume.is_some() || member.kept_disk().is_some();
     let with_data: Vec<String> = world.members.iter().filter(has_data).map(Member::name).collect();
     if with_data.is_empty() {
-        return "No member has a claim left. If a PersistentVolume was retained (`kubectl get persistentvolumes`), create a new claim for it, see \
+        return "No member has a PVC left. If a PersistentVolume was retained (`kubectl get persistentvolumes`), create a new PVC for it, see \
                 docs/operator/failure-modes.md#a-claim-was-deleted; otherwise delete this EtcdCluster, and create it again from a backup"
             .to_owned();
     }
     let voters = world.cluster.status.as_ref().map_or(0, |status| usize::try_from(status.voters).unwrap_or_default());
     if voters == 1 {
         return format!(
-            "No other member can take over, and the data is on the volume of {}: bring this member back. Only if the volume can't be read any \
+            "No other member can take over, and the data is on the PVC of {}: bring this member back. Only if the volume can't be read any \
              more, create another cluster from a backup: everything written after the backup is lost then",
             with_data.join(", ")
         );
     }
     let cure = if with_data.len() < quorum_size(voters) {
-        "Too few volumes are left for a quorum. If PersistentVolumes of other members were retained (`kubectl get persistentvolumes`), bring \
-         these members back with new claims, see docs/operator/failure-modes.md#a-claim-was-deleted"
+        "Too few PVCs are left for a quorum. If PersistentVolumes of other members were retained (`kubectl get persistentvolumes`), bring \
+         these members back with new PVCs, see docs/operator/failure-modes.md#a-claim-was-deleted"
     } else {
         "Bring back enough members for a quorum, and nothing is lost"
     };
@@ -109,7 +109,7 @@ mod tests {
         sim.records.keys().cloned().collect()
     }
 
-    /// Returns the messages of the operator during this many seconds.
+    /// Reconciles once per simulated second, and returns the status messages.
     fn messages(sim: &mut Sim, seconds: usize) -> Vec<String> {
         let told = (0..seconds).map(|_| {
             let message = sim.reconcile(Fault::None).situation.message;
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_start_are_waited_for_however_long_the_cluster_was_away() {
+    fn no_destructive_advice_while_members_start() {
         for (replicas, is_deleted) in [(1, false), (2, false), (1, true), (2, true)] {
             let mut sim = Sim::settled(replicas);
             sim.keeps_disks = true;
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_member_that_stays_away_is_to_be_brought_back_before_a_backup_is_thought_of() {
+    fn single_member_advice_prefers_repair_to_restore() {
         let mut sim = Sim::settled(1);
         sim.down = ids(&sim);
         let told = messages(&mut sim, 60);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_member_that_went_before_its_record_said_that_it_served_has_data() {
+    fn advice_never_deletes_cluster_whose_first_member_has_served() {
         let mut sim = Sim::new(1);
         while sim.rows.is_empty() {
             sim.reconcile(Fault::None);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_cluster_uses_no_consent_of_before_while_its_members_start() {
+    fn resume_from_hibernation_does_not_trigger_disaster_recovery() {
         let mut sim = Sim::settled(3);
         let survivor = sim.name_of(sim.follower());
         let recovery = json!({"consent": format!("{CLUSTER_ID:x}-1"), "survivor": survivor});
@@ -182,7 +182,7 @@ mod tests {
 
     /// The cluster was unavailable long before its members failed, because it was hibernated.
     #[test]
-    fn members_that_fail_right_after_a_resumption_get_time_to_come_back() {
+    fn quorum_loss_grace_period_excludes_hibernation() {
         let mut sim = Sim::settled(3);
         sim.scale(0);
         sim.settle();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn data_in_memory_is_left_alone_as_long_as_a_pod_has_it() {
+    fn advice_for_in_memory_cluster_keeps_running_pods() {
         let mut sim = Sim::new(3);
         sim.cluster.spec.storage.medium = Medium::Memory;
         sim.settle();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_image_is_reported_with_its_remedy_after_all_claims_were_deleted() {
+    fn missing_image_remedy_is_reported_despite_deleted_pvcs() {
         for keeps_disks in [true, false] {
             let mut sim = Sim::settled(3);
             sim.keeps_disks = keeps_disks;
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_serves_never_forms() {
+    fn scale_up_and_replacement_never_report_phase_forming() {
         let mut sim = Sim::settled(1);
         let phases = |sim: &mut Sim| {
             let told = (0..60).map(|_| {
@@ -241,7 +241,7 @@ mod tests {
         }
     }
 
-    /// Returns whether any member that has joined has a claim that wasn't deleted, or a retained disk.
+    /// Returns whether any member that has joined has a PVC that wasn't deleted, or a retained PV.
     fn has_data(sim: &Sim) -> bool {
         let has = |member: &Member| {
             let is_claimed = member.volume.as_ref().is_some_and(|claim| claim.metadata.deletion_timestamp.is_none());
@@ -257,10 +257,10 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Advice that can cost data is given only after a cluster has been unavailable for a while, and it names the loss. This holds whatever
-        /// users and nodes do.
+        /// For any sequence of user actions and node failures, destructive advice appears only after a sustained
+        /// outage.
         #[test]
-        fn no_advice_costs_data_that_is_there(
+        fn destructive_advice_is_delayed_and_states_data_loss(
             replicas in 1..4_i32,
             events in proptest::collection::vec((0..8_u8, 0..3_usize, 0..50_usize), 1..10),
         ) {

@@ -1,4 +1,5 @@
-//! Migration from another etcd. Writes are copied from the other etcd to this cluster until the user says that they have stopped.
+//! Live migration from another etcd cluster. A mirror copies writes from the source cluster until the user sets
+//! `spec.cutOver`.
 
 use crate::crd::EtcdCluster;
 use crate::crd::condition::Reason;
@@ -6,8 +7,8 @@ use crate::crd::status::{MigrationPhase, MigrationStatus, Phase};
 use crate::observe::{View, World};
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Returns whether the migration is still in progress. Until this cluster takes over, its Service sends it no clients, and only the mirror
-/// writes to it.
+/// Returns whether the migration is in progress. Until the cut-over, the client Service has no endpoints and only the
+/// mirror writes to this cluster.
 pub fn is_under_way(cluster: &EtcdCluster) -> bool {
     cluster.spec.migrate().is_some() && before(cluster).is_none_or(|status| status.phase != MigrationPhase::Done)
 }
@@ -20,14 +21,14 @@ fn migrating(message: String) -> Situation {
     Situation::new(Phase::Changing, Reason::Migrating, message)
 }
 
-/// Lets this cluster take over, if the user has asked for it and the mirror has caught up with nearly all writes.
+/// Plans the cut-over once the user has requested it and the mirror has nearly caught up.
 pub fn cut_over(world: &World, _: &View) -> Option<Decision> {
     let asked = is_under_way(&world.cluster) && world.cluster.spec.cut_over;
     let follows = world.mirrored.as_ref()?.as_ref().is_ok_and(|told| told.phase == "Following" || told.phase == "Cut");
     (asked && follows).then(|| migrating("this cluster takes over from the other etcd".to_owned()).with(Step::CutOver))
 }
 
-/// Reports the progress of the migration, when everything else is as wanted.
+/// Reports the migration's progress when no other step is pending.
 pub fn follow(world: &World) -> Option<Decision> {
     is_under_way(&world.cluster).then(|| migrating(message(world)).waiting())
 }
@@ -39,21 +40,21 @@ fn message(world: &World) -> String {
         Some(Ok(told)) => match (told.phase.as_str(), &told.trouble) {
             ("Diverged", trouble) => format!(
                 "the data of this cluster differs from the other etcd's ({}). Save the keys that only this cluster has, if any: they are lost when \
-                 you delete this EtcdCluster and its volumes. Then create it again",
+                 you delete this EtcdCluster and its PVCs. Then create it again",
                 trouble.as_deref().unwrap_or("no reason given")
             ),
             (_, Some(trouble)) => format!("the mirror of the other etcd reports a problem: {trouble}"),
             (_, None) if told.lag_revisions >= 10 => {
                 "this cluster follows the other etcd, and is catching up".to_owned()
             }
-            (_, None) => "this cluster follows the other etcd. To take over, stop all programs that write to the other etcd, and set \
+            (_, None) => "this cluster follows the other etcd. To take over, stop all clients that write to the other etcd, and set \
                           spec.cutOver to true"
                 .to_owned(),
         },
     }
 }
 
-/// Returns the status of the migration for users.
+/// Computes `status.migration`.
 pub fn status(world: &World) -> Option<MigrationStatus> {
     world.cluster.spec.migrate()?;
     let before = before(&world.cluster).cloned();

@@ -1,8 +1,11 @@
-//! Gives a cluster data from elsewhere.
+//! Disaster recovery, restores and migration.
 //!
-//! - [`recover`]: from a surviving member after a permanent loss of the quorum, if the user consents. [`advice`]: what users read until then.
-//! - [`revive`]: from the PVCs of a deleted cluster. [`adopt`]: from a backup of Kubernetes. [`migrate`]: from another etcd.
-//! - [`restore`]: from a backup, in place of a running cluster's data. [`restore_request`]: the `EtcdRestore` that asks for it.
+//! - [`recover`]: recovers from permanent quorum loss, with the user's consent. [`advice`]: the status message until
+//!   then.
+//! - [`revive`]: bootstraps from a deleted cluster's PVCs.
+//! - [`adopt`]: resumes after a restore from a Kubernetes backup.
+//! - [`migrate`]: migrates from another etcd cluster.
+//! - [`restore`]: restores a backup in place. [`restore_request`]: the `EtcdRestore` that drives it.
 
 pub mod adopt;
 pub mod advice;

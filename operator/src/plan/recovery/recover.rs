@@ -1,5 +1,5 @@
-//! Recovers from a permanent loss of the quorum. The user has to consent by quoting the cluster's id. Then the surviving member with the
-//! most up-to-date log starts a one-member cluster from its own data, and the other members are created again.
+//! Disaster recovery from permanent quorum loss. The user consents by quoting the cluster id. The surviving member with
+//! the highest commit index then restarts with `--force-new-cluster`, and the other members are recreated.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,15 @@ use crate::plan::membership::replace::delete_pod;
 use crate::plan::membership::{presence, quorum_rules};
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Time that a lost quorum has to come back by itself.
+/// Time allowed for quorum to return before disaster recovery is offered or started.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 
 fn recovering(message: String) -> Situation {
     Situation::new(Phase::Changing, Reason::Recovering, message)
 }
 
-/// Returns the text that `spec.recovery.consent` must have: the cluster's id, and a number that makes each consent valid for one recovery.
+/// Returns the required value of `spec.recovery.consent`: the cluster id, and a counter that makes each consent
+/// single-use.
 fn consent(world: &World) -> Option<String> {
     let before = world.cluster.status.as_ref()?.recovery.as_ref().map_or(0, |recovery| recovery.number);
     Some(format!("{:x}-{}", world.cluster_id()?, before + 1))
@@ -47,8 +48,8 @@ pub fn offer(world: &World) -> String {
     )
 }
 
-/// Returns the member that starts a new cluster from its data. While the user replaces it by another one, both are recorded, and the named
-/// one counts.
+/// Returns the member that forces a new cluster from its data. While the user switches survivors, two are marked, and
+/// `spec.recovery.survivor` decides.
 pub fn survivor(world: &World) -> Option<&Member> {
     elected(world).find(|member| is_named(world, member)).or_else(|| elected(world).next())
 }
@@ -106,11 +107,11 @@ fn begin(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
     };
     let Some(survivor) = survivor else {
         let message = match named {
-            Some(name) => format!("spec.recovery.survivor: {name} is no member with data"),
+            Some(name) => format!("spec.recovery.survivor: {name} is not a member with data"),
             None => {
                 let with_data = world.members.iter().filter(|member| has_data(member)).map(Member::name);
                 format!(
-                    "no member answers, so the operator can't tell which one has the highest commit index: bring one back, or name the survivor in \
+                    "no member responds, so the operator can't tell which one has the highest commit index: bring one back, or name the survivor in \
                      spec.recovery.survivor ({}); everything that only the others had is lost then",
                     with_data.collect::<Vec<_>>().join(", ")
                 )
@@ -135,8 +136,8 @@ pub fn has_been_away(world: &World) -> bool {
     is_lasting(condition::AVAILABLE) && is_lasting(condition::PROGRESSING)
 }
 
-/// Returns the voter that knows of the most committed log entries. It has all that the others know to be committed. The terms decide only
-/// between equals: a member gets a higher one by voting, whatever its log has.
+/// Returns the voter with the highest commit index. The term only breaks ties, because voting raises a member's term
+/// regardless of its Raft log.
 fn most_advanced<'a>(world: &'a World, answers: &BTreeMap<u64, Answer>) -> Option<&'a Member> {
     let candidates = world.members.iter().filter_map(|member| {
         let answer = answers.get(&member.id()?).filter(|answer| !answer.is_learner)?;
@@ -145,7 +146,8 @@ fn most_advanced<'a>(world: &'a World, answers: &BTreeMap<u64, Answer>) -> Optio
     candidates.max_by_key(|(answer, _)| (answer.committed, answer.term)).map(|(_, member)| member)
 }
 
-/// Stops all other members and restarts the survivor alone. Otherwise two of the others could form a quorum without it.
+/// Stops all other members and restarts the survivor alone. Otherwise the others could form their own quorum (split
+/// brain).
 fn restart(world: &World, survivor: &Member) -> Decision {
     let name = survivor.name();
     let situation = |what: &str| recovering(format!("{name} starts a new cluster from its data: {what}"));
@@ -179,8 +181,8 @@ fn alternative(world: &World, survivor: &Member) -> String {
     format!("; if it can't, name another survivor in spec.recovery.survivor ({})", others.join(", "))
 }
 
-/// Restarts the survivor without the flag for a new cluster, before another member joins. With the flag, its next start would remove the
-/// other members.
+/// Restarts the survivor without `--force-new-cluster` before another member joins. With the flag, its next restart
+/// would remove the other members.
 pub fn unforce(world: &World, _: &View) -> Option<Decision> {
     let forced =
         world.members.iter().filter_map(|member| member.pod.as_ref()).find(|pod| desired::pod::is_forced(pod))?;
@@ -225,16 +227,16 @@ mod tests {
             sim.breathe();
             let decision = sim.reconcile(faults.next().unwrap_or(Fault::None));
             let forced = sim.pods.values().filter(|pod| is_forced(pod)).count();
-            assert!(forced == 0 || sim.rows.len() == 1 || !sim.kinds().contains(&"Elect"), "grows while it is forced");
+            assert!(forced == 0 || sim.rows.len() == 1 || !sim.kinds().contains(&"Elect"), "scaled up with --force-new-cluster");
             if decision.situation.phase == Phase::Running {
                 return decision;
             }
         }
-        panic!("it never ends: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+        panic!("the cluster didn't converge: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
     }
 
     #[test]
-    fn without_consent_a_lost_quorum_stays_and_the_message_names_the_consent() {
+    fn quorum_loss_waits_for_consent_and_reports_required_value() {
         let (mut sim, _) = lost();
         let (before, away) = (sim.done.len(), sim.now);
         for text in [None, Some("yes"), Some("c1"), Some("c2-1"), Some("c1-2")] {
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn with_consent_the_survivor_with_the_newest_log_restarts_the_cluster() {
+    fn recovery_selects_survivor_with_highest_commit_index() {
         let mut sim = Sim::settled(5);
         let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
         sim.down = ids[2..].to_vec();
@@ -274,9 +276,9 @@ mod tests {
         assert_eq!((recovery.number, recovery.survivor, recovery.is_done), (1, survivor, true));
     }
 
-    /// A member that has voted for a lost candidate has a higher term than one that the candidate didn't reach.
+    /// A member that voted for a failed candidate has a higher term than a member that the candidate never reached.
     #[test]
-    fn a_survivor_with_more_entries_is_preferred_to_one_with_a_higher_term() {
+    fn survivor_selection_prefers_commit_index_to_term() {
         let mut sim = Sim::settled(5);
         let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
         sim.down = ids[2..].to_vec();
@@ -286,14 +288,14 @@ mod tests {
         sim.reconcile(Fault::None);
         sim.now += SignedDuration::from_secs(60);
         let mut world = sim.world();
-        let Etcd::Silent(silence) = &mut world.etcd else { panic!("a quorum answers") };
+        let Etcd::Silent(silence) = &mut world.etcd else { panic!("a quorum responds") };
         silence.answers.get_mut(&ids[1]).unwrap().term += 1;
         assert_eq!(next(&world).step, Some(Step::Elect { member: sim.name_of(ids[0]) }));
     }
 
     /// The removed members would form a quorum with their old data while the survivor restarts.
     #[test]
-    fn members_that_a_recovery_has_removed_never_start_again() {
+    fn members_removed_by_recovery_never_restart() {
         let (mut sim, ids) = lost();
         let removed: Vec<String> = ids[1..].iter().map(|id| sim.name_of(*id)).collect();
         consent(&mut sim, "c1-1");
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consent_is_used_once() {
+    fn recovery_consent_is_single_use() {
         let (mut sim, _) = lost();
         consent(&mut sim, "c1-1");
         run(&mut sim, []);
@@ -328,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn consent_does_nothing_while_there_is_a_quorum() {
+    fn recovery_consent_is_ignored_with_quorum() {
         let mut sim = Sim::settled(3);
         consent(&mut sim, "c1-1");
         let before = sim.done.len();
@@ -337,9 +339,9 @@ mod tests {
         assert_eq!(sim.done.len(), before);
     }
 
-    /// The network between the operator and the leader or all members fails, but not the one between the members and their clients.
+    /// The operator is partitioned from the leader or from all members, but clients are not.
     #[test]
-    fn consent_does_nothing_while_the_operator_alone_can_not_reach_a_member() {
+    fn recovery_consent_is_ignored_when_operator_is_partitioned() {
         for (replicas, is_cut_off) in [(2, false), (3, false), (3, true)] {
             let mut sim = Sim::settled(replicas);
             consent(&mut sim, "c1-1");
@@ -349,7 +351,7 @@ mod tests {
                 match &mut world.etcd {
                     etcd if is_cut_off => *etcd = Etcd::Silent(Silence { is_cut_off, ..Silence::default() }),
                     Etcd::Seen(view) => drop(view.answers.remove(&sim.leader)),
-                    _ => panic!("no quorum answers"),
+                    _ => panic!("no quorum responds"),
                 }
                 let decision = next(&world);
                 assert_eq!((&decision.step, decision.situation.reason), (&None, Reason::MembersUnreachable));
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_neither_the_operator_nor_kubernetes_sees_have_lost_their_quorum() {
+    fn unreachable_members_with_unready_pods_mean_quorum_loss() {
         let mut sim = Sim::settled(3);
         let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
         ids.iter().for_each(|id| sim.loses_its_node(*id));
@@ -374,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_survivor_whose_claim_was_deleted_begins_anew_with_its_disk() {
+    fn survivor_with_deleted_pvc_recovers_from_retained_pv() {
         let (mut sim, ids) = lost();
         sim.keeps_disks = true;
         let survivor = sim.name_of(ids[0]);
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_that_returns_during_a_recovery_continues_unchanged() {
+    fn membership_is_unchanged_if_quorum_returns_during_recovery() {
         let (mut sim, ids) = lost();
         consent(&mut sim, "c1-1");
         while !sim.kinds().contains(&"Elect") {
@@ -401,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn if_no_member_answers_the_user_names_the_survivor() {
+    fn user_must_name_survivor_if_no_member_responds() {
         let (mut sim, ids) = lost();
         sim.down.clone_from(&ids);
         consent(&mut sim, "c1-1");
@@ -413,14 +415,14 @@ mod tests {
         assert!(messages.last().unwrap().contains("name the survivor in spec.recovery.survivor"), "{messages:?}");
         let name = sim.name_of(ids[2]);
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some("a-other".to_owned());
-        assert!(sim.reconcile(Fault::None).situation.message.contains("a-other is no member with data"));
+        assert!(sim.reconcile(Fault::None).situation.message.contains("a-other is not a member with data"));
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(name.clone());
         sim.reconcile(Fault::None);
         assert_eq!(sim.done.last(), Some(&Step::Elect { member: name }));
     }
 
     #[test]
-    fn a_survivor_whose_disk_fails_makes_way_for_another_one() {
+    fn user_can_replace_survivor_that_lost_its_pvc() {
         let (mut sim, ids) = lost();
         let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
         consent(&mut sim, "c1-1");
@@ -446,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_survivor_stays_when_the_user_names_another_one() {
+    fn naming_another_survivor_deselects_previous_survivor() {
         let (mut sim, ids) = lost();
         let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
         for name in &names[..2] {
@@ -459,7 +461,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_operator_that_ends_anywhere_still_recovers_once(
+        fn recovery_runs_exactly_once_despite_operator_crashes(
             faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::Before), Just(Fault::After)], 0..80),
         ) {
             let (mut sim, ids) = lost();

@@ -1,6 +1,6 @@
-//! Replaces the data of a running cluster by a backup. The old members are retired, a new first member starts from the backup, and the old
-//! members are deleted when all new ones serve. Until the new cluster has served, no data is lost: if the user deletes the EtcdRestore, the
-//! old members serve again.
+//! In-place restore. The old members are retired (stopped, with their data kept), a new first member starts from the
+//! backup, and the old members are deleted once all new members serve. Until the new cluster has served, deleting the
+//! EtcdRestore rolls back to the old members without data loss.
 
 use crate::crd::condition::Reason;
 use crate::crd::member::Begins;
@@ -16,13 +16,13 @@ fn restoring(message: impl Into<String>) -> Situation {
     Situation::new(Phase::Changing, Reason::Restoring, message)
 }
 
-/// Stops the old members, or brings them back. These steps come before all others.
+/// Stops the old members, or rolls back a cancelled restore. These steps take precedence over all others.
 pub fn next(world: &World) -> Option<Decision> {
     match &world.restore {
         Some(restore) => {
             let is_old = |member: &&Member| member.object.spec.incarnation.as_ref() != Some(&restore.uid);
             if let Some(old) = world.members.iter().find(is_old) {
-                let message = format!("{} makes room for the data of EtcdRestore {}", old.name(), restore.name);
+                let message = format!("{} is stopped and replaced by EtcdRestore {}", old.name(), restore.name);
                 let step = Step::Retire { member: old.name(), restore: restore.uid.clone() };
                 return Some(restoring(message).with(step));
             }
@@ -34,18 +34,18 @@ pub fn next(world: &World) -> Option<Decision> {
     }
 }
 
-/// Returns the uid of the last EtcdRestore for which members were retired. The members that an earlier EtcdRestore created are retired
-/// themselves.
+/// Returns the uid of the latest EtcdRestore that has retired members. Earlier restores are recognized by their own
+/// members being retired.
 fn last_restore(world: &World) -> Option<&str> {
     let has_old = |uid: &&str| world.retired.iter().all(|old| old.object.spec.incarnation.as_deref() != Some(*uid));
     world.retired.iter().filter_map(Member::successor).find(has_old)
 }
 
-/// Returns the members of the new cluster. `world.members` can also contain old members: those that aren't retired yet, and those that have
-/// already come back.
+/// Returns the members of the restored cluster. `world.members` can also contain old members that aren't retired yet or
+/// were already reinstated.
 fn newcomers(world: &World) -> impl Iterator<Item = &Member> {
     let restore = last_restore(world);
-    // Release 0.1 didn't record for which EtcdRestore a member was retired. New members start only after all old ones have stopped.
+    // Release 82d7c89 didn't record for which EtcdRestore a member was retired. New members start only after all old ones have stopped.
     let unnoted = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
     world.members.iter().filter(move |member| match (restore, &member.object.spec.incarnation) {
         (Some(restore), incarnation) => incarnation.as_deref() == Some(restore),
@@ -64,8 +64,8 @@ pub fn is_provisional(member: &Member) -> bool {
     member.object.spec.begins == Begins::Forming && member.object.spec.incarnation.is_some()
 }
 
-/// Returns whether the members are those of a restored cluster, and the old ones can't come back any more. The cluster's id in the status
-/// changes only then. The EtcdRestore may have been deleted by that time.
+/// Returns whether the restore can no longer be rolled back. Only then does `status.clusterId` change. The EtcdRestore
+/// may already be deleted.
 pub fn has_taken_over(world: &World) -> bool {
     if world.retired.is_empty() { world.members.iter().any(is_provisional) } else { has_served(world) }
 }
@@ -82,13 +82,14 @@ pub fn is_taken_back(world: &World, member: &Member) -> bool {
 fn stop(world: &World) -> Option<Decision> {
     let pods = || world.retired.iter().filter_map(|member| member.pod.as_ref());
     if let Some(running) = pods().find(|pod| !pod::is_leaving(pod)) {
-        return Some(restoring("the old members stop; their volumes stay").with(delete_pod(running)));
+        return Some(restoring("the old members stop; their PVCs are kept").with(delete_pod(running)));
     }
     let is_ending = |ending: &k8s_openapi::api::core::v1::Pod| !pod::is_out_of_reach(ending, world.now);
     pods().any(is_ending).then(|| restoring("waiting for the old members to stop").waiting())
 }
 
-/// Deletes the new members and brings back the old ones, because the EtcdRestore was deleted before the new cluster served.
+/// Rolls back a restore that was cancelled before the new cluster served: deletes the new members and reinstates the
+/// old members.
 fn reinstate(world: &World) -> Decision {
     if let Some(new) = newcomers(world).next() {
         let situation =
@@ -106,7 +107,7 @@ fn reinstate(world: &World) -> Decision {
     }
 }
 
-/// Deletes the old members, when everything else is as wanted.
+/// Deletes the pre-restore members when no other step is pending.
 pub fn clear_retired(world: &World) -> Option<Decision> {
     let old = world.retired.first()?;
     // The policy of this EtcdRestore doesn't apply to members that were retired for an earlier one.
@@ -114,7 +115,7 @@ pub fn clear_retired(world: &World) -> Option<Decision> {
     let policy = restore.map_or(Policy::Retain, |restore| restore.old_volumes);
     if policy == Policy::Retain && old.kept_disk().is_some() && !old.has_claim() {
         return Some(
-            restoring(format!("the claim of {} was deleted; its disk gets a new claim", old.name())).waiting(),
+            restoring(format!("the PVC of {} was deleted; its PV gets a new PVC", old.name())).waiting(),
         );
     }
     Some(clear(old, policy, restoring(format!("the new members serve; the old member {} is removed", old.name()))))
@@ -160,7 +161,7 @@ mod tests {
                 return decision;
             }
         }
-        panic!("it never ends: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+        panic!("the cluster didn't converge: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
     }
 
     /// Returns a cluster that was restored from a backup earlier, and in which some members have been replaced since.
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn old_members_stop_before_the_new_one_starts_and_their_volumes_are_kept() {
+    fn restore_stops_old_members_first_and_retains_their_pvcs() {
         let mut sim = Sim::settled(3);
         let old: Vec<String> = sim.records.keys().cloned().collect();
         let before = sim.done.len();
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn old_volumes_are_deleted_only_on_request_and_when_the_new_members_serve() {
+    fn delete_policy_removes_old_pvcs_after_new_members_serve() {
         let mut sim = Sim::settled(3);
         sim.restore = request(Policy::Delete);
         run(&mut sim, []);
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_request_deleted_before_the_new_cluster_served_changes_nothing() {
+    fn restore_cancelled_before_serving_rolls_back() {
         for (turns, replaced) in
             (0..12).flat_map(|turns| [(turns, None), (turns, Some(0)), (turns, Some(1)), (turns, Some(2))])
         {
@@ -236,9 +237,9 @@ mod tests {
         }
     }
 
-    /// The cluster of the first EtcdRestore has served, but its old members still exist when the second EtcdRestore begins.
+    /// The cluster of the first EtcdRestore has served, but its old members still exist when the second EtcdRestore starts.
     #[test]
-    fn a_restore_request_deleted_during_another_one_brings_back_the_members_that_served_last() {
+    fn cancelled_second_restore_rolls_back_to_first_restore() {
         for turns in 0..12 {
             let mut sim = Sim::settled(3);
             sim.restore =
@@ -284,9 +285,9 @@ mod tests {
         sim
     }
 
-    /// The operator is killed before it has written the new id.
+    /// The operator is killed before it writes the new cluster id to the status.
     #[test]
-    fn a_restore_request_deleted_when_clients_reach_the_new_cluster_leaves_it_running() {
+    fn restore_cancelled_after_serving_keeps_new_cluster() {
         let mut sim = formed_anew(Sim::settled(3));
         let before = sim.cluster.status.clone();
         let takes_clients = |sim: &Sim| {
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_request_deleted_when_no_old_member_is_left_leaves_the_new_cluster_running() {
+    fn restore_cancelled_without_old_members_keeps_new_cluster() {
         let mut sim = Sim::settled(3);
         sim.records.clear();
         sim.pods.clear();
@@ -316,9 +317,9 @@ mod tests {
         assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
     }
 
-    /// A paused operator sends no clients to the new cluster, but writes the status.
+    /// While the cluster is paused, the operator routes no clients to the new members, but still writes the status.
     #[test]
-    fn a_restore_request_deleted_while_the_cluster_is_paused_brings_back_the_old_members() {
+    fn restore_cancelled_while_paused_rolls_back() {
         let mut sim = formed_anew(Sim::settled(3));
         sim.cluster.spec.paused = true;
         sim.reconcile(Fault::None);
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_was_fetched_needs_no_store() {
+    fn member_with_fetched_backup_starts_without_store_access() {
         let mut sim = Sim::settled(3);
         sim.restore = request(Policy::Retain);
         while sim.kinds().last() != Some(&"Intend") || sim.world().retired.is_empty() {
@@ -406,9 +407,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(60))]
 
-        /// Claims are deleted at any moment. The old data is still kept, and the backup's data replaces it in the end.
+        /// PVCs are deleted at random points. The simulation panics if the old data is lost.
         #[test]
-        fn deleted_claims_end_neither_a_restore_nor_the_old_data(
+        fn restore_completes_and_keeps_old_data_despite_deleted_pvcs(
             events in prop::collection::vec((0..14_usize, 0..6_usize), 1..6),
             replicas in 1..4i32,
             replaced in prop::option::of(0..3_usize),
@@ -422,7 +423,7 @@ mod tests {
                 for _ in 0..3 {
                     sim.breathe();
                     let message = sim.reconcile(Fault::None).situation.message;
-                    assert!(!message.contains("spec.recovery.consent"), "all that is needed is there: {message}");
+                    assert!(!message.contains("spec.recovery.consent"), "no disaster recovery is needed: {message}");
                 }
                 restore.phase()
             };
@@ -444,7 +445,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
         #[test]
-        fn an_operator_that_is_killed_at_any_point_completes_the_restore(
+        fn restore_completes_despite_operator_crashes(
             faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::Before), Just(Fault::After)], 0..60),
             replicas in 1..5i32,
         ) {

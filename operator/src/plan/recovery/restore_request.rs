@@ -1,4 +1,4 @@
-//! Decides the next action for an `EtcdRestore`. The functions are pure. [`super::restore`] plans the changes to the cluster itself.
+//! Plans the next action for an `EtcdRestore`. [`super::restore`] plans the changes to the cluster itself.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -15,7 +15,7 @@ use crate::observe::{Member, pod};
 use crate::plan::backup::JOB_REFUSED;
 use crate::plan::readiness::{self, Readiness};
 
-/// Everything that the decision depends on.
+/// Observed state of an EtcdRestore and its target cluster.
 pub struct Seen<'a> {
     pub restore: &'a EtcdRestore,
     pub cluster: Option<&'a EtcdCluster>,
@@ -27,32 +27,32 @@ pub struct Seen<'a> {
     pub source: Option<String>,
     /// State of the Job that fetches the backup's data into the volume of the first new member.
     pub fetch: Outcome,
-    /// State of that volume.
+    /// State of the first new member's PVC.
     pub copy: Copy,
     /// Number of old members that are retired but not deleted yet.
     pub retired: usize,
-    /// Claims of old members that were deleted. Kubernetes keeps them until their pods end.
+    /// Deleted PVCs of old members. Kubernetes keeps them until their pods terminate.
     pub ending: Vec<String>,
-    /// Claims that no member uses.
+    /// PVCs that no member uses.
     pub unused: Vec<String>,
     pub now: Timestamp,
 }
 
-/// State of the volume from which the new cluster starts.
+/// State of the PVC into which the backup is fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Copy {
-    /// The volume exists, or the new member already runs with it, or the data is kept in memory.
+    /// The PVC exists, the new member already runs with it, or the cluster stores its data in memory.
     Held,
     Missing,
-    /// The claim is being deleted, or the member of an earlier attempt still exists. Nothing can be fetched yet.
+    /// The PVC is being deleted, or the member of an earlier attempt still exists. Nothing can be fetched yet.
     Ending,
 }
 
 impl Copy {
-    /// Returns the state of the volume. `member` is the first new member, if it has a record. `has_begun` is true once the restore may
-    /// create that member.
+    /// `member` is the first new member, if its EtcdMember exists. `has_begun` is true once the restore may create that
+    /// member.
     pub fn of(claim: Option<&PersistentVolumeClaim>, member: Option<&Member>, has_begun: bool) -> Self {
-        // A running pod holds its volume, even if the claim was deleted.
+        // A running pod keeps its volume even if the PVC was deleted.
         let is_held = member.and_then(|member| member.pod.as_ref()).is_some_and(pod::has_run);
         match claim {
             _ if has_begun && is_held => Self::Held,
@@ -66,9 +66,8 @@ impl Copy {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fetch {
-    /// Changes nothing.
     Leave,
-    /// Creates the volume, and the Job that fetches the data into it.
+    /// Creates the PVC, and the Job that fetches the backup into it.
     Begin,
     /// Deletes the Job, so that another one can be created.
     Discard,
@@ -91,8 +90,8 @@ pub fn next(seen: &Seen<'_>) -> Decision {
     }
 }
 
-/// Returns the status of a restore that has nothing left to do. One that a backup of Kubernetes has restored never runs again, unless it
-/// hadn't begun. `saved` is the status of its original.
+/// Returns the final status if the restore has nothing left to do. An EtcdRestore that comes from a Kubernetes backup
+/// runs only if its original, whose status is `saved`, never started.
 pub fn result(restore: &EtcdRestore, saved: Option<EtcdRestoreStatus>, now: Timestamp) -> Option<EtcdRestoreStatus> {
     let own = restore.status.clone().filter(|status| status.phase.is_some());
     let is_own = own.is_some();
@@ -100,15 +99,14 @@ pub fn result(restore: &EtcdRestore, saved: Option<EtcdRestoreStatus>, now: Time
     match status.phase? {
         Phase::Completed | Phase::Failed => Some(ended(&EtcdRestore { status: Some(status), ..restore.clone() }, now)),
         Phase::Checking | Phase::Restoring if !is_own => {
-            let message = "create another EtcdRestore: this one was restored from a backup of Kubernetes while it ran";
+            let message = "create another EtcdRestore: this one was restored from a Kubernetes backup while it ran";
             Some(describe(restore, status, now, Phase::Failed, ("ResultUnknown", message.to_owned())))
         }
         Phase::Pending | Phase::Checking | Phase::Restoring => None,
     }
 }
 
-/// Returns the status of a restore that has ended. Its result stays the same, but the status has to follow the resource's generation: users
-/// may still change some fields.
+/// Keeps the result of a finished restore, but updates `observedGeneration`, because some spec fields are mutable.
 fn ended(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
     let status = restore.status.clone().unwrap_or_default();
     let Some(phase) = status.phase else { return status };
@@ -118,7 +116,7 @@ fn ended(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
     describe(restore, status, now, phase, (&reason, message))
 }
 
-/// Decides what to do before the cluster is changed.
+/// Checks the preconditions and fetches the backup, without changing the cluster.
 fn prepare(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
     if let Err(Obstacle { phase, reason, message }) = check(seen) {
         return say(seen, before, phase, reason, message);
@@ -127,9 +125,9 @@ fn prepare(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
     fetch(seen, EtcdRestoreStatus { source, ..before })
 }
 
-/// Reason why a restore doesn't begin.
+/// Why a restore can't start.
 struct Obstacle {
-    /// `Pending` if the restore begins as soon as the reason is gone. `Failed` if it needs another EtcdRestore.
+    /// `Pending` if the restore starts once the cause is fixed. `Failed` if the user must create another EtcdRestore.
     phase: Phase,
     reason: &'static str,
     message: String,
@@ -145,7 +143,6 @@ impl Obstacle {
     }
 }
 
-/// Checks everything that must be so before the backup's data is fetched.
 fn check(seen: &Seen<'_>) -> Result<(), Obstacle> {
     let (cluster, id) = find_cluster(seen)?;
     check_kind(seen, cluster)?;
@@ -163,7 +160,7 @@ fn find_cluster<'a>(seen: &Seen<'a>) -> Result<(&'a EtcdCluster, String), Obstac
             return Err(Obstacle::pending("ClusterMissing", lack.why));
         }
         let message = format!(
-            "{}; make another EtcdRestore with the name of one that `kubectl get etcdclusters` shows",
+            "{}; create another EtcdRestore with the name of one that `kubectl get etcdclusters` shows",
             lack.why
         );
         return Err(Obstacle::failed("ClusterMissing", message));
@@ -173,17 +170,16 @@ fn find_cluster<'a>(seen: &Seen<'a>) -> Result<(&'a EtcdCluster, String), Obstac
     Ok((cluster, id))
 }
 
-/// Refuses clusters whose data can't be replaced in this way.
+/// Rejects clusters that don't support an in-place restore.
 fn check_kind(seen: &Seen<'_>, cluster: &EtcdCluster) -> Result<(), Obstacle> {
     if cluster.spec.spanning().is_some() {
-        let message = "spec.clusterName: this cluster has members elsewhere, which would continue with the old data; create a new \
+        let message = "spec.clusterName: this cluster has members in other Kubernetes clusters, which would continue with the old data; create a new \
                        cluster with bootstrap.restore"
             .to_owned();
         return Err(Obstacle::failed("InvalidSpec", message));
     }
     if cluster.spec.storage.medium == Medium::Memory && seen.restore.spec.old_volumes == Policy::Retain {
-        let message = "spec.oldVolumes: the cluster's storage.medium is Memory, so its old data can't be kept; to accept that, make \
-                       another EtcdRestore with oldVolumes Delete"
+        let message = "spec.oldVolumes: the cluster's storage.medium is Memory, so its old data can't be kept; to accept that, create another EtcdRestore with oldVolumes Delete"
             .to_owned();
         return Err(Obstacle::failed("InvalidSpec", message));
     }
@@ -199,7 +195,7 @@ fn check_confirmation(seen: &Seen<'_>, id: &str) -> Result<(), Obstacle> {
     let given = spec.confirm.as_ref().map(|given| format!(" (it says {given:?})")).unwrap_or_default();
     let message = format!(
         "set spec.confirm to {id:?}{given}: all data of cluster {} is then replaced by the backup's. Later writes are only on the old \
-         members' volumes, which spec.oldVolumes keeps or deletes",
+         members' PVCs, which spec.oldVolumes keeps or deletes",
         spec.cluster_name
     );
     Err(Obstacle::pending("ConfirmationMissing", message))
@@ -208,7 +204,7 @@ fn check_confirmation(seen: &Seen<'_>, id: &str) -> Result<(), Obstacle> {
 /// Checks that nothing else changes the cluster.
 fn check_idle(seen: &Seen<'_>, cluster: &EtcdCluster) -> Result<(), Obstacle> {
     if let Some(other) = &seen.other {
-        let message = format!("EtcdRestore {other} is at work on this cluster");
+        let message = format!("EtcdRestore {other} is in progress for this cluster");
         return Err(Obstacle::pending("WaitingForAnother", message));
     }
     if cluster.spec.paused || cluster.spec.replicas == 0 {
@@ -230,7 +226,7 @@ fn check_backup(seen: &Seen<'_>) -> Result<(), Obstacle> {
         return Err(Obstacle::pending("BackupMissing", lack.why.clone()));
     }
     let message = format!(
-        "{}, and the cluster was left as it is; make another EtcdRestore with a backup that `kubectl get etcdbackups` shows as Completed",
+        "{}, and the cluster was left as it is; create another EtcdRestore with a backup that `kubectl get etcdbackups` shows as Completed",
         lack.why
     );
     Err(Obstacle::failed("BackupMissing", message))
@@ -244,14 +240,14 @@ fn fetch(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
     };
     match &seen.fetch {
         Outcome::Absent if seen.copy == Copy::Ending => {
-            fetching(" (waiting until the volume of an earlier attempt is gone)")
+            fetching(" (waiting until the PVC of an earlier attempt is gone)")
         }
         Outcome::Absent => Decision { fetch: Fetch::Begin, ..fetching("") },
         Outcome::Running { .. } | Outcome::Succeeded(_) if seen.copy != Copy::Held => {
-            Decision { fetch: Fetch::Discard, ..fetching(" (again, because the claim of its volume was deleted)") }
+            Decision { fetch: Fetch::Discard, ..fetching(" (again, because its PVC was deleted)") }
         }
         Outcome::Running { failed, trouble } => {
-            let trouble = trouble.as_ref().map(|trouble| format!(" ({trouble}; {failed} tries failed)"));
+            let trouble = trouble.as_ref().map(|trouble| format!(" ({trouble}; {failed} attempts failed)"));
             fetching(&trouble.unwrap_or_default())
         }
         Outcome::Succeeded(_) if would_lose_data(seen) => say(
@@ -271,17 +267,17 @@ fn fetch(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
         }
         Outcome::Failed(Failure { reason, message, .. }) => {
             let message = format!(
-                "the backup can't be used, and the cluster was left as it is: {message}; an EtcdRestore can't be changed: make another one when \
+                "the backup can't be used, and the cluster was left as it is: {message}; an EtcdRestore can't be changed: create another one when \
                  the problem is solved"
             );
-            // The Job's pods would hold the claim of the volume, which isn't needed any more.
+            // Delete the Job, because its pods would block the deletion of the unneeded PVC.
             Decision { fetch: Fetch::Discard, ..say(seen, before, Phase::Failed, reason, message) }
         }
     }
 }
 
-/// Returns the status of a restore whose Job or volume Kubernetes refuses with these words. An invalid object stays invalid, so
-/// the restore fails then.
+/// Returns the status of a restore whose Job or PVC the API server has rejected. Retrying can't fix an invalid object,
+/// so that fails the restore.
 pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdRestoreStatus {
     let before = seen.restore.status.clone().unwrap_or_default();
     let phase = if is_invalid { Phase::Failed } else { Phase::Pending };
@@ -290,14 +286,14 @@ pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdRestoreSta
     say(seen, before, phase, JOB_REFUSED, message).status
 }
 
-/// Returns whether the end of the old members' pods would delete data that the user wants to keep.
+/// Returns whether stopping the old members would delete data that `spec.oldVolumes` should retain.
 fn would_lose_data(seen: &Seen<'_>) -> bool {
     seen.restore.spec.old_volumes == Policy::Retain && !seen.ending.is_empty()
 }
 
 fn waits(seen: &Seen<'_>) -> String {
     format!(
-        "claims of the old members were deleted ({}): the restore waits until other members, whose volumes can be kept, have replaced them",
+        "PVCs of the old members were deleted ({}): the restore waits until other members, whose PVCs can be kept, have replaced them",
         seen.ending.join(", ")
     )
 }
@@ -313,23 +309,24 @@ fn follow(seen: &Seen<'_>, mut before: EtcdRestoreStatus) -> Decision {
     };
     let status = cluster.status.clone().unwrap_or_default();
     let is_new = status.cluster_id.is_some() && status.cluster_id != spec.confirm;
-    // The Job's pod would hold the claim if a user deleted it later.
+    // Delete the Job, because its pod would block a later deletion of the PVC.
     let fetch = if is_new && seen.fetch != Outcome::Absent { Fetch::Discard } else { Fetch::Leave };
     if is_new && status.phase == Some(status::Phase::Running) && seen.retired == 0 {
         before.finished = Some(Time(seen.now));
         let kept = match (spec.old_volumes, seen.unused.is_empty()) {
             (Policy::Delete, _) => String::new(),
-            (Policy::Retain, false) => format!("; volumes that no member uses are kept: {}", seen.unused.join(", ")),
+            (Policy::Retain, false) => format!("; PVCs that no member uses are kept: {}", seen.unused.join(", ")),
             (Policy::Retain, true) => {
-                "; no volume of the old members is left, because their claims were deleted".to_owned()
+                "; no volume of the old members is left, because their PVCs were deleted".to_owned()
             }
         };
         let message = format!("the cluster has the backup's data{kept}{}", old_users(&spec.origin));
         return Decision { fetch, ..say(seen, before, Phase::Completed, "Completed", message) };
     }
-    // The old members come back, as if the EtcdRestore had been deleted. They are retired again when the data has been fetched.
+    // Roll back to the old members, as if the EtcdRestore had been deleted. They are retired again after the next
+    // fetch.
     if !is_new && seen.copy != Copy::Held {
-        let message = "the claim of the volume with the backup's data was deleted: the old members serve again, and the data is fetched again";
+        let message = "the PVC with the backup's data was deleted: the old members serve again, and the data is fetched again";
         let status = say(seen, before, Phase::Checking, "Checking", message.to_owned()).status;
         return Decision { fetch: Fetch::Discard, status };
     }
@@ -340,7 +337,8 @@ fn follow(seen: &Seen<'_>, mut before: EtcdRestoreStatus) -> Decision {
     Decision { fetch, ..say(seen, before, Phase::Restoring, "Restoring", message) }
 }
 
-/// Returns the warning for a point-in-time restore, to be appended to a sentence. The recorder sees only changes of keys.
+/// Returns a warning to append to the message of a point-in-time restore (PITR). The recorder captures key changes, but
+/// not auth changes.
 pub fn old_users(origin: &Origin) -> &'static str {
     match &origin.select {
         Some(select) if select.time.is_some() || select.revision.is_some() => {
@@ -374,7 +372,7 @@ fn describe(
     status
 }
 
-/// Returns whether the restore has begun to change its cluster and hasn't finished.
+/// Returns whether the restore has started to change its cluster and hasn't finished.
 pub fn is_at_work(restore: &EtcdRestore) -> bool {
     restore.status.as_ref().is_some_and(|status| status.phase == Some(Phase::Restoring))
 }
@@ -427,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_job_is_reported_and_an_invalid_one_is_not_tried_again() {
+    fn rejected_job_is_reported_and_invalid_job_fails_restore() {
         let (restore, now) = (restore_with(json!({}), json!({})), "2026-11-28T05:00:10Z".parse().unwrap());
         let (fetch, copy) = (Outcome::Absent, Copy::Missing);
         let (ending, unused) = (Vec::new(), Vec::new());
@@ -442,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_needs_a_confirmation_and_a_complete_backup() {
+    fn restore_requires_confirmation_and_completed_backup() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         let reason = |decision: &Decision| decision.status.conditions[0].reason.clone();
         for (given, wanted) in
@@ -470,11 +468,11 @@ mod tests {
         let bad = Failure { reason: "BackupDamaged".to_owned(), message: "part 3".to_owned(), tries: 1 };
         let failed = decide(&given, Some(&running), |seen| seen.fetch = Outcome::Failed(bad.clone()));
         assert_eq!((failed.status.phase, reason(&failed).as_str()), (Some(Phase::Failed), "BackupDamaged"));
-        assert!(failed.status.message.unwrap().contains("part 3; an EtcdRestore can't be changed: make another one"));
+        assert!(failed.status.message.unwrap().contains("part 3; an EtcdRestore can't be changed: create another one"));
     }
 
     #[test]
-    fn a_restore_is_complete_when_the_new_cluster_runs_and_the_old_members_are_deleted() {
+    fn restore_completes_when_new_cluster_runs_and_old_members_are_gone() {
         let given = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
         let phase = |cluster: &EtcdCluster, retired: usize| {
             decide(&given, Some(cluster), |seen| seen.retired = retired).status.phase
@@ -488,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn tools_wait_for_a_restore_and_see_that_it_failed() {
+    fn kstatus_reflects_restore_phase() {
         let running = cluster(json!({}), json!({"clusterId": "c2", "phase": "Running"}));
         let verdict = |restore: &EtcdRestore, cluster: Option<&EtcdCluster>| {
             kstatus(restore.metadata.generation, &decide(restore, cluster, |_| {}).status)
@@ -496,14 +494,14 @@ mod tests {
         assert_eq!(verdict(&restore_with(json!({}), json!({})), Some(&running)), "InProgress");
         let given = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
         assert_eq!((verdict(&given, Some(&running)), verdict(&given, None)), ("Current", "Failed"));
-        // A user has changed a field since the restore ended.
+        // The user has changed the spec since the restore finished.
         let mut ended = restore_with(json!({"confirm": "c1"}), json!({"phase": "Completed", "observedGeneration": 1}));
         ended.metadata.generation = Some(2);
         assert_eq!(verdict(&ended, Some(&running)), "Current");
     }
 
     #[test]
-    fn data_that_can_not_be_kept_is_not_replaced_without_consent() {
+    fn restore_of_in_memory_cluster_requires_delete_policy() {
         let memory = cluster(json!({"storage": {"medium": "Memory"}}), json!({"clusterId": "c1"}));
         let kept = decide(&restore_with(json!({"confirm": "c1"}), json!({})), Some(&memory), |_| {});
         assert_eq!(kept.status.phase, Some(Phase::Failed));
@@ -513,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_or_missing_backup_fails_the_restore_with_a_remedy() {
+    fn failed_or_missing_backup_fails_restore_with_remedy() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         let origin = serde_json::from_value(json!({"backupName": "b"})).unwrap();
         let lack = |backup: Option<Value>| {
@@ -530,7 +528,7 @@ mod tests {
             given.metadata.creation_timestamp = Some(Time(now - jiff::SignedDuration::from_secs(seconds)));
             let decision = decide(&given, Some(&running), |seen| seen.missing = Some(lack.clone()));
             let message = decision.status.message.unwrap();
-            assert_eq!(message.contains("make another EtcdRestore"), decision.status.phase == Some(Phase::Failed));
+            assert_eq!(message.contains("create another EtcdRestore"), decision.status.phase == Some(Phase::Failed));
             decision.status.phase.unwrap()
         };
         assert_eq!(phase_after(0, lack(Some(json!({"phase": "Failed"})))), Phase::Failed);
@@ -541,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_needs_the_backups_resource_only_until_the_fetch_begins() {
+    fn restore_survives_backup_resource_deletion_after_fetch_starts() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         let begun = decide(&restore_with(json!({"confirm": "c1"}), json!({})), Some(&running), |_| {});
         assert_eq!((begun.fetch, begun.status.source.as_deref()), (Fetch::Begin, Some("noted")));
@@ -566,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_cluster_fails_the_restore_after_a_minute() {
+    fn unknown_cluster_fails_restore_after_one_minute() {
         let now: Timestamp = "2026-11-28T05:00:10Z".parse().unwrap();
         for (seconds, phase) in [(5, Phase::Pending), (60, Phase::Failed)] {
             let mut given = restore_with(json!({"confirm": "c1"}), json!({}));
@@ -580,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_is_fetched_again_when_the_claim_for_it_was_deleted_and_the_old_members_serve_until_then() {
+    fn backup_is_refetched_when_target_pvc_is_deleted() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         let new = cluster(json!({}), json!({"clusterId": "c2", "phase": "Changing"}));
         let checking = restore_with(json!({"confirm": "c1"}), json!({"phase": "Checking"}));
@@ -596,7 +594,7 @@ mod tests {
             assert_eq!(
                 lost(&restoring, &new, copy, fetched.clone()),
                 (Phase::Restoring, Fetch::Discard),
-                "clients write to it, and nothing holds its claim but its pod"
+                "no rollback once clients write to the new cluster"
             );
         }
         assert_eq!(lost(&checking, &running, Copy::Ending, Outcome::Absent), (Phase::Checking, Fetch::Leave));
@@ -604,7 +602,7 @@ mod tests {
     }
 
     #[test]
-    fn members_with_deleted_claims_are_replaced_before_a_restore_that_keeps_old_volumes() {
+    fn restore_with_retain_policy_waits_for_terminating_pvcs() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         for (before, policy, after) in [
             ("Checking", "Retain", Phase::Checking),
@@ -622,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn a_completed_restore_names_the_kept_volumes() {
+    fn completed_restore_lists_retained_pvcs() {
         let given = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
         let new = cluster(json!({}), json!({"clusterId": "c2", "phase": "Running"}));
         let message = |unused: &[&str]| {
@@ -634,7 +632,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_from_a_backup_of_kubernetes_never_runs_again() {
+    fn restore_resource_from_kubernetes_backup_never_reruns() {
         let phase = |own: Value, saved: Value| {
             let restore = restore_with(json!({"confirm": "c1"}), own);
             result(&restore, serde_json::from_value(saved).unwrap(), Timestamp::UNIX_EPOCH)?.phase

@@ -1,6 +1,6 @@
-//! Starts a cluster from the volumes that a deleted EtcdCluster of the same name has left. Its members come back under their names with
-//! their data. If a quorum of them has volumes, no write is lost. Otherwise the user can let one of them start a new cluster, see
-//! [`recover`](super::recover).
+//! Bootstraps a cluster from the retained PVCs of a deleted EtcdCluster of the same name (`bootstrap.volumes`). Members
+//! keep their names and data. If a quorum of them has PVCs, no write is lost. Otherwise the user can consent to
+//! [disaster recovery](super::recover).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,26 +17,26 @@ use crate::observe::{Answer, Etcd, Member, World};
 use crate::plan::membership::presence;
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Advice for volumes of several clusters.
-const CHOOSE: &str = "Delete this EtcdCluster, which has no data yet, and create it again with the names of the claims that it should start from \
+/// Advice for when the PVCs belong to several clusters.
+const CHOOSE: &str = "Delete this EtcdCluster, which has no data yet, and create it again with the names of the PVCs that it should start from \
                       in bootstrap.volumes.claims";
 
 fn returning(message: String) -> Situation {
     Situation::new(Phase::Forming, Reason::Restoring, message)
 }
 
-/// Returns the settings of a cluster that has yet to start from volumes.
+/// Returns `bootstrap.volumes`, unless the cluster has already formed.
 fn asked(world: &World) -> Option<&Volumes> {
     world.cluster.spec.kept_volumes().filter(|_| world.cluster.formed_id().is_none())
 }
 
-/// Creates the record of the next member that has a volume, or explains why no such member can come back.
+/// Creates the EtcdMember for the next retained PVC, or reports why that isn't possible.
 pub fn next(world: &World) -> Option<Decision> {
     match select(world, asked(world)?) {
         Ok(claims) => {
             let member = claims.first()?.labels().get(label::MEMBER)?;
             let record = desired::member::returning(&world.cluster, member);
-            Some(returning(format!("{member} comes back with its volume")).with(Step::Intend(Box::new(record))))
+            Some(returning(format!("{member} is recreated from its PVC")).with(Step::Intend(Box::new(record))))
         }
         Err(why) if world.members.is_empty() => {
             let message = format!("bootstrap.volumes: {why}");
@@ -46,20 +46,20 @@ pub fn next(world: &World) -> Option<Decision> {
     }
 }
 
-/// Returns whether members have yet to get their records. Until then, no member starts: a quorum of the others would take it for a
-/// stranger.
+/// Returns whether some PVCs still lack an EtcdMember. No member starts until all exist, or the operator would find
+/// unmanaged members in the member list.
 pub fn is_gathering(world: &World) -> bool {
     asked(world).is_some_and(|asked| select(world, asked).is_ok_and(|claims| !claims.is_empty()))
 }
 
-/// Returns the claims of the members that have no record yet. Fails if it isn't clear which claims belong together.
+/// Returns the PVCs that have no EtcdMember yet. Fails if it is ambiguous which PVCs belong together.
 fn select<'a>(world: &'a World, asked: &Volumes) -> Result<Vec<&'a PersistentVolumeClaim>, String> {
     let cluster = world.cluster.name_any();
     if !asked.claims.is_empty() {
         let is_back = |claim: &&String| world.members.iter().any(|member| name::volume(&member.name()) == **claim);
         let find = |claim: &String| {
             let found = world.kept.iter().find(|kept| kept.name_any() == *claim);
-            found.ok_or_else(|| format!("no earlier EtcdCluster {cluster} has left a claim {claim} in this namespace"))
+            found.ok_or_else(|| format!("no earlier EtcdCluster {cluster} has left a PVC {claim} in this namespace"))
         };
         return asked.claims.iter().filter(|claim| !is_back(claim)).map(find).collect();
     }
@@ -67,17 +67,17 @@ fn select<'a>(world: &'a World, asked: &Volumes) -> Result<Vec<&'a PersistentVol
     for claim in &world.kept {
         origins.entry(claim.annotations().get(label::DATA_OF)).or_default().push(claim);
     }
-    // Members that had left the cluster have claims without this annotation.
+    // The PVCs of removed members lack the `DATA_OF` annotation.
     let known: Vec<_> = origins.iter().filter(|(origin, _)| origin.is_some()).map(|(_, claims)| claims).collect();
     match known.as_slice() {
         [claims] => Ok(claims.to_vec()),
         [] if !world.members.is_empty() => Ok(Vec::new()),
-        _ if origins.is_empty() => Err(format!("no earlier EtcdCluster {cluster} has left claims in this namespace")),
+        _ if origins.is_empty() => Err(format!("no earlier EtcdCluster {cluster} has left PVCs in this namespace")),
         _ => Err(ambiguous(&origins)),
     }
 }
 
-/// Lists the claims of each origin.
+/// Builds an error message that lists the PVCs by their original cluster.
 fn ambiguous(origins: &BTreeMap<Option<&String>, Vec<&PersistentVolumeClaim>>) -> String {
     let lists = origins.iter().map(|(origin, claims)| {
         let names: Vec<String> = claims.iter().map(|claim| claim.name_any()).collect();
@@ -86,15 +86,15 @@ fn ambiguous(origins: &BTreeMap<Option<&String>, Vec<&PersistentVolumeClaim>>) -
         let since = newest.map(|time| format!(" (the newest was created at {})", time.0)).unwrap_or_default();
         format!("{what}: {}{since}", names.join(", "))
     });
-    format!("it isn't clear which claims belong together. {CHOOSE} ({})", lists.collect::<Vec<_>>().join("; "))
+    format!("it isn't clear which PVCs belong together. {CHOOSE} ({})", lists.collect::<Vec<_>>().join("; "))
 }
 
-/// Returns whether the member has come back, and it isn't known yet whether the cluster still lists it.
+/// Returns whether the member was recreated from a PVC and its id isn't known yet. The cluster may have removed it.
 pub fn is_unknown(member: &Member) -> bool {
     member.object.spec.begins == Begins::Joined && member.id().is_none()
 }
 
-/// Writes the id of a member that has come back into its record, as soon as the member answers.
+/// Records the id of a recreated member as soon as it responds.
 pub fn identify(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
     let (member, id) = world.members.iter().filter(|member| is_unknown(member)).find_map(|member| {
         let (id, _) = answers.iter().find(|(_, answer)| answer.member == member.name())?;
@@ -105,19 +105,19 @@ pub fn identify(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decisi
     Some(situation.with(Step::Record { member: member.name(), id, initial_cluster }))
 }
 
-/// Reports that no quorum of the members is back yet.
+/// Reports that the recreated members have no quorum yet.
 pub fn wait(world: &World, why: &str) -> Option<Decision> {
     asked(world)?;
     let obstacle = world.members.iter().find_map(|member| member.obstacle(world.now));
     let why = obstacle.map_or_else(|| why.to_owned(), |obstacle| format!(" ({obstacle})"));
     let mut message = format!("waiting for a quorum of the earlier members{why}");
     if cluster_ids(world).len() > 1 {
-        message += &format!(". Their volumes have the data of different clusters. {CHOOSE}");
+        message += &format!(". Their PVCs have the data of different clusters. {CHOOSE}");
     }
     Some(returning(message).waiting())
 }
 
-/// Returns the ids of the clusters to which the members say that they belong.
+/// Returns the cluster ids that the members report.
 fn cluster_ids(world: &World) -> BTreeSet<u64> {
     match &world.etcd {
         Etcd::Silent(silence) => silence.answers.values().map(|answer| answer.cluster_id).collect(),
@@ -125,7 +125,8 @@ fn cluster_ids(world: &World) -> BTreeSet<u64> {
     }
 }
 
-/// Returns the id of a cluster that has come back without a quorum. From then on it counts as one that has lost its quorum.
+/// Returns the cluster id if the recreated members have started but have no quorum. Once the id is in the status, this
+/// is handled as quorum loss.
 pub fn cluster_id(world: &World) -> Option<u64> {
     let (_, ids) = (asked(world)?, cluster_ids(world));
     let is_final = ids.len() == 1 && !is_gathering(world) && presence::starting(world).next().is_none();
@@ -146,7 +147,7 @@ mod tests {
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::recovery::revive;
 
-    /// Deletes the EtcdCluster with its records and pods, and creates another one of the same name with this `bootstrap`.
+    /// Deletes the EtcdCluster with its EtcdMembers and pods, and creates another one of the same name with this `bootstrap`.
     fn replace(sim: &mut Sim, bootstrap: Value) {
         sim.records.clear();
         sim.pods.clear();
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_back_under_their_names_with_their_volumes() {
+    fn members_are_recreated_from_retained_pvcs() {
         let mut sim = Sim::settled(3);
         let (before, rows, done) = (names(&sim), sim.rows.clone(), sim.done.len());
         replace(&mut sim, json!({"volumes": {}}));
@@ -169,14 +170,14 @@ mod tests {
         assert_eq!(sim.kinds()[done..], ["Intend", "Intend", "Intend", "Record", "Record", "Record"]);
         let id = sim.cluster.status.as_ref().unwrap().cluster_id.clone();
         assert_eq!(id, Some(format!("{:x}", sim.cluster_id)));
-        // From here on it is a cluster like any other.
+        // After bootstrap, the cluster scales normally.
         sim.scale(5);
         sim.settle();
         assert_eq!(sim.rows.len(), 5);
     }
 
     #[test]
-    fn a_replaced_member_stays_away_although_its_volume_is_there() {
+    fn replaced_member_does_not_rejoin_from_retained_pvc() {
         let mut sim = Sim::settled(3);
         let gone = sim.follower();
         let (name, kept) = (sim.name_of(gone), sim.volumes.clone());
@@ -184,7 +185,7 @@ mod tests {
         sim.settle();
         let members = names(&sim);
         assert!(!members.contains(&name));
-        // Its volume was kept by hand. Without the annotation, it isn't taken.
+        // The user has kept the replaced member's PVC. Without the annotation, it isn't selected.
         let mut claim = kept[&format!("data-{name}")].clone();
         claim.annotations_mut().remove(label::DATA_OF);
         sim.volumes.insert(claim.name_any(), claim.clone());
@@ -192,7 +193,7 @@ mod tests {
         sim.settle();
         assert_eq!(names(&sim), members);
 
-        // If the user names it nevertheless, the cluster's own list decides.
+        // If the user lists that PVC explicitly, etcd's member list still decides.
         let claims: Vec<String> = sim.volumes.keys().cloned().collect();
         assert_eq!(claims.len(), 4);
         replace(&mut sim, json!({"volumes": {"claims": claims}}));
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_quorum_of_volumes_the_user_decides_about_the_rest() {
+    fn bootstrap_from_minority_of_pvcs_requires_recovery_consent() {
         let mut sim = Sim::settled(3);
         let survivor = sim.name_of(sim.follower());
         sim.volumes.retain(|claim, _| *claim == format!("data-{survivor}"));
@@ -227,10 +228,10 @@ mod tests {
     }
 
     #[test]
-    fn no_cluster_begins_empty_if_it_is_to_begin_with_volumes() {
+    fn bootstrap_from_missing_pvcs_never_starts_empty() {
         for (volumes, words) in [
-            (json!({"claims": ["data-a-other"]}), "has left a claim data-a-other"),
-            (json!({}), "has left claims in this namespace"),
+            (json!({"claims": ["data-a-other"]}), "has left a PVC data-a-other"),
+            (json!({}), "has left PVCs in this namespace"),
         ] {
             let mut sim = Sim::settled(1);
             sim.volumes.clear();
@@ -243,7 +244,7 @@ mod tests {
 
     /// This happens if a new cluster was created before the user noticed that the old one was gone.
     #[test]
-    fn volumes_of_two_clusters_are_never_mixed() {
+    fn pvcs_of_two_clusters_are_never_mixed() {
         let mut sim = Sim::settled(3);
         let first: Vec<String> = sim.volumes.keys().cloned().collect();
         let mut claim = sim.volumes[&first[0]].clone();
@@ -259,9 +260,9 @@ mod tests {
         assert_eq!(sim.records.len(), 3);
     }
 
-    /// The claims that the user has named are of different clusters.
+    /// The PVCs that the user has named are of different clusters.
     #[test]
-    fn members_of_two_clusters_are_distinguished() {
+    fn cluster_id_mismatch_between_pvcs_is_reported() {
         let mut sim = Sim::settled(3);
         replace(&mut sim, json!({"volumes": {}}));
         let mut world = sim.world();

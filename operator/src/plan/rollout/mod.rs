@@ -1,7 +1,7 @@
-//! Restarts members.
+//! Rolling updates.
 //!
-//! - [`roll`]: after a change of the resource. [`version`]: the image that members may run.
-//! - [`update`]: after a change of the operator, in a maintenance [`window`], and when it is the cluster's [`turn`].
+//! - [`roll`]: restarts members after a spec change. [`version`]: which image they may run.
+//! - [`update`]: rolls out new operator defaults, within a maintenance [`window`] and after a [`turn`] cluster.
 
 pub mod roll;
 pub mod turn;

@@ -1,5 +1,6 @@
-//! Restarts members whose pods don't match the resource: one at a time, each only while all others serve, and the leader last. A member
-//! that doesn't listen at its listed peer URL restarts before all others, because no member can open a new connection to it.
+//! Rolling update of pods that don't match the spec: one at a time, only while all other members are ready, and the
+//! leader last. A member that doesn't listen at its advertised peer URL goes first, because no peer can open a new
+//! connection to it.
 
 use super::{turn, update};
 use crate::crd::condition::{self, Reason};
@@ -15,32 +16,33 @@ fn rolling(message: String) -> Situation {
     Situation::new(Phase::Changing, Reason::RollingOut, message)
 }
 
-/// Returns whether the operator would make another pod for the member.
+/// Returns whether the pod's spec hash differs from that of the desired pod.
 pub fn is_old(world: &World, member: &Member) -> bool {
     let Some(found) = member.pod.as_ref().filter(|found| !pod::is_leaving(found)) else { return false };
     pod::intent(found) != Some(presence::intent_of(world, member).as_str())
 }
 
-/// Returns whether another pod would help: it has other settings, or lets the member's volume grow.
+/// Returns whether recreating the pod would apply new settings or complete a volume expansion.
 fn can_improve(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now) || is_old(world, member)
 }
 
-/// Returns whether the member has to restart. A change that comes only from the operator waits for its update.
+/// Returns whether the member must restart now. New operator defaults don't count until their update starts.
 fn is_outdated(world: &World, member: &Member) -> bool {
     volume::needs_restart(member, world.now) || is_old(world, member) && !update::keeps_pods(world)
 }
 
-/// Returns whether this member already runs with the settings of the resource while others don't. If it fails, the new settings may be the
-/// cause, so its data isn't considered lost.
+/// Returns whether this member already has the new spec while others don't. If it crashes, the new spec may be the
+/// cause, so it isn't replaced.
 pub fn is_trial(world: &World, member: &Member) -> bool {
     !can_improve(world, member) && world.members.iter().any(|other| can_improve(world, other))
 }
 
-/// Replaces a pod that can't run, if the resource has changed since it was created. No quorum is at risk, because nothing runs in the pod.
+/// Recreates a stuck pod if the spec has changed since its creation. This doesn't risk quorum, because the server isn't
+/// running.
 pub fn unstick(world: &World) -> Option<Decision> {
     let is_stuck = |member: &&Member| {
-        // Without volumes, the pod has the data. Before the cluster has formed, there is no data.
+        // Deleting an in-memory member's pod loses its data, unless the cluster hasn't formed yet.
         let keeps_data = world.has_volumes() || world.cluster_id().is_none() && presence::may_begin(member);
         member.pod.as_ref().is_some_and(pod::is_stuck)
             && keeps_data
@@ -49,7 +51,7 @@ pub fn unstick(world: &World) -> Option<Decision> {
             && !claim::must_run(world, member)
     };
     let member = world.members.iter().find(is_stuck)?;
-    let message = format!("{} couldn't run, and restarts with the current settings of the resource", member.name());
+    let message = format!("{} couldn't run, and restarts with the current spec", member.name());
     restart(world, member, message)
 }
 
@@ -68,8 +70,8 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
         },
     )?;
     let name = candidate.name();
-    // A member may be not ready because of a container beside it. If its pod is outdated, the restart may fix that, so only other members
-    // are waited for.
+    // A failing sidecar can make a pod unready. If that pod is outdated, its restart may fix it, so wait only for the
+    // readiness of up-to-date pods.
     let is_held_up = |member: &Member| !is_served(member) && outdated.iter().all(|old| old.name() != member.name());
     let is_away = |member: &&Member| {
         let row = member.row(&view.rows);
@@ -88,7 +90,7 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
     if view.leader() == id
         && let Some(to) = shrink::heir(view, id)
     {
-        let message = format!("{name} is the leader, and hands leadership over before it restarts");
+        let message = format!("{name} is the leader, and transfers leadership before it restarts");
         return Some(rolling(message).with(Step::HandOver { from: id, to }));
     }
     if !world.has_volumes() {
@@ -99,27 +101,26 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
     } else if turn::is_under_way(&world.cluster) {
         "with the new defaults of the operator"
     } else {
-        "with the current settings of the resource"
+        "with the current spec"
     };
     restart(world, candidate, format!("{name} restarts {why}; {left} to go"))
 }
 
-/// Returns why the operator has stopped members, if that was its last reported change.
+/// Returns the reason of the previous `Progressing` condition, if it is an operation that stops members.
 pub fn reason_of_stop(before: &EtcdClusterStatus) -> Option<Reason> {
     let progress = before.conditions.iter().find(|condition| condition.type_ == condition::PROGRESSING)?;
     let reasons = [Reason::RollingOut, Reason::Recovering, Reason::Hibernated, Reason::Restoring];
     reasons.into_iter().find(|reason| reason.text() == progress.reason)
 }
 
-/// Returns the reason of a change whose last members are still starting. It isn't over until they serve. `away` are the members that don't
-/// serve.
+/// Returns the reason of an operation that only waits for its last members to start. `away` lists the unready members.
 pub fn unfinished(world: &World, away: &[&Row]) -> Option<Reason> {
     let before = world.cluster.status.as_ref().filter(|before| before.phase == Some(Phase::Changing))?;
     let starts = |row: &&Row| world.member_of(row).is_some_and(|member| presence::is_starting(world, member));
     reason_of_stop(before).filter(|_| away.iter().all(starts))
 }
 
-/// Returns why no quorum serves, if the operator itself has stopped the members and they are starting again.
+/// Returns the reason of a planned outage: the operator has stopped the members, and they are starting again.
 pub fn interruption(world: &World) -> Option<Reason> {
     let before = world.cluster.status.as_ref()?;
     let reason = reason_of_stop(before)?;
@@ -133,7 +134,7 @@ fn answers(view: &View, id: u64) -> bool {
     view.is_ready(id) && view.has_caught_up(id)
 }
 
-/// Deletes the member's pod, if Kubernetes would accept the next one.
+/// Deletes the member's pod, provided that its replacement passes a dry run.
 fn restart(world: &World, member: &Member, message: String) -> Option<Decision> {
     let next = presence::pod_of(world, member);
     Some(rolling(message).with(delete_pod(member.pod.as_ref()?)).for_pod(next))
@@ -149,7 +150,7 @@ fn without_volumes(world: &World, view: &View, member: &Member, id: u64) -> Deci
         return Situation::new(Phase::Degraded, Reason::RollingOut, message).waiting();
     }
     let message = format!(
-        "{name} has its data in memory, so another member with the current settings of the resource replaces it"
+        "{name} has its data in memory, so another member with the current spec replaces it"
     );
     let step = Step::Dismiss { member: name, why: Leaves::Replaced };
     rolling(message).with(step).for_pod(presence::pod_of(world, member))
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_setting_restarts_the_members_one_at_a_time_and_the_leader_last_after_it_handed_over() {
+    fn rolling_update_restarts_leader_last_after_transfer() {
         let mut sim = Sim::settled(3);
         let (before, leader) = (sim.done.len(), sim.name_of(sim.leader));
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roll_is_over_when_the_last_member_is_there_again_and_not_when_it_still_serves() {
+    fn rolling_update_is_incomplete_while_last_pod_terminates() {
         let mut sim = Sim::settled(1);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         assert!(matches!(sim.reconcile(Fault::None).step, Some(Step::DeletePod { .. })));
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_member_of_a_roll_is_waited_for_like_the_others_unless_it_stays_away() {
+    fn last_restart_reports_degraded_only_after_timeout() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         while deleted_pods(&sim.done).len() < 3 {
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_that_interrupts_the_service_is_no_lost_quorum_unless_it_lasts() {
+    fn planned_outage_reports_quorum_loss_only_after_timeout() {
         for replicas in [1, 2] {
             let mut sim = Sim::settled(replicas);
             sim.cluster.spec.etcd.snapshot_count = Some(5000);
@@ -242,23 +243,23 @@ mod tests {
         }
     }
 
-    /// The restarted member helps to confirm the member list a moment before the operator reaches it.
+    /// The restarted member is part of the quorum for MemberList just before the operator can reach it.
     #[test]
-    fn a_member_that_is_starting_is_not_reported_as_unreachable() {
+    fn starting_member_is_not_reported_as_unreachable() {
         let mut sim = Sim::settled(2);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         let Some(Step::DeletePod { pod, .. }) = sim.reconcile(Fault::None).step else { panic!("nothing is restarted") };
         sim.breathe();
         let id = sim.rows.iter().find(|row| row.name == pod).unwrap().id;
         let mut world = sim.world();
-        let Etcd::Seen(view) = &mut world.etcd else { panic!("no quorum answers") };
+        let Etcd::Seen(view) = &mut world.etcd else { panic!("no quorum responds") };
         view.answers.remove(&id);
         let told = next(&world).situation;
         assert_eq!((told.phase, told.reason), (Phase::Changing, Reason::RollingOut));
     }
 
     #[test]
-    fn the_next_member_waits_until_the_one_before_serves() {
+    fn rolling_update_waits_for_previous_member() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         let first = sim.reconcile(Fault::None);
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_image_stops_with_the_first_member_and_a_better_one_starts_with_it() {
+    fn bad_image_halts_rollout_and_revert_restarts_only_broken_member() {
         let mut sim = Sim::settled(3);
         let good = images(&sim);
         sim.cluster.spec.image.tag = Some("v3.7.4".to_owned());
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn one_or_two_members_restart_although_that_is_an_outage() {
+    fn one_and_two_member_clusters_restart_despite_outage() {
         for replicas in [1, 2] {
             let mut sim = Sim::settled(replicas);
             let before = sim.done.len();
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn members_in_memory_are_replaced_and_never_restarted() {
+    fn in_memory_members_are_replaced_instead_of_restarted() {
         let mut sim = Sim::new(3);
         sim.cluster.spec.storage.medium = Medium::Memory;
         sim.settle();
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_corrected_image_is_enough_for_a_first_member_in_memory() {
+    fn in_memory_bootstrap_recovers_after_image_is_fixed() {
         let mut sim = Sim::new(3);
         sim.cluster.spec.storage.medium = Medium::Memory;
         sim.lacks_image(true);
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn failing_side_containers_are_corrected_one_member_at_a_time() {
+    fn pods_with_failing_sidecars_restart_one_at_a_time() {
         let mut sim = Sim::settled(3);
         for row in sim.rows.clone() {
             sim.side_container_crashes(&row.name);
@@ -360,7 +361,7 @@ mod tests {
         let first = sim.reconcile(Fault::None);
         assert!(matches!(first.step, Some(Step::DeletePod { .. })), "{first:?}");
         let second = sim.reconcile(Fault::None);
-        assert_eq!((second.step, second.situation.reason), (None, Reason::RollingOut), "the first is not there again");
+        assert_eq!((second.step, second.situation.reason), (None, Reason::RollingOut), "the first member hasn't restarted yet");
         sim.settle();
         assert_eq!(deleted_pods(&sim.done[before..]).len(), 3);
 
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_deleted_only_if_kubernetes_would_accept_its_successor() {
+    fn pod_is_deleted_only_if_replacement_passes_dry_run() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
         let decision = sim.reconcile(Fault::Before);
@@ -394,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_can_not_run_with_the_requested_settings_is_not_replaced() {
+    fn member_crashing_on_new_spec_is_not_replaced() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.etcd.extra_args = vec!["--nonsense=1".to_owned()];
         let Some(Step::DeletePod { pod, .. }) = sim.reconcile(Fault::None).step else { panic!("nothing is restarted") };
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_version_is_reported_during_a_stuck_rollout_and_members_return_to_a_working_image() {
+    fn rejected_version_in_stuck_rollout_falls_back_to_working_image() {
         let mut sim = Sim::settled(3);
         let good = images(&sim);
         sim.cluster.spec.image.tag = Some("v3.7.4".to_owned());
@@ -432,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tag_of_an_image_counts_for_more_than_the_version_beside_it() {
+    fn image_tag_takes_precedence_over_spec_version() {
         for (tag, is_refused) in [("v3.6.4", true), ("3.6.4-amd64", true), ("v3.7.4", false), ("latest", false)] {
             let mut sim = Sim::settled(3);
             sim.cluster.spec.version = Some("3.7.3".to_owned());
@@ -443,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_rise_by_one_minor_and_never_fall() {
+    fn skipped_minor_version_and_minor_downgrade_are_rejected() {
         for (version, words) in [("3.9.0", "ask for 3.8 first"), ("3.6.12", "ask for 3.7 or newer")] {
             let mut sim = Sim::settled(3);
             let before = (sim.done.len(), images(&sim));
@@ -466,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn half_an_upgrade_can_be_taken_back() {
+    fn partial_upgrade_can_be_rolled_back() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.version = Some("3.8.0".to_owned());
         sim.reconcile(Fault::None);
@@ -478,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_grow_in_place() {
+    fn pvcs_expand_without_restart() {
         let mut sim = Sim::settled(3);
         let before = sim.done.len();
         sim.cluster.spec = serde_json::from_value(json!({"storage": {"size": "16Gi"}})).unwrap();
@@ -487,9 +488,9 @@ mod tests {
         assert_eq!(grown, ["GrowVolume"; 3]);
     }
 
-    /// Kubernetes needs a moment until it notes in a claim that it enlarges the volume.
+    /// Kubernetes sets the PVC's `Resizing` condition only after a delay.
     #[test]
-    fn a_larger_size_is_reached_when_kubernetes_has_enlarged_the_volumes() {
+    fn expansion_completes_when_pvc_capacity_matches() {
         let mut sim = Sim::settled(1);
         let name = format!("data-{}", sim.name_of(sim.leader));
         let has = |sim: &mut Sim, size: &str, conditions: &[&str]| {
@@ -514,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_grows_only_while_no_pod_uses_it_costs_one_restart() {
+    fn offline_file_system_resize_restarts_member_once() {
         let mut sim = Sim::settled(3);
         let (before, name) = (sim.done.len(), sim.name_of(sim.follower()));
         let claim = sim.volumes.get_mut(&format!("data-{name}")).unwrap();
@@ -523,7 +524,7 @@ mod tests {
             {"type": "FileSystemResizePending", "status": "True", "lastTransitionTime": sim.now.to_string()}]}))
             .unwrap(),
         );
-        // Most storage classes enlarge the volume of a running pod within this time.
+        // Most storage classes expand the volume of a running pod within this time.
         sim.now += jiff::SignedDuration::from_secs(100);
         let told = sim.reconcile(Fault::None);
         assert_eq!((told.step, told.situation.reason), (None, Reason::GrowingVolumes));
@@ -537,7 +538,7 @@ mod tests {
         assert_eq!(sim.settle().situation.phase, Phase::Running);
     }
 
-    /// Sets the conditions of the member's claim. Their times are those of the simulation.
+    /// Sets the conditions of the member's PVC, at the current simulated time.
     fn claim_says(sim: &mut Sim, member: &str, conditions: &[(&str, &str)]) {
         let now = sim.now.to_string();
         let condition = |(type_, message): &(&str, &str)| json!({"type": type_, "status": "True", "lastTransitionTime": now, "message": message});
@@ -546,7 +547,7 @@ mod tests {
         sim.volumes.get_mut(&format!("data-{member}")).unwrap().status = Some(serde_json::from_value(status).unwrap());
     }
 
-    /// Lets minutes pass, and some reconciles after them.
+    /// Advances the clock, and then reconciles several times.
     fn pass(sim: &mut Sim, minutes: i64) -> crate::plan::Decision {
         sim.now += jiff::SignedDuration::from_mins(minutes);
         for _ in 0..5 {
@@ -556,7 +557,7 @@ mod tests {
         sim.reconcile(Fault::None)
     }
 
-    /// Lets Kubernetes try to enlarge the member's volume. Each attempt changes the time of the claim's condition.
+    /// Simulates one expansion attempt by Kubernetes, which resets the timestamp of the PVC's condition.
     fn attempt(sim: &mut Sim, member: &str, trouble: Option<&str>) {
         let trouble = trouble.map(|trouble| ("ControllerResizeError", trouble));
         claim_says(sim, member, &[("Resizing", "")].into_iter().chain(trouble).collect::<Vec<_>>());
@@ -564,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_stays_stopped_while_its_volume_grows_only_then() {
+    fn member_stays_stopped_during_offline_expansion() {
         let mut sim = Sim::settled(3);
         let (before, name) = (sim.done.len(), sim.name_of(sim.follower()));
         attempt(&mut sim, &name, None);
@@ -586,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_never_grows_costs_one_restart_of_minutes_or_none() {
+    fn failing_expansion_restarts_member_at_most_once() {
         for (trouble, restarts) in [(None, 1), (Some("volume is in use"), 1), (Some("quota exceeded"), 0)] {
             let mut sim = Sim::settled(3);
             let (before, name) = (sim.done.len(), sim.name_of(sim.follower()));
@@ -600,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_cluster_is_left_alone() {
+    fn paused_cluster_is_not_changed() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.paused = true;
         sim.scale(5);

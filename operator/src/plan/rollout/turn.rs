@@ -1,7 +1,7 @@
-//! Decides when a cluster may begin an update that the other clusters need too. One cluster goes alone at first. When it serves, others
-//! follow, a limited number at a time. If one fails, no other begins, until it serves again or the user takes care of it.
+//! Canary rollout of new operator defaults across clusters. One cluster updates first. Once it is healthy, the others
+//! follow with limited concurrency. A failure halts the rollout until that cluster recovers or is paused.
 //!
-//! The statuses of the clusters hold everything that this depends on, so that another operator can continue at any moment.
+//! All state is in the clusters' statuses, so another operator instance can take over at any time.
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -16,10 +16,10 @@ use crate::observe::fleet::Fleet;
 /// Time after which an update counts as failed.
 const PATIENCE: SignedDuration = SignedDuration::from_hours(1);
 
-/// Why a cluster's update waits, although the cluster itself is ready for it.
+/// Why a cluster that is ready for an update can't start it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    #[error("the operator begins no update while updates.atOnce of its chart is 0")]
+    #[error("the operator starts no update while updates.atOnce of its chart is 0")]
     Disabled,
     #[error(
         "it has failed for {namespace}/{name}. Repair that cluster or set its spec.paused, and the others continue"
@@ -29,12 +29,12 @@ pub enum Obstacle {
     Busy,
 }
 
-/// Returns why the cluster has to wait, or `None` if its update may begin.
+/// Returns why the cluster has to wait, or `None` if its update may start.
 pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<Obstacle> {
     if fleet.at_once == 0 {
         return Some(Obstacle::Disabled);
     }
-    // A paused cluster is in the hands of its user.
+    // Paused clusters don't block the rollout: their users are responsible for them.
     let counts = |other: &&EtcdCluster| {
         other.uid() != cluster.uid() && other.metadata.deletion_timestamp.is_none() && !other.spec.paused
     };
@@ -48,14 +48,14 @@ pub fn obstacle(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> Option<
     (busy >= limit).then_some(Obstacle::Busy)
 }
 
-/// Returns clusters that have waited for other clusters, and now may begin or wait for another reason. No event tells them of that.
-/// `blocked` has the obstacle that each cluster met in its last reconcile, by uid.
+/// Returns the waiting clusters that are now unblocked, or blocked for another reason. No watch event would trigger
+/// their reconcile. `blocked` has the reason from each cluster's last reconcile, by uid.
 pub fn to_wake<'a>(fleet: &'a Fleet, blocked: &HashMap<String, Obstacle>, now: Timestamp) -> Vec<&'a EtcdCluster> {
     let waiting = fleet.clusters.iter().filter(|cluster| !cluster.spec.paused).filter_map(|cluster| {
         update(cluster).filter(|update| update.phase == Some(UpdatePhase::Waiting))?;
         Some((cluster.deref(), blocked.get(cluster.metadata.uid.as_ref()?)?))
     });
-    // A waiting cluster is in the way of no other, so all of them have the same obstacle.
+    // Waiting clusters don't block each other, so all are blocked for the same reason.
     let Some((first, _)) = waiting.clone().next() else { return Vec::new() };
     let obstacle = obstacle(fleet, first, now);
     let limit = if obstacle.is_some() { usize::MAX } else { fleet.at_once };
@@ -66,7 +66,6 @@ fn update(cluster: &EtcdCluster) -> Option<&UpdateStatus> {
     cluster.status.as_ref()?.update.as_ref()
 }
 
-/// Returns whether the cluster's update has begun and hasn't ended.
 pub fn is_under_way(cluster: &EtcdCluster) -> bool {
     update(cluster).is_some_and(|update| matches!(update.phase, Some(UpdatePhase::Running | UpdatePhase::Failed)))
 }
@@ -80,13 +79,13 @@ fn is_busy(fleet: &Fleet, cluster: &EtcdCluster) -> bool {
     is_under_way(cluster) || has_just_begun
 }
 
-/// Returns whether the update takes longer than it should.
 pub fn is_late(update: &UpdateStatus, now: Timestamp) -> bool {
     update.started.as_ref().is_some_and(|started| now.duration_since(started.0) > PATIENCE)
 }
 
-/// Returns whether the update has failed for the cluster. If an earlier one has failed, the cluster is about to get this one. The operator
-/// may be unable to look at the cluster, so that its status stays as it was.
+/// Returns whether the current update has failed for the cluster. A failure of an earlier update doesn't count, because
+/// the current update supersedes it. The timeout is checked here too, because a cluster that can't be reconciled has a
+/// stale status.
 fn has_failed(fleet: &Fleet, cluster: &EtcdCluster, now: Timestamp) -> bool {
     let Some(update) = update(cluster).filter(|_| is_under_way(cluster)) else { return false };
     is_late(update, now) || update.id == fleet.defaults && update.phase == Some(UpdatePhase::Failed)
@@ -130,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn two_hundred_clusters_are_updated_one_first_and_then_ten_at_a_time() {
+    fn fleet_updates_canary_first_then_in_batches() {
         let mut fleet = fleet(200, 10);
         let (mut waiting, mut rounds) = ((0..200).collect::<Vec<_>>(), Vec::new());
         while !waiting.is_empty() {
@@ -146,21 +145,21 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_stops_the_others_until_the_user_takes_care_of_that_cluster() {
+    fn failed_update_halts_rollout_until_cluster_is_paused() {
         let mut fleet = fleet(3, 10);
         set(&mut fleet, 0, UpdatePhase::Done);
         assert!(may_begin(&fleet, 2).is_ok());
         set(&mut fleet, 1, UpdatePhase::Failed);
         let why = may_begin(&fleet, 2).unwrap_err();
         assert!(why.contains("failed for ns-1/a") && why.contains("spec.paused"), "{why}");
-        assert!(may_begin(&fleet, 1).is_ok(), "it doesn't stop itself");
+        assert!(may_begin(&fleet, 1).is_ok(), "a failed cluster doesn't block itself");
         Arc::make_mut(&mut fleet.clusters[1]).spec.paused = true;
         assert!(may_begin(&fleet, 2).is_ok());
     }
 
     /// The operator may have lost access to the cluster, so that its status stays as it was.
     #[test]
-    fn an_update_that_never_ends_counts_as_failed() {
+    fn update_counts_as_failed_after_timeout() {
         let mut fleet = fleet(3, 10);
         set(&mut fleet, 0, UpdatePhase::Done);
         set(&mut fleet, 1, UpdatePhase::Running);
@@ -169,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_clusters_are_woken_when_the_others_let_them_begin_or_fail() {
+    fn waiting_clusters_are_woken_when_canary_succeeds_or_fails() {
         let mut fleet = fleet(5, 2);
         set(&mut fleet, 0, UpdatePhase::Running);
         (1..5).for_each(|number| set(&mut fleet, number, UpdatePhase::Waiting));
@@ -185,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn no_update_begins_if_the_limit_is_0() {
+    fn zero_concurrency_disables_updates() {
         assert!(may_begin(&fleet(1, 0), 0).unwrap_err().contains("updates.atOnce"));
     }
 }

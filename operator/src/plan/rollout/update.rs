@@ -1,6 +1,6 @@
-//! Updates: the operator has another default image than before, or makes pods differently, so members have to restart although their
-//! resource hasn't changed. They keep their image and their pods until the cluster may [begin](super::turn), and then restart one by one. A
-//! change of the resource is rolled out at once.
+//! Rolls out new operator defaults. After an operator upgrade, the default image or the generated pods can differ
+//! although the EtcdCluster is unchanged. Members keep their pods until the [canary rollout](super::turn) reaches their
+//! cluster, and then restart one at a time. Spec changes don't wait for this.
 
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -16,12 +16,13 @@ use crate::observe::{Member, World, pod};
 use crate::plan::membership::presence;
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Time for which a member may be away during an update, except while it starts. Members aren't ready during an election.
+/// An update fails if a member that isn't starting is unready for this long. Members are briefly unready during an
+/// election.
 const ABSENCE: SignedDuration = SignedDuration::from_secs(60);
-/// Time after which an image counts as gone. Registries have short interruptions, and limits on the number of pulls.
+/// An image counts as missing after pulls have failed for this long. Registries have brief outages and rate limits.
 const PULL: SignedDuration = SignedDuration::from_mins(10);
 
-/// Returns the default image that the cluster's members have. It changes when an update begins.
+/// Returns the default image in effect for this cluster. It changes when an update starts.
 pub fn image(world: &World) -> &str {
     let (cluster, newest) = (&world.cluster, world.default_image.as_str());
     let present = present_image(cluster).filter(|_| !is_under_way(cluster));
@@ -29,52 +30,52 @@ pub fn image(world: &World) -> &str {
     present.filter(differs).unwrap_or(newest)
 }
 
-/// Returns the default image by which the members' images were chosen last. Returns `None` for a new cluster.
+/// Returns the default image that was last applied, or `None` for a new cluster.
 fn present_image(cluster: &EtcdCluster) -> Option<&str> {
     let status = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some())?;
-    // The chosen image stands for the default one, unless the resource has changed. Release 0.1 doesn't write `update`, and may have been
-    // at work in between.
+    // Prefer `status.image` unless the spec has changed. `status.update` can be stale, because release 82d7c89 doesn't
+    // write it and may have run in between.
     let has_changed = status.observed_generation != cluster.metadata.generation;
     let noted = status.update.as_ref().filter(|_| has_changed).map(|update| update.default_image.as_str());
     noted.or(status.image.as_deref())
 }
 
-/// Returns the intent of a pod that the operator would make for this cluster. The member's name is always the same, so it changes only with
-/// the resource and the operator.
+/// Returns the spec hash of a sample pod. The member name is fixed, so the hash depends only on the EtcdCluster and the
+/// operator.
 fn intent(world: &World) -> String {
     let any = member::joining(&world.cluster, "any", world.cluster.spec.tls.peer.mode);
     presence::intent_of(world, &Member { object: any, pod: None, volume: None })
 }
 
-/// Returns whether members need other pods only because the operator has changed.
+/// Returns whether any difference from the desired pods is caused by the operator upgrade alone.
 fn is_own_change(world: &World) -> bool {
     let cluster = &world.cluster;
     let Some(status) = cluster.status.as_ref().filter(|_| cluster.formed_id().is_some()) else { return false };
     match status.update.as_ref().filter(|update| update.id == world.fleet.defaults) {
-        // Any other change since then makes other pods.
+        // A later spec change would have changed the hash.
         Some(update) => update.pods.as_ref().is_some_and(|pods| *pods == intent(world)),
-        // Another release has left the members as the resource wanted them, so the difference comes from the operator. In any other phase,
-        // a change of the resource may have been waiting.
+        // The previous operator had fully reconciled this generation, so the upgrade causes the difference. In any
+        // other phase, a spec change may have been pending.
         None => status.observed_generation == cluster.metadata.generation && status.phase == Some(Phase::Running),
     }
 }
 
-/// Returns whether the members keep their pods until the update begins, although the operator would make others.
+/// Returns whether restarts of outdated pods are deferred until the update starts.
 pub fn keeps_pods(world: &World) -> bool {
     !is_under_way(&world.cluster) && is_own_change(world)
 }
 
-/// Returns whether a member has a pod that only an update replaces.
+/// Returns whether any pod is outdated only because of the operator upgrade.
 fn has_kept_pod(world: &World) -> bool {
     is_own_change(world) && world.members.iter().any(|member| roll::is_old(world, member))
 }
 
-/// Returns whether members have to restart for an update that hasn't begun.
+/// Returns whether members have to restart for an update that hasn't started.
 fn is_due(world: &World) -> bool {
     !is_under_way(&world.cluster) && (image(world) != world.default_image || has_kept_pod(world))
 }
 
-/// Begins the update of a cluster that needs nothing else, or reports why it waits.
+/// Starts the update of an otherwise converged cluster, or reports why it is blocked.
 pub fn begin(world: &World) -> Option<Decision> {
     if !is_due(world) {
         return None;
@@ -84,7 +85,7 @@ pub fn begin(world: &World) -> Option<Decision> {
     Some(Situation::new(Phase::Running, Reason::AsWanted, message).waiting())
 }
 
-/// Begins the update if a member can't run because its image is missing. The new default image may be the cure.
+/// Starts the update early if a member's image can't be pulled, because the new default image may fix that.
 pub fn rescue(world: &World) -> Option<Decision> {
     let lacks_image = |member: &Member| {
         let pod = member.pod.as_ref().filter(|pod| pod::lacks_image(pod));
@@ -100,19 +101,20 @@ fn adopt() -> Decision {
     Situation::new(Phase::Changing, Reason::RollingOut, message).with(Step::AdoptDefaults)
 }
 
-/// Returns why the update can't begin.
+/// Returns why the update can't start.
 fn obstacle(world: &World, is_urgent: bool) -> Option<String> {
     own_obstacle(world, is_urgent)
         .or_else(|| Some(turn::obstacle(&world.fleet, &world.cluster, world.now)?.to_string()))
 }
 
-/// Returns the obstacle of an update that waits for nothing but its turn.
+/// Returns why the canary rollout blocks an update that could otherwise start.
 pub fn awaited_turn(world: &World) -> Option<turn::Obstacle> {
     let is_ready = is_due(world) && own_obstacle(world, false).is_none();
     is_ready.then(|| turn::obstacle(&world.fleet, &world.cluster, world.now))?
 }
 
-/// Returns what the cluster itself lacks for the update. An urgent one waits neither for a window nor for the cluster's own members.
+/// Returns why the cluster itself isn't ready for the update. An urgent update ignores maintenance windows and pod
+/// readiness.
 fn own_obstacle(world: &World, is_urgent: bool) -> Option<String> {
     let (maintenance, id) = (&world.cluster.spec.maintenance, &world.fleet.defaults);
     if maintenance.updates == Updates::Approved && maintenance.approved_update.as_ref() != Some(id) {
@@ -121,7 +123,7 @@ fn own_obstacle(world: &World, is_urgent: bool) -> Option<String> {
     if let Some(refusal) = version::refuse(world, &desired::pod::image(&world.cluster, &world.default_image)) {
         return Some(refusal);
     }
-    // The members could never restart. The update would not end, and the other clusters would wait for it.
+    // These members can't restart, so the update would never finish and would block other clusters.
     if !world.has_volumes() && world.wanted() < 3 {
         return Some("its data is in memory, and a restart would lose it; scale to 3 members first".to_owned());
     }
@@ -163,7 +165,7 @@ pub fn status(world: &World, decision: &Decision) -> Option<UpdateStatus> {
         } else {
             (UpdatePhase::Running, None)
         };
-        // The time begins anew if the operator's defaults have changed again.
+        // The timeout restarts if the operator's defaults have changed again.
         let started = same.and_then(|same| same.started.clone()).unwrap_or(Time(world.now));
         let started = (phase != UpdatePhase::Done).then_some(started);
         let default_image = world.default_image.clone();
@@ -183,7 +185,7 @@ fn is_over(world: &World) -> bool {
     world.wanted() == 0 || world.members.iter().all(|member| is_ready(member) && !roll::is_old(world, member))
 }
 
-/// Returns why the update doesn't continue by itself.
+/// Returns why the update is stuck.
 fn trouble(world: &World, decision: &Decision) -> Option<String> {
     let situation = &decision.situation;
     if matches!(situation.reason, Reason::ObjectRefused | Reason::VersionRefused) {
@@ -227,7 +229,6 @@ mod tests {
         sim.cluster.status.as_ref().unwrap().update.clone().unwrap()
     }
 
-    /// Lets the operator look several times.
     fn look(sim: &mut Sim, times: usize) -> Decision {
         for _ in 0..times {
             sim.breathe();
@@ -256,7 +257,7 @@ mod tests {
             self.sims.iter_mut().for_each(|sim| sim.upgrade(image));
         }
 
-        /// Lets the operator look at each cluster once. Returns the phases of their updates.
+        /// Reconciles each cluster once. Returns the phases of their updates.
         fn look(&mut self) -> Vec<Option<UpdatePhase>> {
             for (number, sim) in self.sims.iter_mut().enumerate() {
                 sim.fleet.clusters.clone_from(&self.cached);
@@ -269,14 +270,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_default_image_reaches_one_cluster_after_the_other() {
+    fn new_default_image_rolls_out_one_cluster_at_a_time() {
         use UpdatePhase::{Done, Running, Waiting};
         let mut site = Site::new(3);
         site.upgrade(NEXT);
         assert_eq!(site.look(), [Some(Running), Some(Waiting), Some(Waiting)]);
         let waiting = site.sims[1].cluster.status.clone().unwrap();
         assert!(waiting.message.unwrap().contains("other clusters are first"));
-        assert_eq!(waiting.phase, Some(Phase::Running), "it is as its resource says");
+        assert_eq!(waiting.phase, Some(Phase::Running), "the cluster matches its spec");
         let mut phases = Vec::new();
         while phases != [Some(Done); 3] {
             phases = site.look();
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_image_stops_one_cluster_until_the_image_is_corrected() {
+    fn missing_default_image_affects_only_canary_cluster() {
         let mut site = Site::new(2);
         let good = images(&site.sims[0]);
         site.upgrade("nothere:v3.7.4");
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_resource_does_not_wait_for_an_update_and_does_not_bring_it() {
+    fn spec_change_rolls_out_without_pending_default_image() {
         let mut sim = Sim::settled(3);
         let (before, good) = (sim.done.len(), images(&sim));
         sim.fleet.at_once = 0;
@@ -323,13 +324,13 @@ mod tests {
         sim.settle();
         let restarts = sim.kinds().split_off(before).into_iter().filter(|kind| *kind == "DeletePod").count();
         assert_eq!((restarts, images(&sim)), (3, good.clone()));
-        // Members that join run what the others run.
+        // New members run the same image as the existing members.
         sim.scale(5);
         sim.settle();
         assert_eq!((sim.pods.len(), images(&sim)), (5, good));
     }
 
-    /// Changes the pods as if an earlier release of the operator had made them.
+    /// Changes the pods as if an earlier release of the operator had created them.
     fn age(sim: &mut Sim) {
         for pod in sim.pods.values_mut() {
             pod.annotations_mut().insert(label::INTENT.to_owned(), "earlier".to_owned());
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_another_release_makes_differently_restart_when_it_is_the_clusters_turn() {
+    fn pod_changes_from_operator_upgrade_wait_for_fleet_rollout() {
         let mut sim = Sim::settled(3);
         let before = sim.done.len();
         sim.fleet.at_once = 0;
@@ -350,7 +351,7 @@ mod tests {
         assert_eq!(sim.kinds()[before..], ["AdoptDefaults", "DeletePod", "DeletePod", "HandOver", "DeletePod"]);
         assert_eq!(update(&sim).phase, Some(UpdatePhase::Done));
 
-        // A changed resource can't keep the pods of the earlier release.
+        // A spec change restarts the outdated pods without waiting for the update.
         age(&mut sim);
         sim.fleet.at_once = 0;
         sim.fleet.defaults = "another".to_owned();
@@ -361,9 +362,10 @@ mod tests {
         assert_eq!(sim.kinds()[before..], ["DeletePod", "DeletePod", "HandOver", "DeletePod"]);
     }
 
-    /// The earlier operator was replacing a member, so the changed resource had to wait. The next one can't tell it from a change of its own.
+    /// The previous operator deferred a spec change while it replaced a member. The new operator must not mistake that
+    /// change for new defaults.
     #[test]
-    fn a_change_of_the_resource_is_not_forgotten_if_the_operator_is_replaced() {
+    fn pending_spec_change_survives_operator_upgrade() {
         let mut sim = Sim::settled(3);
         sim.fleet.at_once = 0;
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
@@ -377,9 +379,9 @@ mod tests {
         assert_eq!(sim.kinds()[before..], ["DeletePod", "DeletePod", "HandOver", "DeletePod"]);
     }
 
-    /// Release 0.1 wrote no `status.update`, and restarted all clusters at once.
+    /// Release 82d7c89 wrote no `status.update`, and restarted all clusters at once.
     #[test]
-    fn after_an_upgrade_of_the_operator_members_keep_running_until_it_is_their_turn() {
+    fn operator_upgrade_without_update_status_defers_restarts() {
         for image in ["image:v3.7.3", NEXT] {
             let mut sim = Sim::settled(3);
             let before = sim.done.len();
@@ -394,13 +396,13 @@ mod tests {
     }
 
     #[test]
-    fn an_update_continues_after_a_restart_of_the_operator() {
+    fn update_resumes_after_operator_restart() {
         let mut sim = Sim::settled(3);
         sim.upgrade(NEXT);
         while images(&sim).len() < 2 {
             look(&mut sim, 1);
         }
-        // Everything that the operator knows is in the status. Another operator may start no updates.
+        // The status holds all state, so even an operator that may start no updates finishes this update.
         sim.fleet.at_once = 0;
         sim.settle();
         assert_eq!((images(&sim).len(), update(&sim).phase), (1, Some(UpdatePhase::Done)));
@@ -408,7 +410,7 @@ mod tests {
 
     /// A restart would lose the data. So the update would never end, and all other clusters would wait for it.
     #[test]
-    fn no_update_begins_in_a_cluster_that_can_not_restart() {
+    fn update_does_not_start_for_single_in_memory_member() {
         let mut sim = Sim::new(1);
         sim.cluster.spec.storage.medium = Medium::Memory;
         sim.settle();
@@ -419,9 +421,9 @@ mod tests {
         assert_eq!((sim.done.len(), update(&sim).phase), (before, Some(UpdatePhase::Waiting)));
     }
 
-    /// Without this, the others would wait, and no alert would say why.
+    /// Otherwise the update would block other clusters without any alert.
     #[test]
-    fn an_update_that_takes_too_long_is_reported_and_continues() {
+    fn timed_out_update_is_reported_and_continues() {
         let mut sim = Sim::settled(3);
         sim.upgrade(NEXT);
         look(&mut sim, 1);
@@ -439,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_waits_for_its_approval_and_for_a_window() {
+    fn update_waits_for_approval_and_maintenance_window() {
         let mut sim = Sim::settled(1);
         sim.upgrade(NEXT);
         let id = sim.fleet.defaults.clone();
@@ -450,7 +452,7 @@ mod tests {
         };
         let (step, message) = told(json!({"updates": "Approved", "approvedUpdate": "an earlier one"}));
         assert!(step.is_none() && message.contains(&format!("spec.maintenance.approvedUpdate to {id:?}")), "{message}");
-        // The simulation begins on a Tuesday, at 22:13 UTC.
+        // The simulation starts on a Tuesday, at 22:13 UTC.
         let (step, message) = told(json!({"windows": [{"schedule": "0 3 * * 6", "minutes": 60}]}));
         assert!(step.is_none() && message.contains("opens at 2023-11-18T03:00:00Z"), "{message}");
         let open = json!({"updates": "Approved", "approvedUpdate": id, "windows": [{"schedule": "0 22 * * 2", "minutes": 60}]});
@@ -458,17 +460,17 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_window_is_reported_before_an_update_waits_for_it() {
+    fn invalid_window_is_reported_without_pending_update() {
         let mut sim = Sim::settled(1);
         let windows = json!({"windows": [{"schedule": "every night", "minutes": 60}]});
         sim.cluster.spec.maintenance = serde_json::from_value(windows).unwrap();
         let told = sim.reconcile(Fault::None).situation;
-        assert!(told.phase == Phase::Invalid && told.message.contains("is no cron line"), "{}", told.message);
+        assert!(told.phase == Phase::Invalid && told.message.contains("is not a cron expression"), "{}", told.message);
     }
 
     /// The default image was wrong, or has been deleted from its registry.
     #[test]
-    fn a_member_without_its_image_gets_the_new_one_and_waits_for_no_window() {
+    fn image_pull_failure_starts_update_outside_window() {
         let mut sim = Sim::settled(3);
         let windows = json!({"windows": [{"schedule": "0 3 * * 6", "minutes": 60}]});
         sim.cluster.spec.maintenance = serde_json::from_value(windows).unwrap();

@@ -1,4 +1,4 @@
-//! Chooses the image that members run.
+//! Chooses the members' image, and enforces etcd's version skew rules.
 
 use super::update;
 use crate::desired;
@@ -8,12 +8,12 @@ use crate::observe::{Etcd, World, pod};
 #[derive(Clone, Debug, PartialEq)]
 pub struct Choice {
     pub image: String,
-    /// Reason why this isn't the image that the resource asks for.
+    /// Why the image in the spec was rejected.
     pub refusal: Option<String>,
 }
 
-/// Returns the image that the resource asks for, or the previous one if the change of release isn't allowed. As in etcd's upgrade guide,
-/// the release rises by one minor at a time. It never falls below the minor of the oldest member.
+/// Returns the image from the spec, or the current image if the version change isn't allowed. As in etcd's upgrade
+/// guide, upgrades go one minor version at a time. Downgrades below the oldest member's minor version are rejected.
 pub fn choose(world: &World) -> Choice {
     let asked = desired::pod::image(&world.cluster, update::image(world));
     let Some(refusal) = refuse(world, &asked) else { return Choice { image: asked, refusal: None } };
@@ -70,21 +70,21 @@ fn parse(text: &str) -> Option<Version> {
     numbers.next().is_none().then_some(version)
 }
 
-/// Returns the release that an image contains, if it is known beforehand. If the tag begins with a release of etcd, that is what will run.
-/// Otherwise `spec.version` counts.
+/// Returns the image's version, if known: from the tag if that starts with an etcd version, and otherwise from
+/// `spec.version`.
 fn wanted(world: &World, image: &str) -> Option<Version> {
     let tag = image.rsplit_once(':').and_then(|(_, tag)| release(tag)).filter(|version| version.major == 3);
     tag.or_else(|| parse(world.cluster.spec.version.as_ref()?))
 }
 
-/// Parses the release in a tag such as `v3.7.3` or `3.7.3-amd64`.
+/// Parses the version in a tag such as `v3.7.3` or `3.7.3-amd64`.
 fn release(tag: &str) -> Option<Version> {
     let numbers = tag.strip_prefix('v').unwrap_or(tag);
     let end = numbers.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(numbers.len());
     parse(numbers.get(..end)?)
 }
 
-/// Returns the oldest release among the members.
+/// Returns the oldest version that a member runs.
 fn running(world: &World) -> Option<Version> {
     let seen = match &world.etcd {
         Etcd::Seen(view) => view.answers.values().filter_map(|answer| parse(&answer.version)).min(),

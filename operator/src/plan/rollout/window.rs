@@ -1,11 +1,11 @@
-//! Windows for maintenance that can wait.
+//! Maintenance windows.
 
 use jiff::{SignedDuration, Timestamp};
 
 use crate::crd::maintenance::Maintenance;
 use crate::plan::cron;
 
-/// Returns when the next window opens. Returns `None` if one is open, or if the resource has no windows.
+/// Returns when the next window opens. Returns `None` if one is open, or if the spec has no windows.
 pub fn opening(maintenance: &Maintenance, now: Timestamp) -> Result<Option<Timestamp>, String> {
     let zone = maintenance.time_zone.as_deref().unwrap_or("Etc/UTC");
     let now = now.to_zoned(cron::zone("spec.maintenance.timeZone", zone)?);
@@ -22,7 +22,7 @@ pub fn opening(maintenance: &Maintenance, now: Timestamp) -> Result<Option<Times
     Ok(next)
 }
 
-/// Returns whether maintenance may begin at this time.
+/// Returns whether maintenance may start at this time.
 pub fn is_open(maintenance: &Maintenance, now: Timestamp) -> bool {
     matches!(opening(maintenance, now), Ok(None))
 }
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_open_from_its_time_on_for_its_minutes() {
+    fn window_opens_on_schedule_for_configured_minutes() {
         let saturdays = json!({"timeZone": "Europe/Berlin", "windows": [{"schedule": "0 3 * * 6", "minutes": 60}]});
         // 2026-11-28 is a Saturday, and three o'clock in Berlin is two o'clock in UTC.
         for (time, opens) in [
@@ -54,18 +54,18 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_several_windows_counts() {
+    fn earliest_window_opens_next() {
         let windows = json!([{"schedule": "0 3 * * *", "minutes": 10}, {"schedule": "0 1 * * *", "minutes": 10}]);
         let next = at("2026-11-28T00:00:00Z", json!({"windows": windows})).unwrap();
         assert_eq!(next.as_deref(), Some("2026-11-28T01:00:00Z"));
     }
 
     #[test]
-    fn a_wrong_window_is_named_by_its_field() {
+    fn invalid_window_error_names_field() {
         let at_once = |maintenance| at("2026-11-28T00:00:00Z", maintenance).unwrap_err();
         let line = at_once(json!({"windows": [{"schedule": "every night", "minutes": 60}]}));
-        assert!(line.starts_with("spec.maintenance.windows[].schedule: \"every night\" is no cron line"), "{line}");
+        assert!(line.starts_with("spec.maintenance.windows[].schedule: \"every night\" is not a cron expression"), "{line}");
         let zone = at_once(json!({"timeZone": "Berlin"}));
-        assert!(zone.starts_with("spec.maintenance.timeZone: \"Berlin\" is no time zone"), "{zone}");
+        assert!(zone.starts_with("spec.maintenance.timeZone: \"Berlin\" is not a time zone"), "{zone}");
     }
 }

@@ -1,6 +1,8 @@
-//! Handles claims that were deleted while their pods run. Kubernetes keeps such a claim until the pod ends, and then deletes the data with
-//! it. So the member keeps serving until others have replaced it: no pod ends before a quorum has all data on volumes that aren't being
-//! deleted. Members are replaced one at a time. A member that has left the cluster keeps its pod until then.
+//! Handles PVCs that were deleted while in use. Kubernetes keeps such a PVC terminating until its pod stops, and then
+//! deletes the data.
+//!
+//! The affected members keep serving and are replaced one at a time. No pod is deleted, not even that of a removed
+//! member, until a quorum has all data on live (not terminating) PVCs.
 
 use super::disk;
 use crate::crd::condition::Reason;
@@ -15,15 +17,15 @@ use crate::plan::recovery::{recover, restore};
 use crate::plan::step::{Decision, Situation, Step};
 use crate::quorum_size::quorum_size;
 
-/// Advice to users for the time in which the operator can't replace the members.
-const IRREPLACEABLE: &str = "no other members can take over now: retain the disks before the pods end, see \
+/// Advice for when the operator can't replace the members.
+const IRREPLACEABLE: &str = "no other members can take over now: retain the PVs before the pods terminate, see \
                              docs/operator/failure-modes.md#a-claim-was-deleted";
 
-/// Part of a message about deleted claims that the operator's finalizer protects.
-pub const HELD: &str = "keep their data until you retain the disks and create new claims, see \
+/// Part of a message about deleted PVCs that the operator's finalizer protects.
+pub const HELD: &str = "keep their data until you retain the PVs and create new PVCs, see \
                         docs/operator/failure-modes.md#a-claim-was-deleted";
 
-/// Fate of a member's data when its pod ends.
+/// What happens to a member's data when its pod terminates.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Stays,
@@ -33,7 +35,7 @@ enum Fate {
 }
 
 impl Fate {
-    /// Returns the fate of a voter's data. The claims of other operators' members aren't visible here, so their data counts as staying.
+    /// The PVCs of members in other Kubernetes clusters aren't visible, so their data counts as durable.
     fn of(world: &World, row: &Row) -> Self {
         let Some(member) = world.member_of(row).filter(|_| world.has_volumes()) else { return Self::Stays };
         match (member.has_claim(), member.kept_disk()) {
@@ -45,7 +47,7 @@ impl Fate {
     }
 }
 
-/// Number of voters for each fate.
+/// Number of voters for each [`Fate`].
 #[derive(Clone, Copy, Default)]
 struct Count {
     staying: usize,
@@ -62,14 +64,15 @@ impl Count {
         })
     }
 
-    /// Returns whether no voter depends on a deleted claim, or a quorum of the voters has volumes that aren't being deleted.
+    /// Returns whether no voter has a terminating PVC, or a quorum has durable data.
     fn is_safe(self) -> bool {
         let voters = self.staying + self.ending + self.gone;
         voters > 0 && (self.ending == 0 || self.staying >= quorum_size(voters))
     }
 }
 
-/// Returns whether the cluster can do without this voter: as many others serve as are wanted, and another member has taken its place.
+/// Returns whether the voter can be removed: the data is safe without it, or a replacement has joined and the desired
+/// number of members remains.
 fn can_spare(world: &World, view: &View, row: &Row) -> bool {
     let others = || view.voters().filter(|other| other.id != row.id);
     let all = Count::of(world, others());
@@ -78,7 +81,7 @@ fn can_spare(world: &World, view: &View, row: &Row) -> bool {
     all.is_safe() || serving >= world.wanted() && all.staying > 0 || serving > world.wanted()
 }
 
-/// Returns whether the cluster's data is safe even if every pod with a deleted claim ends.
+/// Returns whether the data survives the termination of every pod whose PVC was deleted.
 pub fn others_suffice(world: &World) -> bool {
     matches!(&world.etcd, Etcd::Seen(view) if Count::of(world, view.voters()).is_safe())
 }
@@ -88,20 +91,20 @@ pub fn can_leave(world: &World, view: &View, row: &Row) -> bool {
     row.is_learner || Fate::of(world, row) == Fate::Gone || can_spare(world, view, row)
 }
 
-/// Returns the voters that don't have to leave.
+/// Returns the voters that aren't marked for removal.
 fn remaining<'a>(world: &'a World, view: &'a View) -> impl Iterator<Item = &'a Row> {
     view.voters().filter(|row| !world.is_dismissed(row))
 }
 
-/// Returns the next member to replace because its claim was deleted. The leader comes last.
+/// Returns the next member to replace because its PVC was deleted. The leader comes last.
 fn next_to_go<'a>(world: &'a World, view: &'a View) -> Option<(&'a Member, &'a Row)> {
     let ending = remaining(world, view).filter(|row| Fate::of(world, row) == Fate::Ends);
     let members = ending.filter_map(|row| Some((world.member_of(row)?, row)));
     members.min_by_key(|(member, row)| (row.id == view.leader(), member.name()))
 }
 
-/// Returns how many members the cluster needs for now. A member with a deleted claim that can't be spared yet needs a successor first. That
-/// makes one member more than the resource says, or two if the successor's claim was deleted too.
+/// Returns the desired number of members including surge. A member with a deleted PVC may need its replacement to join
+/// first. That adds one member, or two if the replacement's PVC was deleted too.
 pub fn wanted(world: &World, view: &View) -> usize {
     let wanted = world.wanted();
     let waits = |row: &&Row| world.is_dismissed(row) && !can_leave(world, view, row);
@@ -114,15 +117,14 @@ pub fn wanted(world: &World, view: &View) -> usize {
     (own.staying + own.ending + 1).clamp(wanted, wanted + 2)
 }
 
-/// Dismisses the members whose claims were deleted, one at a time.
+/// Marks members with deleted PVCs for removal, one at a time.
 pub fn replace(world: &World, view: &View) -> Option<Decision> {
     let (member, row) = next_to_go(world, view)?;
     let name = member.name();
     let claim = claim_of(member);
     if world.cluster.spec.repair.auto == Auto::Disabled {
         let message = format!(
-            "{claim} was deleted, and its data is lost when the pod of {name} ends. The operator restarts nothing until another member has \
-             taken its place, but spec.repair.auto is Disabled: set it to DataLoss"
+            "{claim} was deleted, and its data is lost when the pod of {name} terminates. The operator restarts nothing until another member has replaced it, but spec.repair.auto is Disabled: set it to DataLoss"
         );
         return Some(Situation::new(Phase::Degraded, Reason::VolumesLeaving, message).waiting());
     }
@@ -132,17 +134,17 @@ pub fn replace(world: &World, view: &View) -> Option<Decision> {
         return None;
     }
     let situation = |what: &str| {
-        let message = format!("{claim} was deleted, and disappears when the pod of {name} ends: {what}");
+        let message = format!("{claim} was deleted, and disappears when the pod of {name} terminates: {what}");
         Situation::new(Phase::Changing, Reason::VolumesLeaving, message)
     };
     Some(if can_remove(view, row.id) {
-        situation("another member takes its place").with(Step::Dismiss { member: name, why: Leaves::Replaced })
+        situation("another member replaces it").with(Step::Dismiss { member: name, why: Leaves::Replaced })
     } else {
-        situation("another member takes its place as soon as all members serve").waiting()
+        situation("another member replaces it as soon as all members serve").waiting()
     })
 }
 
-/// Returns whether the end of the member's pod could delete the only copy of some data.
+/// Returns whether deleting the member's pod could destroy the only copy of some data.
 pub fn must_run(world: &World, member: &Member) -> bool {
     let is_idle = member.pod.as_ref().is_none_or(|pod| pod::has_ended(pod) || pod::is_stuck(pod));
     if member.object.spec.begins == Begins::Joining || is_idle && !member.would_lose_data() {
@@ -157,7 +159,7 @@ pub fn must_run(world: &World, member: &Member) -> bool {
     } else {
         recover::survivor(world).is_some_and(|survivor| survivor.name() != member.name())
     };
-    // The member has only data of the backup.
+    // Either the user has accepted the loss, or the member holds only a copy of the backup.
     if has_consent || restore::is_taken_back(world, member) {
         return false;
     }
@@ -167,19 +169,19 @@ pub fn must_run(world: &World, member: &Member) -> bool {
     }
 }
 
-/// Returns whether the member has left the cluster, but may have the last complete copy of the data, because the claims of the other
+/// Returns whether the member has left the cluster, but may have the last complete copy of the data, because the PVCs of the other
 /// members were deleted.
 pub fn is_last_copy(world: &World, member: &Member) -> bool {
     holds_data(member) && !others_suffice(world) && !is_outlived(world, member)
 }
 
-/// Returns whether the member has data on a volume. The volume's claim may be deleted if the member's pod still uses it.
+/// Returns whether the member has data on a PVC, including a terminating PVC that its pod still uses.
 fn holds_data(member: &Member) -> bool {
     member.object.spec.begins != Begins::Joining && (member.has_claim() || member.would_lose_data())
 }
 
-/// Returns whether this is the oldest of too many members that have left the cluster and still have data. There can be many if claims are
-/// deleted again and again. The oldest one isn't needed, because the serving members have all its data.
+/// Returns whether this is the oldest of too many removed members that still hold data. They pile up if PVCs are
+/// deleted repeatedly. The oldest isn't needed, because the serving members have all its data.
 fn is_outlived(world: &World, member: &Member) -> bool {
     let left = || world.members.iter().filter(|member| presence::is_forgotten(world, member) && holds_data(member));
     let age = |member: &&Member| (member.object.metadata.creation_timestamp.as_ref().map(|time| time.0), member.name());
@@ -187,13 +189,13 @@ fn is_outlived(world: &World, member: &Member) -> bool {
         && left().min_by_key(age).is_some_and(|oldest| oldest.name() == member.name())
 }
 
-/// Returns whether the member's data was deleted with its claim.
+/// Returns whether the member's data was deleted with its PVC.
 pub fn has_lost_data(world: &World, member: &Member) -> bool {
     let has_none = member.volume.is_none() && member.kept_disk().is_none();
     world.has_volumes() && has_none && !presence::may_begin(member)
 }
 
-/// Holds back a step that would end a pod and thereby delete data.
+/// Blocks a pod deletion that would lose data.
 pub fn guard(world: &World, decision: Decision) -> Decision {
     let Some(Step::DeletePod { pod, .. }) = &decision.step else { return decision };
     let Some(member) = world.members.iter().chain(&world.retired).find(|member| member.name() == *pod) else {
@@ -203,48 +205,48 @@ pub fn guard(world: &World, decision: Decision) -> Decision {
         return decision;
     }
     let message = format!(
-        "{}; this waits, because claims were deleted ({}): their data is lost when the pods end, and {IRREPLACEABLE}",
+        "{}; this waits, because PVCs were deleted ({}): their data is lost when the pods terminate, and {IRREPLACEABLE}",
         decision.situation.message,
         deleted(world).join(", ")
     );
     Situation::new(Phase::Degraded, Reason::VolumesLeaving, message).waiting()
 }
 
-/// Adds deleted claims to the message, whatever the decision is about.
+/// Appends any terminating PVCs to the status message.
 pub fn report(world: &World, mut decision: Decision) -> Decision {
     let claims = deleted(world);
     if !claims.is_empty() && decision.situation.reason != Reason::VolumesLeaving {
         let ending = || world.members.iter().chain(&world.retired).filter(|member| member.would_lose_data());
         let what = if ending().all(disk::is_counted_on) {
-            "disappear when their pods end; the disks are kept, and get new claims then"
+            "disappear when their pods terminate; the PVs are retained, and get new PVCs then"
         } else if can_replace(world) {
-            "disappear when their pods end; other members take over before that"
+            "disappear when their pods terminate; other members take over before that"
         } else if ending().all(Member::is_held) {
             HELD
         } else {
-            &format!("disappear when their pods end, and {IRREPLACEABLE}")
+            &format!("disappear when their pods terminate, and {IRREPLACEABLE}")
         };
-        decision.situation.message += &format!("; deleted claims ({}) {what}", claims.join(", "));
+        decision.situation.message += &format!("; deleted PVCs ({}) {what}", claims.join(", "));
         if world.cluster.spec.replicas == 0 {
             decision.situation.message +=
-                "; the cluster hibernates as soon as all of its data is on volumes whose claims weren't deleted";
+                "; the cluster hibernates as soon as all of its data is on PVCs that weren't deleted";
         }
     }
     decision
 }
 
-/// Returns whether the operator can replace members whose claims were deleted.
+/// Returns whether the operator can replace members whose PVCs were deleted.
 fn can_replace(world: &World) -> bool {
     quorum_rules::has_quorum(world) && !world.cluster.spec.paused && world.cluster.spec.repair.auto != Auto::Disabled
 }
 
-/// Returns whether every pod has to keep running, because its data would be deleted with it and too few others have a copy. Evictions have
-/// to wait then, such as those of a node drain.
+/// Returns whether the PDB must block all evictions, because pods have terminating PVCs and too few other members have
+/// the data.
 pub fn must_all_run(world: &World) -> bool {
     world.members.iter().any(Member::would_lose_data) && !others_suffice(world)
 }
 
-/// Returns the names of deleted claims that Kubernetes keeps until their pods end.
+/// Returns the names of the deleted PVCs that pods still use.
 fn deleted(world: &World) -> Vec<String> {
     world.members.iter().chain(&world.retired).filter(|member| member.would_lose_data()).map(claim_of).collect()
 }
@@ -266,7 +268,7 @@ mod tests {
     use crate::plan::next;
     use crate::plan::step::Step;
 
-    /// A change of the resource that stops pods.
+    /// A spec change that stops pods.
     #[derive(Clone, Copy, Debug)]
     enum Wish {
         Nothing,
@@ -290,7 +292,7 @@ mod tests {
         sim.records.keys().cloned().collect()
     }
 
-    /// Reconciles until nothing is left to do, and checks that no deleted claim is in use then. The simulation panics if a step would lose
+    /// Reconciles until nothing is left to do, and checks that no deleted PVC is in use then. The simulation panics if a step would lose
     /// data.
     fn must_settle_on_volumes_that_stay(sim: &mut Sim, wish: Wish) {
         let wanted = sim.cluster.spec.replicas as usize;
@@ -303,7 +305,7 @@ mod tests {
             assert_eq!(sim.rows.len(), wanted, "{wish:?}");
         } else {
             assert!(sim.pods.is_empty() && !sim.volumes.is_empty());
-            // If a pod with a deleted claim was deleted, its data is lost, and the status has to report that.
+            // If a pod with a deleted PVC was deleted, its data is lost, and the status has to report that.
             let world = sim.world();
             let mut staying = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
             let has_lost_one = staying.any(|member| has_lost_data(&world, member));
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_are_replaced_whose_claims_were_deleted_and_no_data_is_lost() {
+    fn members_with_deleted_pvcs_are_replaced_without_data_loss() {
         for replicas in [1, 2, 3, 5] {
             for deleted in 1..=replicas as usize {
                 for wish in [Wish::Nothing, Wish::Restart, Wish::Hibernate, Wish::ScaleDown] {
@@ -328,11 +330,11 @@ mod tests {
     }
 
     #[test]
-    fn one_member_grows_to_two_before_it_goes() {
+    fn single_member_is_removed_only_after_replacement_is_promoted() {
         let mut sim = Sim::settled(1);
         let (old, before) = (names(&sim), sim.done.len());
         sim.delete_claims(&old);
-        assert!(next(&sim.world()).situation.message.contains("deleted claims (data-"));
+        assert!(next(&sim.world()).situation.message.contains("deleted PVCs (data-"));
         sim.settle();
         let kinds = sim.kinds().split_off(before);
         let place = |kind| kinds.iter().position(|found| *found == kind).unwrap();
@@ -340,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_quorum_no_pod_ends_that_holds_a_deleted_claim() {
+    fn pod_with_deleted_pvc_is_kept_without_quorum() {
         let mut sim = Sim::settled(1);
         let members = names(&sim);
         sim.delete_claims(&members);
@@ -349,13 +351,13 @@ mod tests {
             wish.ask(&mut sim);
             let decision = sim.reconcile(Fault::None);
             assert_eq!(decision.step, None, "{decision:?}");
-            assert!(decision.situation.message.contains("retain the disks before the pods end"), "{decision:?}");
+            assert!(decision.situation.message.contains("retain the PVs before the pods terminate"), "{decision:?}");
         }
     }
 
-    /// The operator may not retain disks, and all claims are deleted at some moment of a restart.
+    /// RBAC forbids retaining PVs, and all PVCs are deleted at varying points of a restart.
     #[test]
-    fn a_claim_that_no_pod_holds_stays_until_its_disk_is_safe() {
+    fn finalizer_keeps_deleted_pvc_until_user_retains_pv() {
         let mut saved = 0;
         for case in 0..48 {
             let (replicas, turns) = (1 + case % 2, case / 4);
@@ -363,7 +365,7 @@ mod tests {
             let mut sim = Sim::settled(replicas);
             wish.ask(&mut sim);
             for turn in 0..turns {
-                // A pod that was told to end is gone after the next breath.
+                // A deleted pod disappears on the next tick.
                 if turn % 2 == 0 { drop(sim.reconcile(Fault::None)) } else { sim.breathe() }
             }
             if sim.world().wanted() == 0 && sim.pods.is_empty() {
@@ -394,10 +396,10 @@ mod tests {
         assert!(saved > 2);
     }
 
-    /// A member that can't run has just left when the claims of all remaining members are deleted. Its volume is the last one that isn't being
-    /// deleted.
+    /// A stuck member has just been removed when the PVCs of all remaining members are deleted, so it has the last live
+    /// PVC.
     #[test]
-    fn scaling_down_deletes_no_volume_that_is_the_last_to_stay() {
+    fn scale_down_keeps_last_live_pvc() {
         for keeps_disks in [true, false] {
             let mut sim = Sim::settled(3);
             sim.keeps_disks = keeps_disks;
@@ -419,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hibernation_that_waits_for_other_members_is_reported() {
+    fn hibernation_blocked_by_deleted_pvcs_is_reported() {
         let mut sim = Sim::settled(3);
         let members = names(&sim);
         sim.delete_claims(&members);
@@ -428,12 +430,12 @@ mod tests {
         for _ in 0..20 {
             sim.breathe();
             let message = sim.reconcile(Fault::None).situation.message;
-            assert!(message.contains("hibernates as soon as all of its data is on volumes"), "{message}");
+            assert!(message.contains("hibernates as soon as all of its data is on PVCs"), "{message}");
         }
     }
 
     #[test]
-    fn a_corrected_image_is_enough_though_all_claims_were_deleted() {
+    fn fixing_image_recovers_cluster_with_all_pvcs_deleted() {
         for replicas in [1, 2, 3, 5] {
             let mut sim = Sim::settled(replicas);
             sim.keeps_disks = true;
@@ -452,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_crashes_gets_no_old_disk_when_its_claim_and_pod_are_deleted() {
+    fn crashing_member_is_replaced_when_pvc_and_pod_are_deleted() {
         let mut sim = Sim::settled(3);
         sim.keeps_disks = true;
         let id = sim.follower();
@@ -466,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_cluster_says_which_volumes_were_deleted_meanwhile() {
+    fn resumed_cluster_reports_pvcs_deleted_during_hibernation() {
         for deleted in [2, 3] {
             let mut sim = Sim::settled(3);
             sim.scale(0);
@@ -481,15 +483,15 @@ mod tests {
             }
             let message = sim.settle().situation.message;
             assert!(
-                members[..deleted].iter().all(|name| message.contains(&format!("the volume of {name} was deleted"))),
+                members[..deleted].iter().all(|name| message.contains(&format!("the PVC of {name} was deleted"))),
                 "{message}"
             );
-            assert_eq!(message.contains("No member has a claim left"), deleted == 3, "{message}");
+            assert_eq!(message.contains("No member has a PVC left"), deleted == 3, "{message}");
         }
     }
 
     #[test]
-    fn with_repair_disabled_no_member_restarts_and_the_status_gives_the_reason() {
+    fn deleted_pvc_blocks_restarts_when_repair_is_disabled() {
         let mut sim = Sim::settled(3);
         sim.cluster.spec.repair.auto = Auto::Disabled;
         let members = names(&sim);
@@ -501,19 +503,19 @@ mod tests {
     }
 
     #[test]
-    fn claims_that_are_deleted_during_hibernation_are_reported() {
+    fn hibernated_cluster_reports_deleted_pvcs() {
         let mut sim = Sim::settled(3);
         sim.scale(0);
         sim.settle();
         let volume = sim.volumes.keys().next().unwrap().clone();
         sim.volumes.remove(&volume);
         let decision = sim.settle();
-        assert!(decision.situation.message.contains("the volumes of 1 of 3 were deleted"), "{decision:?}");
+        assert!(decision.situation.message.contains("the PVCs of 1 of 3 were deleted"), "{decision:?}");
     }
 
-    /// One member loses its pod, and its volume with it, after the claims of all members were deleted.
+    /// One member loses its pod, and its volume with it, after the PVCs of all members were deleted.
     #[test]
-    fn a_member_whose_volume_is_gone_leaves_while_the_claims_of_the_others_are_deleted() {
+    fn member_with_lost_pvc_is_replaced_while_other_pvcs_terminate() {
         for replicas in [3, 5] {
             for lost in 0..replicas as usize {
                 let mut sim = Sim::settled(replicas);
@@ -527,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_that_are_deleted_again_and_again_make_no_cluster_grow_without_a_limit() {
+    fn repeated_pvc_deletion_keeps_surge_bounded() {
         for replicas in [1, 2, 3, 5] {
             for turns in [1, 3, 6, 10] {
                 let mut sim = Sim::settled(replicas);
@@ -541,17 +543,17 @@ mod tests {
                 }
                 must_settle_on_volumes_that_stay(&mut sim, Wish::Nothing);
                 let (wanted, (voters, pods)) = (replicas as usize, sim.most);
-                assert!(voters <= wanted + 2, "{voters} voters in the place of {wanted}");
-                assert!(pods <= wanted + 3 + wanted / 2, "{pods} pods in the place of {wanted}");
+                assert!(voters <= wanted + 2, "{voters} voters instead of {wanted}");
+                assert!(pods <= wanted + 3 + wanted / 2, "{pods} pods instead of {wanted}");
             }
         }
     }
 
     proptest! {
-        /// Claims are deleted at any moment of any change, pods only while the others have a quorum, and the operator is sometimes interrupted.
-        /// The simulation panics if a step would lose data.
+        /// PVCs are deleted at random points, pods are deleted while the other members have quorum, and the operator
+        /// sometimes crashes. The simulation panics if a step would lose data.
         #[test]
-        fn no_plan_ends_a_pod_while_too_few_are_on_volumes_that_stay(
+        fn no_pod_is_deleted_until_quorum_has_live_pvcs(
             replicas in prop_oneof![Just(1), Just(2), Just(3), Just(5)],
             events in proptest::collection::vec((0..10_u8, 0..5_usize, 0..12_usize), 1..8),
             keeps_disks: bool,
@@ -559,7 +561,7 @@ mod tests {
             let mut sim = Sim::settled(replicas);
             sim.keeps_disks = keeps_disks;
             for (event, member, turns) in events {
-                // Only claims of running pods are deleted: if a pod is already ending, its volume would be lost at once.
+                // Delete only the PVCs of running pods: a terminating pod would lose its data immediately.
                 let running = sim.pods.iter().filter(|(_, pod)| pod.metadata.deletion_timestamp.is_none());
                 let running: Vec<String> = running.map(|(name, _)| name.clone()).collect();
                 match event {
@@ -573,7 +575,7 @@ mod tests {
                             sim.delete_pod(name);
                         }
                     }
-                    // If the operator may not retain disks, a member without an image would wait for the user, and the test would never settle.
+                    // If the operator may not retain PVs, a member without an image would wait for the user, and the test would never converge.
                     6 => sim.lacks_image(keeps_disks),
                     7 => sim.lacks_image(false),
                     _ => sim.delete_claims(&running.get(member).cloned().into_iter().collect::<Vec<_>>()),

@@ -1,9 +1,9 @@
-//! Keeps members stopped while their volumes grow, if their storage class enlarges only volumes that no pod uses. Kubernetes doesn't say
-//! which classes do that: a volume then just doesn't grow.
+//! Offline volume expansion: keeps a member stopped if its CSI driver expands only detached volumes. Kubernetes doesn't
+//! expose which drivers do, so the operator infers it from a stalled expansion.
 //!
-//! The record of a member has the time from which its volume has been growing, and the time at which the member was found stopped. These
-//! notes stay until the volume has grown, so that a volume that can't grow at all costs one restart. The time of the claim's condition
-//! doesn't help: Kubernetes tries again and again, and changes that time with each attempt.
+//! EtcdMember annotations record when the expansion started and when the member stopped. They stay until the expansion
+//! completes, so a volume that can't expand at all costs only one restart. The timestamp of the PVC's condition is of
+//! no use, because each retry resets it.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +18,15 @@ use crate::crd::status::Phase;
 use crate::observe::{Etcd, Member, View, World, pod};
 use crate::plan::step::{Decision, Situation};
 
-/// Time in which Kubernetes enlarges a volume that a pod uses, if its storage class allows that.
+/// Time allowed for online expansion before the member is stopped.
 const IN_USE: SignedDuration = SignedDuration::from_mins(5);
-/// Maximum time for which a member stays stopped. Kubernetes tries again after five minutes at most, and enlarging a detached volume takes a
+/// Maximum time that a member stays stopped. Kubernetes retries within five minutes, and offline expansion takes a
 /// minute or two.
 const STOPPED: SignedDuration = SignedDuration::from_mins(8);
-/// Words by which drivers say that a volume can't grow because it is in use.
+/// Substrings of CSI driver errors that mean that the volume must be detached first.
 const WORDS: [&str; 5] = ["in use", "in-use", "attached", "offline", "published"];
 
-/// Returns the annotations that the member's record has to get, and those that it has to lose, without a value.
+/// Returns the changes to the EtcdMember's annotations. `None` removes an annotation.
 pub fn notes(world: &World, member: &Member) -> BTreeMap<&'static str, Option<String>> {
     let has = |key: &str| member.object.annotations().contains_key(key);
     let is_growing = member.volume.as_ref().is_some_and(grows);
@@ -40,19 +40,19 @@ fn noted(member: &Member, key: &str) -> Option<Timestamp> {
     member.object.annotations().get(key)?.parse().ok()
 }
 
-/// Returns whether Kubernetes is enlarging the volume itself, and not its file system.
+/// Returns whether controller-side expansion is in progress, as opposed to the file system resize.
 fn grows(claim: &PersistentVolumeClaim) -> bool {
     condition(claim, &["Resizing"]).is_some() && condition(claim, &[PENDING]).is_none() && !is_infeasible(claim)
 }
 
-/// Returns whether the volume has had enough time to grow while a pod uses it.
+/// Returns whether online expansion has timed out.
 fn waits(member: &Member, now: Timestamp) -> bool {
     let Some(claim) = member.volume.as_ref().filter(|claim| grows(claim)) else { return false };
     let is_late = |since: Timestamp| now.duration_since(since) > IN_USE;
     noted(member, label::GROWS).is_some_and(is_late) && !has_other_trouble(claim)
 }
 
-/// Returns whether the driver names another reason why the volume doesn't grow.
+/// Returns whether the CSI driver reports an error that detaching wouldn't fix.
 fn has_other_trouble(claim: &PersistentVolumeClaim) -> bool {
     let trouble = condition(claim, &["ControllerResizeError"]).and_then(|trouble| trouble.message.as_ref());
     trouble.is_some_and(|trouble| !WORDS.iter().any(|word| trouble.to_lowercase().contains(word)))
@@ -65,7 +65,7 @@ pub fn needs_stop(member: &Member, now: Timestamp) -> bool {
         && noted(member, label::STOPPED).is_none()
 }
 
-/// Returns whether the member gets no pod yet. It does if the others have lost their quorum.
+/// Returns whether to delay recreating the member's pod. In a cluster of three or more, quorum loss ends the delay.
 pub fn stays_stopped(world: &World, member: &Member) -> bool {
     let is_spared = matches!(world.etcd, Etcd::Seen(_)) || world.wanted() < 3;
     let is_early = |since: Timestamp| world.now.duration_since(since) < STOPPED;

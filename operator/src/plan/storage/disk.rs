@@ -1,10 +1,10 @@
-//! Retains the disks of members while no pod protects their claims: during restarts, during hibernation, and while a backup replaces their
-//! data. If a user deletes a claim then, Kubernetes would delete the disk too. A pod whose claim was deleted may also end once its disk is
-//! retained, if no other member can take its place.
+//! Plans PV retention. During restarts, hibernation and restores no pod protects a member's PVC, so deleting the PVC
+//! would delete the PV. The operator sets the reclaim policy to `Retain` for that time. With a retained PV, an
+//! irreplaceable member can also restart although its PVC was deleted.
 //!
-//! An operator that may not change disks protects claims by a finalizer instead, while the pods of irreplaceable members restart. If a user
-//! deletes such a claim, it keeps its data until the user has retained the disk. Claims of a hibernated cluster have no finalizer: they
-//! could never be deleted after the operator has been removed.
+//! If RBAC forbids changing PVs, the operator instead puts a finalizer on the PVC while an irreplaceable member
+//! restarts. A deleted PVC then keeps its data until the user retains the PV. The PVCs of a hibernated cluster get no
+//! finalizer, because it would block their deletion once the operator is uninstalled.
 
 use super::claim;
 use crate::crd::member::Begins;
@@ -13,16 +13,16 @@ use crate::observe::{Etcd, Member, World, pod};
 use crate::plan::membership::{presence, quorum_rules};
 use crate::plan::step::Step;
 
-/// Action that a member's disk needs.
+/// The next action for a member's PV or PVC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Retain the disk: Kubernetes could delete it, and it may have the only copy of the data.
+    /// Set the reclaim policy to `Retain`: Kubernetes could delete the PV, which may hold the only copy of the data.
     Retain,
-    /// Create a new claim for the disk, because the old one was deleted.
+    /// Bind a new PVC to the retained PV.
     Claim,
-    /// Let Kubernetes delete the disk with its claim again.
+    /// Restore the PV's original reclaim policy.
     Release,
-    /// Remove the operator's finalizer from the claim.
+    /// Remove the operator's finalizer from the PVC.
     Free,
     Nothing,
 }
@@ -35,7 +35,7 @@ pub fn need(world: &World, member: &Member) -> Need {
         _ if member.kept_disk().is_none() => Need::Nothing,
         _ if !stays(world, member) => Need::Release,
         None => Need::Claim,
-        // The disk stays retained until the new members serve, see `released`.
+        // The PV stays retained until the new members serve, see `released`.
         Some(_) if member.is_retired() => Need::Nothing,
         Some(claim) if claim.metadata.deletion_timestamp.is_none() && runs => Need::Release,
         Some(_) => Need::Nothing,
@@ -50,13 +50,13 @@ fn is_free(world: &World, member: &Member) -> bool {
     !stays(world, member) || member.has_claim() && (runs(member) || is_hibernated(world))
 }
 
-/// Returns whether the cluster is hibernated, and all of its pods have ended.
+/// Returns whether the cluster is hibernated, and all of its pods are gone.
 fn is_hibernated(world: &World) -> bool {
     world.wanted() == 0 && world.members.iter().all(|member| member.pod.is_none())
 }
 
-/// Returns whether the claim needs a finalizer until the pod runs again, if the disk can't be retained. It does if the others have no
-/// quorum.
+/// Returns whether the PVC needs a finalizer during a restart if the PV can't be retained: true unless the other
+/// members have quorum.
 pub fn needs_claim(world: &World, member: &Member) -> bool {
     let is_spared = match (&world.etcd, member.id()) {
         (Etcd::Seen(view), Some(id)) => quorum_rules::others_serve(view, id),
@@ -67,39 +67,39 @@ pub fn needs_claim(world: &World, member: &Member) -> bool {
 
 fn is_at_risk(world: &World, member: &Member) -> bool {
     let rests = world.wanted() == 0 && member.pod.is_none() && member.volume.is_some();
-    // Kubernetes deletes a claim at once if its pod isn't scheduled yet.
+    // Kubernetes deletes a PVC at once if its pod isn't scheduled yet.
     let is_held = member.pod.as_ref().is_some_and(pod::has_node);
     let is_unheld =
         !is_held && member.volume.is_some() && !presence::may_begin(member) && !quorum_rules::has_quorum(world);
-    // If a member crashes, its disk isn't retained: users delete its claim to get another member in its place.
+    // Don't retain the PV of a crashing member: users delete its PVC to have it replaced.
     let is_to_restart = member.pod.as_ref().is_some_and(pod::lacks_something) && !claim::others_suffice(world);
     let is_irreplaceable = member.would_lose_data() && (is_to_restart || !quorum_rules::has_quorum(world));
     (rests || is_unheld || is_irreplaceable) && member.object.spec.begins != Begins::Joining && stays(world, member)
 }
 
-/// Returns whether the member's data survives the end of its pod, even if its claim is deleted.
+/// Returns whether the member's data survives the deletion of both its pod and its PVC.
 pub fn is_kept(world: &World, member: &Member) -> bool {
     member.kept_disk().is_some() && stays(world, member)
 }
 
-/// Returns whether the member's claim was deleted, so that its pod may end only because the disk is retained.
+/// Returns whether the member's PVC is terminating, so that only the retained PV makes a restart safe.
 pub fn is_counted_on(member: &Member) -> bool {
     member.kept_disk().is_some() && member.would_lose_data()
 }
 
-/// Returns whether the member's record will be kept. Without the record, the operator wouldn't know that it retains the disk.
+/// Returns whether the EtcdMember will be kept. Only its annotation tells the operator that it has retained the PV.
 fn stays(world: &World, member: &Member) -> bool {
     member.is_retired() || !presence::is_forgotten(world, member)
 }
 
-/// Returns the member whose disk must be retained before this step, because the step ends the member's pod.
+/// Returns the member whose PV must be retained before this step, because the step deletes the member's pod.
 pub fn endangered<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
     let Step::DeletePod { pod, .. } = step else { return None };
     let mut members = world.members.iter().chain(&world.retired);
     members.find(|member| member.name() == *pod && stays(world, member))
 }
 
-/// Returns the retired member whose disk and claim must be released before this step, because the step deletes the member's objects.
+/// Returns the retired member whose PV and PVC must be released before this step, because the step deletes the member's objects.
 pub fn released<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
     let is_cleared = |member: &&Member| match step {
         Step::Forget { member: name } => *name == member.name(),
@@ -116,7 +116,7 @@ mod tests {
     use crate::plan::fixture::Sim;
 
     #[test]
-    fn a_disk_is_kept_until_a_pod_holds_its_claim_again() {
+    fn pv_is_retained_until_pod_runs_again() {
         let sim = Sim::settled(1);
         let world = sim.world();
         let member = || {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_of_a_single_member_is_kept_while_its_pod_waits_for_a_node() {
+    fn single_member_pv_is_retained_while_pod_is_unscheduled() {
         let mut sim = Sim::settled(1);
         let name = sim.name_of(sim.leader);
         sim.down = vec![sim.leader];
@@ -149,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_kept_as_long_as_the_cluster_is_hibernated() {
+    fn pvs_are_retained_during_hibernation() {
         let mut sim = Sim::settled(3);
         sim.keeps_disks = true;
         let is_kept = |sim: &Sim| sim.world().members.iter().all(|member| member.kept_disk().is_some());
         sim.scale(0);
         sim.settle();
-        // An earlier release of the operator may have released the disks.
+        // An earlier release of the operator may have released the PVs.
         let names: Vec<String> = sim.records.keys().cloned().collect();
         names.iter().for_each(|name| sim.keep_disk(name, false));
         sim.settle();

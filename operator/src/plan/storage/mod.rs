@@ -1,8 +1,8 @@
-//! PVCs, their volumes, and the space in the members' databases.
+//! Plans changes to PVCs, PVs and the members' databases.
 //!
-//! - [`volume`]: expands PVCs. [`detach`]: stops members for volumes that expand only offline.
-//! - [`claim`]: PVCs that were deleted while their pods run. [`disk`]: PersistentVolumes that are retained without their PVCs.
-//! - [`quota`]: raises the database's quota. [`space`]: databases that are full, or have much free space.
+//! - [`volume`]: expands PVCs. [`detach`]: stops members for volumes that expand only when detached.
+//! - [`claim`]: PVCs that were deleted while in use. [`disk`]: PV retention.
+//! - [`quota`]: raises the backend quota. [`space`]: defragmentation and NOSPACE alarms.
 
 pub mod claim;
 pub mod detach;

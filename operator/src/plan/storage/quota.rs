@@ -1,4 +1,4 @@
-//! Raises the quota of the database when the data needs it and `storage.maxSize` leaves room.
+//! Raises the backend quota as the data grows, within `storage.maxSize`.
 
 use super::volume;
 use crate::crd::condition::Reason;
@@ -7,10 +7,10 @@ use crate::desired::{flags, quantity};
 use crate::observe::{View, World};
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Percentage of the quota that the data may take before the quota grows.
+/// The quota is raised when the data reaches this percentage of it.
 const FILLED: i64 = 75;
 
-/// Returns the larger quota that the data needs, in bytes, if the resource allows one. It is at most half of `storage.maxSize`.
+/// Returns the larger quota that the data needs, in bytes, if the spec allows one. It is at most half of `storage.maxSize`.
 pub fn wanted(world: &World, view: &View) -> Option<i64> {
     let limit = quantity::bytes(world.cluster.spec.storage.max_size.as_ref()?)? as i64 / 2;
     let present = flags::quota_bytes(&world.cluster, volume::smallest(world));
@@ -21,7 +21,7 @@ pub fn wanted(world: &World, view: &View) -> Option<i64> {
     (may_grow && is_filled && next > present).then_some(next)
 }
 
-/// Raises the quota when all volumes have room for it.
+/// Raises the quota once every volume is at least twice as large as the new quota.
 pub fn raise(world: &World, view: &View) -> Option<Decision> {
     let bytes = wanted(world, view)?;
     let room = quantity::bytes(&volume::size(world)?)?;

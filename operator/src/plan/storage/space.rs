@@ -1,8 +1,8 @@
-//! Makes room in the members' databases. A database keeps the space of deleted data until its member is defragmented, and etcd refuses
-//! writes when a database has reached its quota. A member may answer nothing while it is defragmented. So this happens to one member at a
-//! time, and the leader hands leadership over first.
+//! Automatic defragmentation, and recovery from NOSPACE alarms. A database keeps the space of deleted data until it is
+//! defragmented, and etcd rejects writes at the backend quota. Defragmentation can block a member, so it runs on one
+//! member at a time, and the leader transfers leadership first.
 //!
-//! Old revisions belong to the user: the operator removes them only if the resource says so.
+//! The operator compacts the MVCC history only if the spec allows it.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -16,24 +16,26 @@ use crate::plan::membership::shrink;
 use crate::plan::rollout::window;
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Percentage of the quota that a database may take when writes are allowed again. With a larger one, they would soon be refused again.
+/// The NOSPACE alarm is disarmed once all databases are within this percentage of the quota. Above it, the alarm would
+/// soon return.
 const ROOM: i64 = 90;
-/// Percentage of the quota that the data may take, so that a defragmentation makes enough room.
+/// Defragmentation frees enough space only if the size in use is within this percentage of the quota.
 const DATA: i64 = 85;
-/// Shortest time between two defragmentations of a member while writes are refused.
+/// Minimum interval between defragmentations of a member during a NOSPACE alarm.
 const SOON: SignedDuration = SignedDuration::from_mins(10);
-/// Shortest time between two defragmentations of a member at other times.
+/// Minimum interval between routine defragmentations of a member.
 const RARELY: SignedDuration = SignedDuration::from_hours(24);
-/// Largest data of a member that the operator defragments. With more, etcd could be silent for so long that Kubernetes restarts it.
+/// Maximum size in use for automatic defragmentation. With more, etcd could block for so long that Kubernetes restarts
+/// it.
 const DATA_MAX: i64 = 4 << 30;
-/// Part of the disk that the database and its copy may take during a defragmentation. The log needs the rest.
+/// Fraction of the disk that the database and its copy may use during defragmentation. The WAL needs the rest.
 const DISK: f64 = 0.75;
 
-/// Advice for a full database that the operator leaves alone.
+/// Advice for a NOSPACE alarm that the operator won't resolve.
 const BY_HAND: &str = "delete keys, compact and run `etcdctl defrag`, or raise spec.etcd.quotaBackendBytes; then run `etcdctl alarm disarm`";
 
-/// Defragments the next member whose database takes at least half of its quota, if at least half of the database is free space. In a
-/// cluster of one or two, clients have to wait meanwhile, so this happens only in a window that the user has chosen.
+/// Defragments the next member whose database is at least half the quota and at least half free space. With one or two
+/// members this blocks clients, so it requires an explicit maintenance window.
 pub fn tidy(world: &World, view: &View) -> Option<Decision> {
     let maintenance = &world.cluster.spec.maintenance;
     let is_noticed = view.voters().count() <= 2;
@@ -51,7 +53,7 @@ pub fn tidy(world: &World, view: &View) -> Option<Decision> {
     Some(Situation::new(Phase::Running, Reason::AsWanted, message).with(step))
 }
 
-/// Makes room after the member `id` has reported a full database, or explains why the operator can't.
+/// Resolves the NOSPACE alarm of member `id`, or reports why the operator can't.
 pub fn relieve(world: &World, view: &View, id: u64, name: &str) -> Decision {
     let situation = |what: &str| {
         let message = format!("the database of {name} has reached its quota, and writes are refused: {what}");
@@ -63,7 +65,7 @@ pub fn relieve(world: &World, view: &View, id: u64, name: &str) -> Decision {
     }
 }
 
-/// Returns the next step after a database has become full, and describes it. Fails with advice for the user.
+/// Returns the next step for a NOSPACE alarm and its description, or else advice for the user.
 fn next(world: &World, view: &View, id: u64) -> Result<(Step, String), String> {
     if !may_act(world) {
         return Err(BY_HAND.to_owned());
@@ -72,7 +74,7 @@ fn next(world: &World, view: &View, id: u64) -> Result<(Step, String), String> {
     let is_below = |bytes: i64, percent: i64| bytes.saturating_mul(100) <= quota.saturating_mul(percent);
     let answers: Vec<&Answer> = world.own_voters(view).filter_map(|row| view.answers.get(&row.id)).collect();
     if answers.iter().all(|answer| is_below(answer.database_bytes, ROOM)) {
-        return Ok((Step::ClearAlarm { id }, "there is room again, and the alarm ends".to_owned()));
+        return Ok((Step::ClearAlarm { id }, "there is free space again, and the alarm is disarmed".to_owned()));
     }
     let data = answers.iter().map(|answer| answer.in_use_bytes).max().unwrap_or_default();
     if !is_below(data, DATA) {
@@ -81,44 +83,45 @@ fn next(world: &World, view: &View, id: u64) -> Result<(Step, String), String> {
     if let Some(why) = answers.iter().find_map(|answer| danger(world, answer)) {
         return Err(why);
     }
-    let wait = "a defragmentation makes room, and begins when all pods are ready, no backup is being taken, and some minutes have passed since \
+    let wait = "defragmentation will free space, and starts when all pods are ready, no backup is being taken, and some minutes have passed since \
                 the last one";
     defragment(world, view, SOON, |answer| !is_below(answer.database_bytes, ROOM)).ok_or_else(|| wait.to_owned())
 }
 
-/// Returns why a defragmentation could end the member.
+/// Returns why defragmentation could crash the member.
 fn danger(world: &World, answer: &Answer) -> Option<String> {
     let data = answer.in_use_bytes;
     if data > DATA_MAX {
         let shown = quantity::shown(data);
         return Some(format!("with {shown} of data, a defragmentation takes too long for the operator; {BY_HAND}"));
     }
-    // etcd copies the data. If the disk becomes full, the member ends, and the unfinished copy can keep it from starting again.
+    // etcd copies the data. If the disk fills up, the member exits, and the partial copy can prevent its restart.
     let disk = quantity::bytes(&volume::size(world)?)?;
     let taken = answer.database_bytes.saturating_add(data) as f64;
     (taken > DISK * disk)
-        .then(|| "the disks lack room for the copy that a defragmentation makes: raise spec.storage.size".to_owned())
+        .then(|| "the volumes lack free space for the copy that defragmentation creates: raise spec.storage.size".to_owned())
 }
 
-/// Returns whether the operator maintains the databases. A cluster in several Kubernetes has several operators, which could stop too many
-/// members. Data in memory would be lost if its copy took too much.
+/// Returns whether automatic maintenance is allowed. A cluster that spans Kubernetes clusters has several operators,
+/// which together could block too many members. An in-memory member would lose its data if the copy exhausted its
+/// memory.
 fn may_act(world: &World) -> bool {
     world.cluster.spec.maintenance.auto != Auto::Disabled && !world.is_spanning() && world.has_volumes()
 }
 
-/// Removes old revisions, unless that has already happened.
+/// Compacts to the current revision, if the spec allows it and it hasn't been done yet.
 fn compact(world: &World, answers: &[&Answer]) -> Option<(Step, String)> {
     let revision = answers.iter().map(|answer| answer.revision).max()?;
     let status = world.cluster.status.as_ref().and_then(|status| status.maintenance.as_ref());
     let is_done = status.is_some_and(|status| status.compacted_revision == Some(revision));
     (world.cluster.spec.maintenance.auto == Auto::All && !is_done)
-        .then(|| (Step::Compact { revision }, "its old revisions are removed".to_owned()))
+        .then(|| (Step::Compact { revision }, "its old revisions are compacted".to_owned()))
 }
 
-/// Explains that a defragmentation can't make room, and what can.
+/// Returns advice for a database that defragmentation can't shrink enough.
 fn full_of_data(world: &World, data: i64) -> String {
     let spec = &world.cluster.spec;
-    // Without a fixed quota, a larger disk may bring a larger one.
+    // The default quota depends on the volume size, so a pending expansion may raise it.
     if let Some(progress) = volume::progress(world).filter(|_| spec.etcd.quota_backend_bytes.is_none()) {
         return format!("its data takes {}; {progress}", quantity::shown(data));
     }
@@ -146,7 +149,8 @@ fn defragment(
         rests && view.answers.get(&row.id).is_some_and(&need)
     };
     let row = world.own_voters(view).filter(is_due).min_by_key(|row| row.id == view.leader())?;
-    // The member before may not serve clients yet. During a backup, etcd would answer nothing until the whole snapshot has been read.
+    // The previously defragmented member may not be ready yet. During a backup, defragmentation would block etcd until
+    // the whole snapshot has been read.
     if world.is_backed_up || !world.members.iter().all(|member| member.pod.as_ref().is_some_and(pod::is_ready)) {
         return None;
     }
@@ -154,7 +158,7 @@ fn defragment(
     if row.id == view.leader()
         && let Some(to) = shrink::heir(view, row.id)
     {
-        let what = format!("{name} is the leader, and hands leadership over before it is defragmented");
+        let what = format!("{name} is the leader, and transfers leadership before it is defragmented");
         return Some((Step::HandOver { from: row.id, to }, what));
     }
     Some((Step::Defragment { member: name.clone(), id: row.id }, format!("{name} is defragmented")))
@@ -180,7 +184,7 @@ mod tests {
     use crate::plan::fixture::{Fault, Sim};
     use crate::plan::step::Step;
 
-    /// Gives each member a database of this size with so much data, in MiB. The quota is 2 GiB by default.
+    /// Sets each member's database size and size in use, in MiB. The default quota is 2 GiB.
     fn fill(sim: &mut Sim, size: i64, data: i64) {
         sim.databases = sim.rows.iter().map(|row| (row.id, (size << 20, data << 20))).collect();
     }
@@ -195,14 +199,14 @@ mod tests {
         (sim, before)
     }
 
-    /// Returns the sizes for which the claims ask.
+    /// Returns the storage requests of the PVCs.
     fn volumes(sim: &Sim) -> Vec<String> {
         let claims = sim.volumes.values().map(|claim| claim.spec.as_ref().unwrap().resources.as_ref().unwrap());
         claims.map(|resources| resources.requests.as_ref().unwrap()["storage"].0.clone()).collect()
     }
 
     #[test]
-    fn members_with_much_free_space_are_defragmented_one_after_the_other_and_the_leader_last() {
+    fn defrag_runs_one_member_at_a_time_and_leader_last() {
         let mut sim = Sim::settled(3);
         let (before, leader) = (sim.done.len(), sim.name_of(sim.leader));
         fill(&mut sim, 1500, 400);
@@ -210,7 +214,7 @@ mod tests {
         sim.settle();
         assert_eq!(sim.kinds().split_off(before), ["Defragment", "Defragment", "HandOver", "Defragment"]);
         assert!(matches!(sim.done.last(), Some(Step::Defragment { member, .. }) if *member == leader));
-        // It may not have helped.
+        // An ineffective defragmentation isn't repeated within a day.
         fill(&mut sim, 1500, 400);
         sim.settle();
         assert_eq!(sim.done.len(), before + 4);
@@ -220,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_defragmentation_that_frees_little_or_is_not_wanted_does_not_begin() {
+    fn defrag_is_skipped_when_gain_is_small_or_disabled() {
         for (size, data, auto) in [(1500, 1000, Auto::All), (500, 10, Auto::All), (1500, 400, Auto::Disabled)] {
             let mut sim = Sim::settled(3);
             let before = sim.done.len();
@@ -230,9 +234,9 @@ mod tests {
         }
     }
 
-    /// Clients can use the other members while one is defragmented. A small cluster has no others.
+    /// With one or two members, defragmentation blocks clients.
     #[test]
-    fn a_cluster_of_one_or_two_is_defragmented_only_in_a_window() {
+    fn defrag_of_one_or_two_members_requires_maintenance_window() {
         for replicas in [1, 2] {
             let mut sim = Sim::settled(replicas);
             let before = sim.done.len();
@@ -246,9 +250,9 @@ mod tests {
         }
     }
 
-    /// etcd closes its database at the end of a defragmentation, and waits with that until a snapshot has been read.
+    /// etcd closes its database to finish a defragmentation, which blocks until all snapshots have been read.
     #[test]
-    fn no_defragmentation_begins_during_a_backup() {
+    fn defrag_waits_for_running_backup() {
         let (mut sim, before) = full(2040, 1500);
         sim.is_backed_up = true;
         let message = sim.settle().situation.message;
@@ -257,9 +261,9 @@ mod tests {
         assert_eq!(sim.settle().situation.phase, Phase::Running);
     }
 
-    /// A member ends when its disk is full.
+    /// A member exits when its disk is full.
     #[test]
-    fn no_defragmentation_begins_without_room_for_the_copy() {
+    fn defrag_requires_disk_space_for_copy() {
         let mut sim = Sim::new(3);
         sim.cluster.spec.storage.size = Quantity("2Gi".to_owned());
         sim.settle();
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_is_full_of_old_revisions_takes_writes_again_if_the_operator_may_remove_them() {
+    fn nospace_alarm_is_resolved_by_compaction_and_defrag() {
         let (mut sim, before) = full(2040, 2000);
         sim.cluster.spec.maintenance.auto = Auto::All;
         sim.history_bytes = 1500 << 20;
@@ -284,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn old_revisions_stay_if_there_is_enough_free_space_or_the_resource_does_not_give_them_up() {
+    fn compaction_is_skipped_when_unneeded_or_not_allowed() {
         let (mut sim, before) = full(2040, 1500);
         sim.cluster.spec.maintenance.auto = Auto::All;
         assert_eq!(sim.settle().situation.phase, Phase::Running);
@@ -296,30 +300,30 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_is_full_of_data_is_left_to_the_user() {
+    fn nospace_alarm_from_live_data_requires_user_action() {
         let (mut sim, before) = full(2040, 2000);
         sim.cluster.spec.maintenance.auto = Auto::All;
         let told = sim.settle().situation;
         assert_eq!((told.phase, told.reason), (Phase::Degraded, Reason::NoSpace));
         assert!(told.message.contains("its data takes 2.0Gi; delete keys, or raise"), "{}", told.message);
         assert_eq!(sim.kinds().split_off(before), ["Compact"]);
-        // The remedy works.
+        // Following the advice resolves the alarm.
         sim.cluster.spec.etcd.quota_backend_bytes = Some(4 << 30);
         assert_eq!(sim.settle().situation.phase, Phase::Running);
         assert_eq!(sim.kinds().last(), Some(&"ClearAlarm"));
     }
 
     #[test]
-    fn a_full_database_asks_for_nothing_while_its_disk_grows() {
+    fn nospace_message_reports_pending_pvc_expansion() {
         let (mut sim, _) = full(2040, 2000);
         let resizing = serde_json::json!({"phase": "Bound", "conditions": [{"type": "Resizing", "status": "True"}]});
         sim.volumes.values_mut().for_each(|claim| claim.status = serde_json::from_value(resizing.clone()).unwrap());
         let message = crate::plan::next(&sim.world()).situation.message;
-        assert!(message.contains("Kubernetes enlarges") && !message.contains("delete keys"), "{message}");
+        assert!(message.contains("Kubernetes is expanding") && !message.contains("delete keys"), "{message}");
     }
 
     #[test]
-    fn the_quota_and_the_volumes_grow_with_the_data_up_to_the_limit() {
+    fn quota_and_pvcs_grow_with_data_up_to_max_size() {
         let (mut sim, before) = full(2040, 2000);
         sim.cluster.spec.storage.max_size = Some(Quantity("12Gi".to_owned()));
         assert_eq!(sim.settle().situation.phase, Phase::Running);
@@ -333,7 +337,7 @@ mod tests {
         assert_eq!(sim.kinds().split_off(before), [&["GrowVolume"; 3][..], &roll].concat());
         assert_eq!((flags::quota_bytes(&sim.cluster, None), volumes(&sim)), (6 << 30, vec!["12Gi".to_owned(); 3]));
 
-        // New members get the same, and nothing grows beyond the limit.
+        // New members get the same sizes, and nothing exceeds `maxSize`.
         fill(&mut sim, 6000, 6000);
         sim.scale(4);
         sim.settle();
@@ -341,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn full_disks_grow_even_if_they_have_cost_the_quorum() {
+    fn full_volumes_expand_without_quorum() {
         let mut sim = Sim::settled(3);
         let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
         ids.iter().for_each(|id| {

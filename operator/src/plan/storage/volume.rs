@@ -1,5 +1,5 @@
-//! Grows volumes that are smaller than the resource says. If the resource has `storage.maxSize`, they also grow by themselves when a disk
-//! is full or the quota needs more.
+//! Volume expansion. PVCs are expanded to `storage.size`. With `storage.maxSize`, they also expand automatically when a
+//! disk is full or the backend quota needs more space.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
@@ -12,25 +12,25 @@ use crate::desired::quantity;
 use crate::observe::{Alarm, Etcd, Member, View, World, pod};
 use crate::plan::step::{Decision, Situation, Step};
 
-/// Condition of a claim whose disk has grown, but not its file system.
+/// PVC condition: the volume has been expanded, but its file system hasn't.
 pub(crate) const PENDING: &str = "FileSystemResizePending";
-/// Time in which the kubelet enlarges the file system of a mounted volume, if its storage class allows that.
+/// Time allowed for the kubelet to resize a mounted file system before the member is restarted.
 const MOUNTED: SignedDuration = SignedDuration::from_secs(120);
-/// Time in which Kubernetes notes in a claim that it enlarges the volume.
+/// Time allowed for Kubernetes to set the `Resizing` condition on a PVC.
 const NOTED: SignedDuration = SignedDuration::from_secs(60);
 /// Factor by which volumes grow when a disk is full.
 const GROWTH: f64 = 1.5;
-/// Time after a growth in which a full disk doesn't count. A server that has ended because of it may wait for minutes until it starts
-/// again.
+/// Disk-full reports are ignored for this long after an expansion, because a crashed server can stay in
+/// CrashLoopBackOff for minutes.
 const PAUSE: SignedDuration = SignedDuration::from_mins(10);
 
-/// Asks for more space for the next volume. The storage class decides whether it grows, and the member keeps running.
+/// Expands the next PVC while its member keeps running. The storage class must allow expansion.
 pub fn grow(world: &World, view: &View) -> Option<Decision> {
     let (step, message) = next_growth(world, quota::wanted(world, view))?;
     Some(Situation::new(Phase::Changing, Reason::GrowingVolumes, message).with(step))
 }
 
-/// Returns the request for more space for the next volume, and describes it. `quota` is the size in bytes that the database may reach soon.
+/// Returns the next PVC expansion and its description. `quota` is the upcoming backend quota in bytes.
 pub fn next_growth(world: &World, quota: Option<i64>) -> Option<(Step, String)> {
     let size = wanted(world, quota);
     if world.refused_sizes.contains(&size) {
@@ -42,7 +42,7 @@ pub fn next_growth(world: &World, quota: Option<i64>) -> Option<(Step, String)> 
         return None;
     }
     let is_small = |claim: &&PersistentVolumeClaim| {
-        // Kubernetes lets a request that the driver has refused fall to any size above the volume's.
+        // After an infeasible expansion, Kubernetes allows lowering the request to any size above the current capacity.
         let asked = if is_infeasible(claim) { provided(claim).and_then(quantity::bytes) } else { asks(claim) };
         claim.metadata.deletion_timestamp.is_none() && asked.is_some_and(|asked| asked < bytes)
     };
@@ -51,7 +51,8 @@ pub fn next_growth(world: &World, quota: Option<i64>) -> Option<(Step, String)> 
     Some((Step::GrowVolume { volume, size }, message))
 }
 
-/// Returns whether the driver has refused the requested size for good, for example because it exceeds its largest disk.
+/// Returns whether the CSI driver has permanently rejected the requested size, for example because it exceeds the
+/// maximum.
 pub(crate) fn is_infeasible(claim: &PersistentVolumeClaim) -> bool {
     let state = claim.status.as_ref().and_then(|status| status.allocated_resource_statuses.as_ref()?.get("storage"));
     // Kubernetes wrote `Failed` until release 1.30.
@@ -65,13 +66,13 @@ pub fn refusal(world: &World) -> Option<String> {
     let claim = claims(world).find(|claim| is_infeasible(claim) && is_small(claim))?;
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     Some(format!(
-        "lower spec.storage.size: the driver can't enlarge {name} to {}{}",
+        "lower spec.storage.size: the CSI driver can't expand {name} to {}{}",
         requested(claim)?.0,
         trouble(claim)
     ))
 }
 
-/// Returns the driver's error in parentheses, or an empty text.
+/// Returns the CSI driver's error in parentheses, or an empty string.
 fn trouble(claim: &PersistentVolumeClaim) -> String {
     let trouble = condition(claim, &["ControllerResizeError", "NodeResizeError"]);
     trouble.and_then(|found| Some(format!(" ({})", found.message.as_ref()?))).unwrap_or_default()
@@ -96,7 +97,7 @@ fn wanted(world: &World, quota: Option<i64>) -> Quantity {
     );
     let more = present.as_ref().filter(|_| is_full(world)).and_then(quantity::bytes);
     let more = more.map(|bytes| quantity::of(bytes * GROWTH));
-    // The other half is for the log, and for the copy that a defragmentation makes.
+    // The quota gets half of the volume. The rest is for the WAL, and for the copy that defragmentation creates.
     let for_quota = quota.map(|bytes| quantity::of(2.0 * bytes as f64));
     match quantity::largest(more.into_iter().chain(for_quota).chain(present)) {
         Some(size) if quantity::bytes(&size) <= quantity::bytes(limit) => size,
@@ -104,7 +105,7 @@ fn wanted(world: &World, quota: Option<i64>) -> Quantity {
     }
 }
 
-/// Returns whether a member lacks space on its disk, although the last growth has had time to help.
+/// Returns whether a member's disk is full although the last expansion has had time to take effect.
 fn is_full(world: &World) -> bool {
     let has_alarm = match &world.etcd {
         Etcd::Seen(view) => view.alarms().iter().any(|(alarm, _)| *alarm == Alarm::FullDisk),
@@ -116,7 +117,7 @@ fn is_full(world: &World) -> bool {
         && (has_alarm || has_ended())
 }
 
-/// Returns the time since the operator last asked for a larger volume.
+/// Returns the time since the operator last requested an expansion.
 fn since_growth(world: &World) -> Option<SignedDuration> {
     let grown = world.cluster.status.as_ref()?.maintenance.as_ref()?.volumes_grown.as_ref()?;
     Some(world.now.duration_since(grown.0))
@@ -131,8 +132,8 @@ pub(crate) fn condition<'a>(
     conditions.find(|condition| types.contains(&condition.type_.as_str()) && condition.status == "True")
 }
 
-/// Returns whether the member has to restart because its storage class enlarges volumes or file systems only while no pod uses them. For a
-/// file system, one restart is enough, so a pod that was created after Kubernetes had begun to wait for it stays.
+/// Returns whether the member must restart because its volume or file system expands only offline. A file system needs
+/// just one restart, so a pod created after the resize became pending is kept.
 pub fn needs_restart(member: &Member, now: Timestamp) -> bool {
     let pending = member.volume.as_ref().and_then(|claim| condition(claim, &[PENDING]));
     let since = pending.and_then(|pending| pending.last_transition_time.as_ref());
@@ -142,7 +143,6 @@ pub fn needs_restart(member: &Member, now: Timestamp) -> bool {
         || detach::needs_stop(member, now)
 }
 
-/// Returns whether Kubernetes is enlarging the volume.
 fn is_growing(world: &World, claim: &PersistentVolumeClaim) -> bool {
     let lacks = provided(claim).zip(requested(claim)).is_some_and(|(has, wanted)| {
         quantity::bytes(has).zip(quantity::bytes(wanted)).is_some_and(|(has, wanted)| has < wanted)
@@ -151,29 +151,29 @@ fn is_growing(world: &World, claim: &PersistentVolumeClaim) -> bool {
     !is_infeasible(claim) && (is_noted || lacks && since_growth(world).is_some_and(|time| time < NOTED))
 }
 
-/// Describes the growth of a volume that Kubernetes is still enlarging.
+/// Describes an expansion in progress.
 pub fn progress(world: &World) -> Option<String> {
     let claim = claims(world).find(|claim| is_growing(world, claim))?;
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let sizes = provided(claim).zip(requested(claim)).map(|(has, wanted)| format!(" from {} to {}", has.0, wanted.0));
-    Some(format!("Kubernetes enlarges {name}{}{}", sizes.unwrap_or_default(), trouble(claim)))
+    Some(format!("Kubernetes is expanding {name}{}{}", sizes.unwrap_or_default(), trouble(claim)))
 }
 
-/// Reports a volume that Kubernetes is still enlarging.
+/// Reports an expansion in progress.
 pub fn wait(world: &World) -> Option<Decision> {
     let message = format!("all members serve; {}", progress(world)?);
     Some(Situation::new(Phase::Changing, Reason::GrowingVolumes, message).waiting())
 }
 
-/// Returns the size that each volume has at least. A volume is smaller than its claim asks for if the storage class can't enlarge it, and
-/// larger if the class has no smaller ones.
+/// Returns the smallest request or capacity among the PVCs. Capacity is below the request if the storage class can't
+/// expand, and above it if the class rounds up.
 pub fn size(world: &World) -> Option<Quantity> {
     let sizes = claims(world).flat_map(|claim| requested(claim).into_iter().chain(provided(claim)));
     let sizes = sizes.filter_map(|size| Some((quantity::bytes(size)?, size)));
     sizes.min_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, size)| size.clone())
 }
 
-/// Returns the same size in bytes.
+/// Returns [`size`] in bytes.
 pub fn smallest(world: &World) -> Option<f64> {
     size(world).as_ref().and_then(quantity::bytes)
 }
@@ -195,7 +195,7 @@ mod tests {
     use crate::plan::next;
 
     #[test]
-    fn a_size_that_the_driver_refuses_blocks_nothing_and_can_be_lowered() {
+    fn infeasible_size_blocks_nothing_and_can_be_lowered() {
         let mut world = Sim::settled(3).world();
         let before = world.cluster.spec.storage.size.clone();
         let claim = world.members[0].volume.as_mut().unwrap();
