@@ -1,4 +1,4 @@
-//! What will happen at which time.
+//! The event queue of the discrete-event simulation, ordered by simulated time.
 
 use std::collections::BTreeMap;
 
@@ -6,64 +6,65 @@ use crate::{Id, Time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// A client makes its next request.
+    /// The client with this index sends its next request.
     Request(usize),
-    /// A client stops waiting for the response to the request with this number.
+    /// A request times out. The fields are the client's index and the request number.
     GiveUp(usize, u64),
-    /// A guest puts a key.
+    /// A one-shot client puts a key through a random member.
     Guest,
-    /// Guests put a key at every running member.
+    /// One-shot clients put a key through every running member.
     GuestsEverywhere,
-    /// A watcher looks for a member, unless it has one.
+    /// The watcher with this index connects or reconnects to a member.
     Watch(usize),
-    /// A holder of leases grants or renews one.
+    /// A client performs a random lease operation.
     Lease,
-    /// An administrator changes the members.
+    /// The administrator requests a random membership change.
     Administer,
-    /// An administrator starts members that were added.
+    /// The administrator starts newly added members.
     Populate,
-    /// An administrator removes the first of these members, whose machine is gone, and adds the second one.
+    /// The administrator replaces a member whose machine was destroyed. The fields are the old and the new member ID.
     Replace(Id, Id),
-    /// An administrator defragments a member, takes a backup or moves the leadership.
+    /// The administrator defragments a member, takes a backup or transfers leadership.
     Maintain,
-    /// Faults begin to happen.
+    /// The nemesis starts a fault phase.
     Storm,
-    /// Something breaks.
+    /// The nemesis injects one random fault.
     Strike,
-    /// A scenario takes its next step.
+    /// The current scenario runs its next step.
     Step,
-    /// A machine starts its member again, unless that runs.
+    /// A member restarts, unless it is already running.
     Restart(Id),
-    /// A paused member continues.
+    /// A paused member resumes.
     Resume(Id),
-    /// A disk is healthy again.
+    /// A disk's transient faults are healed.
     MendDisk(Id),
-    /// The links between two machines are healthy again.
+    /// The links between two machines are healed.
     MendLink(Id, Id),
-    /// Everything is repaired, but a few members or links may still be missing.
+    /// The nemesis heals its faults. A minority of the members may stay down or partitioned.
     Calm,
-    /// A write must have succeeded that began after this time.
+    /// Checks that a write sent after this time has succeeded.
     CheckWrites(Time),
-    /// All voters are asked for a read.
+    /// Sends a linearizable read to every voter, for the liveness checks.
     AskForReads,
-    /// The leader must have answered, although no disk has finished a sync since it was asked.
+    /// Checks that the leader has served its read, before a slow disk could complete an fsync.
     CheckLeadersRead,
-    /// The voters must have answered.
+    /// Checks that all voters have served their reads.
     CheckReads,
-    /// Everything is repaired for the last time.
+    /// The nemesis heals all faults. No fault phase follows.
     LastCalm,
-    /// A disk is copied.
+    /// Copies a disk for a later rollback.
     CopyDisk,
-    /// A disk returns to its copy.
+    /// Rolls a disk back to its copy.
     Relapse,
-    /// A member is chosen whose next snapshot will be interrupted.
+    /// Picks a member whose next snapshot transfer will be interrupted.
     PlanInterruption,
-    /// Clients make no more requests.
+    /// Clients stop sending requests.
     Silence,
 }
 
 impl Event {
-    /// Returns whether the event breaks or repairs something.
+    /// Returns whether the event belongs to the current fault or recovery phase. A new recovery phase cancels such
+    /// events.
     pub fn is_fate(self) -> bool {
         match self {
             Self::Storm | Self::Strike | Self::Step | Self::Guest | Self::GuestsEverywhere | Self::Calm => true,
@@ -78,7 +79,7 @@ impl Event {
 
 #[derive(Default)]
 pub struct Agenda {
-    /// Events by time and number.
+    /// Events by time and sequence number, so that simultaneous events keep their insertion order.
     events: BTreeMap<(Time, u64), Event>,
     number: u64,
 }
@@ -93,7 +94,7 @@ impl Agenda {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Returns the time of the next event of some kinds.
+    /// Returns the time of the next event that matches the predicate.
     pub fn next_of(&self, is_wanted: impl Fn(&Event) -> bool) -> Option<Time> {
         self.events.iter().find(|(_, event)| is_wanted(event)).map(|((at, _), _)| *at)
     }
@@ -104,7 +105,7 @@ impl Agenda {
         Some(first.remove())
     }
 
-    /// Removes all events of some kinds.
+    /// Removes all events that match the predicate.
     pub fn cancel(&mut self, is_cancelled: impl Fn(Event) -> bool) {
         self.events.retain(|_, event| !is_cancelled(*event));
     }
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_in_the_order_of_their_times() {
+    fn events_are_popped_in_time_order() {
         let (mut agenda, at) = (Agenda::default(), Time::from_secs);
         for (time, event) in [(3, Event::Storm), (1, Event::Request(1)), (1, Event::Request(2)), (2, Event::Silence)] {
             agenda.add(at(time), event);

@@ -1,4 +1,5 @@
-//! The machines, the network between them, and the clock. Clients, faults and checks all act on this, and on little else.
+//! The simulated cluster: machines, network and clock. This is the state that the workload, the nemesis and the checks
+//! share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,17 +22,17 @@ pub struct Cluster {
     pub agenda: Agenda,
     pub trace: Trace,
     pub network: Network,
-    /// The machines with their members, by number.
+    /// Members by machine number.
     pub members: BTreeMap<Id, Member>,
     /// The flags of new members.
     pub flags: Flags,
-    /// Members whose removal was asked for. It may take effect at any later time, even after an error.
+    /// Members whose removal was requested. It may take effect at any later time, even if the request failed.
     pub unwanted: BTreeSet<Id>,
     /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// Machines whose process has ended without the clients and the checks knowing it yet.
+    /// Machines whose process has exited, until the clients and checks are notified.
     ended: Vec<Id>,
-    /// The highest number that a machine had.
+    /// The highest machine number allocated so far.
     last_id: Id,
     random: Random,
 }
@@ -39,11 +40,11 @@ pub struct Cluster {
 #[derive(Default)]
 pub struct Phase {
     pub is_calm: bool,
-    /// Whether no storm follows.
+    /// Whether this is the final recovery phase.
     pub is_over: bool,
-    /// Whether the clients hardly write for a while, so that nothing hides what depends on the next write.
+    /// Whether clients hardly write. This exposes bugs that the next write would mask.
     pub is_quiet: bool,
-    /// Whether no more requests are made.
+    /// Whether clients have stopped sending requests.
     pub is_silent: bool,
 }
 
@@ -99,7 +100,7 @@ impl Cluster {
         self.restart(id)
     }
 
-    /// Adds what a member has logged to the trace.
+    /// Moves the captured log lines to the trace, attributed to member `id`.
     pub fn retell(&mut self, id: Id) {
         for line in said::take_lines() {
             self.log(Actor::Member(id), line);
@@ -114,7 +115,7 @@ impl Cluster {
         self.ended.push(id);
     }
 
-    /// Starts a member, unless it runs or was removed.
+    /// Starts a member, unless it is running or was removed.
     pub fn restart(&mut self, id: Id) -> Result<(), String> {
         let Some(member) = self.members.get_mut(&id).filter(|member| !member.runs() && !member.is_removed) else {
             return Ok(());
@@ -124,12 +125,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the parts of the member on a machine, even if it has a history of its own.
+    /// Returns the components of the member on `host`, even if it has forked from the cluster.
     pub fn own_parts(&self, host: Id) -> Option<Parts> {
         self.members.get(&host)?.own_parts()
     }
 
-    /// Returns the machines that are still used.
+    /// Returns all machines except those that were destroyed or whose member was removed.
     pub fn used_machines(&self) -> Vec<Id> {
         self.members.iter().filter(|(_, member)| !member.is_removed).map(|(id, _)| *id).collect()
     }
@@ -139,7 +140,7 @@ impl Cluster {
         self.members.iter().filter(|(_, member)| member.parts().is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the parts of the member that has applied most.
+    /// Returns the components of the member with the highest applied position.
     pub fn most_advanced(&self) -> Option<Parts> {
         let parts = self.members.values().filter_map(Member::parts);
         parts.max_by_key(|parts| parts.store.applied())
@@ -151,7 +152,7 @@ impl Cluster {
         leader.filter(|leader| *leader != 0).map(machine_of)
     }
 
-    /// Returns the members of the cluster. Empty if no member runs.
+    /// Returns the member list of the most advanced member. Empty if no member is running.
     pub fn known_members(&self) -> Vec<Listed> {
         self.most_advanced().map(|parts| parts.raft.agreed_members()).unwrap_or_default()
     }
@@ -161,27 +162,29 @@ impl Cluster {
         self.most_advanced().map(|parts| Voters::of(&parts.store)).unwrap_or_default()
     }
 
-    /// Returns how many voters may be missing, even if all removals and replacements that were asked for take effect.
+    /// Returns how many voters can fail without losing quorum, assuming that all requested removals and replacements
+    /// take effect.
     pub fn spare_voters(&self) -> u64 {
         let is_replaced = |id| self.members.values().any(|member| member.id == id && member.has_successor());
         self.voters().without(|id| self.unwanted.contains(&id) || is_replaced(id)).spare()
     }
 
-    /// Returns whether all voters have their data, and any one of them may lose it.
+    /// Returns whether all voters have intact data, and the cluster would survive if any one of them lost it.
     pub fn is_whole(&self) -> bool {
         self.spare_voters() > 0
             && self.have_their_data(self.voters().machines())
             && self.have_their_data(self.next_voters())
     }
 
-    /// Returns the machines of the members whose vote may be on its way. A leader can't know what happens to them in that time.
+    /// Returns the machines of non-voters, whose promotion may be in flight. A leader can't react to a data loss during
+    /// a promotion.
     fn next_voters(&self) -> Vec<Id> {
         let voters = self.voters().machines();
         let listed = self.known_members().into_iter().map(|member| machine_of(member.id));
         listed.filter(|id| !voters.contains(id) && self.members.contains_key(id)).collect()
     }
 
-    /// Returns whether each of these machines has a member with all its data.
+    /// Returns whether each of these machines has a member with intact data.
     pub fn have_their_data(&self, ids: impl IntoIterator<Item = Id>) -> bool {
         let has_data = |member: &Member| !member.is_removed && member.is_sound() && !member.may_have_lost_all();
         ids.into_iter().all(|id| self.members.get(&id).is_some_and(has_data))
@@ -191,9 +194,9 @@ impl Cluster {
         self.log(Actor::Fate, what);
     }
 
-    /// Cuts all links between two groups of machines in both directions.
+    /// Partitions two groups of machines from each other, in both directions.
     pub fn separate(&mut self, some: &[Id], others: &[Id]) {
-        self.log_fault(format_args!("{some:?} and {others:?} don't reach each other"));
+        self.log_fault(format_args!("{some:?} is partitioned from {others:?}"));
         let cut = Link { is_cut: true, ..Link::default() };
         for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
             self.network.set_link(one, other, cut);
@@ -201,13 +204,13 @@ impl Cluster {
         }
     }
 
-    /// Cuts the links between a machine and some others until `end`.
+    /// Partitions machine `one` from `others` until `end`.
     pub fn separate_until(&mut self, one: Id, others: &[Id], end: Time) {
         self.separate(&[one], others);
         others.iter().for_each(|other| self.agenda.add(end, Event::MendLink(one, *other)));
     }
 
-    /// Mends the links between a machine and some others.
+    /// Heals the partition between machine `one` and `others`.
     pub fn connect(&mut self, one: Id, others: &[Id]) {
         self.log_fault(format_args!("member {one} reaches {others:?} again"));
         others.iter().for_each(|other| self.mend_link(one, *other));

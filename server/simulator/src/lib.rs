@@ -1,14 +1,17 @@
-//! Simulates whole clusters in one thread. The same seed always gives the same events. This crate is internal to Quorate's binaries.
+//! Deterministic simulation testing: runs a whole cluster on one thread, and the same seed always produces the same
+//! events. This crate is internal to Quorate's binaries.
 //!
-//! Each [`member`] runs the server's own recovery, WAL, store, Raft, leases, jobs and peer port. Only its [`environment`] is simulated.
+//! Each [`member`] runs the server's real recovery, WAL, store, Raft, leases, jobs and peer API. Only its
+//! [`environment`] is simulated.
 //!
-//! - [`cluster`] has the machines, the network and the [`agenda`] of events.
+//! - [`cluster`] holds the machines, the network and the [`agenda`].
 //! - [`workload`] has the clients and the administrator.
-//! - [`faults`] breaks processes, links, disks and data in storms, and repairs them in calms.
-//! - [`checks`] compares the members with each other, and with the responses to clients.
-//! - [`world`] passes each event to one of these. Some simulations follow one of its drills instead of storms.
+//! - [`faults`] has the nemesis, which injects faults during fault phases and heals them in recovery phases.
+//! - [`checks`] has the invariants: linearizability, election safety, durability, liveness and resource bounds.
+//! - [`world`] is the event loop. Some seeds run one of its scripts instead of random fault phases.
 //!
-//! [`trace`] records the events, and [`said`] the members' logs. [`simulation`] runs one seed, [`runs`] many, and [`tally`] sums up their reports.
+//! [`trace`] records the events, and [`said`] captures the members' log lines. [`simulation`] runs one seed, [`runs`]
+//! runs many in parallel, and [`tally`] aggregates their reports.
 
 mod agenda;
 mod checks;
@@ -25,8 +28,8 @@ mod trace;
 mod workload;
 mod world;
 
-/// Number of a machine, or id of a member. See [`member`].
+/// A machine number or a member ID. See [`member`].
 type Id = u64;
 
-/// Time since the simulation began.
+/// Simulated time since the start of the simulation.
 type Time = std::time::Duration;

@@ -1,4 +1,4 @@
-//! Simulates clusters from seeds, and prints for each finding the command that repeats it.
+//! The simulator's command line. Runs seeds, and prints a command that reproduces each failure.
 
 use std::io::{self, Write};
 use std::num::NonZero;
@@ -18,14 +18,14 @@ use quorate_simulator::tally::Tally;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Time between two lines about the progress.
+/// Interval between progress lines.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// The arguments for many seeds.
+/// Arguments that apply only when running several seeds.
 const MANY: [&str; 3] = ["seeds", "first", "at_once"];
 
 #[derive(Parser)]
 #[command(
-    about = "Simulates clusters of members that lose power, disks and connections, and checks that they keep their promises"
+    about = "Simulates clusters deterministically, injects process, disk and network faults, and checks safety and liveness"
 )]
 struct Arguments {
     /// Simulates this seed and prints its report as JSON.
@@ -37,13 +37,14 @@ struct Arguments {
     /// Number of seeds to simulate, each in a process of its own. By default, simulates until Ctrl-C.
     #[arg(long)]
     seeds: Option<NonZero<u64>>,
-    /// The first seed. By default 1 with --seeds, and otherwise another one each time.
+    /// The first seed. Defaults to 1 with --seeds, and to a random seed otherwise.
     #[arg(long)]
     first: Option<u64>,
-    /// Number of simulations at the same time. By default, one for each CPU.
+    /// Number of parallel simulations. Defaults to the number of CPUs.
     #[arg(long)]
     at_once: Option<NonZero<usize>>,
-    /// Simulated seconds for each seed, 20 to 86400. Nothing breaks in the first 4 and the last 14. A drill takes the time that it needs.
+    /// Simulated seconds per seed, 20 to 86400. The first 4 and the last 14 have no fault phase. Scripted runs ignore
+    /// this.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(20..=86_400))]
     seconds: u64,
 }
@@ -62,7 +63,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
     let length = Duration::from_secs(arguments.seconds);
     let report = simulate(Options { seed, length, is_traced: arguments.trace });
     match serde_json::to_string(&report) {
-        // Fails if the reader has seen enough, as `head` does.
+        // Ignore a closed pipe, as with `| head`.
         Ok(line) => drop(writeln!(io::stdout(), "{line}")),
         Err(error) => eprintln!("the report can't be printed: {error}"),
     }
@@ -99,7 +100,7 @@ fn any_seed() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| u64::from(time.subsec_nanos()))
 }
 
-/// Returns a flag that Ctrl-C sets. From now on, Ctrl-C ends only the simulations, so that this program can print their sum.
+/// Returns a flag that Ctrl-C sets. Ctrl-C then kills only the child processes, so that this one can print the summary.
 fn listen_for_interrupt() -> Arc<AtomicBool> {
     let flag = Arc::new(AtomicBool::new(false));
     let pressed = flag.clone();

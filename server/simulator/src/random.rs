@@ -1,4 +1,4 @@
-//! Random numbers for the simulator's own decisions.
+//! The seeded PRNG for the simulator's own decisions.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Random {
         number
     }
 
-    /// Returns a generator whose numbers don't depend on how many numbers others take.
+    /// Forks an independent generator, whose sequence doesn't depend on later draws from this one.
     pub fn split(&mut self) -> Self {
         Self::new(self.number())
     }
@@ -39,7 +39,7 @@ impl Random {
         self.below(100) < percent
     }
 
-    /// Returns a time of at least `from` and less than `to`, in whole microseconds.
+    /// Returns a duration in `from..to`, in steps of a microsecond.
     pub fn time(&mut self, from: Duration, to: Duration) -> Duration {
         let span_us = u64::try_from(to.saturating_sub(from).as_micros()).unwrap_or(u64::MAX);
         from + Duration::from_micros(self.below(span_us))
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stay_within_their_limits_and_follow_from_the_seed() {
+    fn values_are_in_range_and_determined_by_seed() {
         let (mut one, mut same) = (Random::new(5), Random::new(5));
         let (from, to) = (Duration::from_millis(3), Duration::from_millis(4));
         for _ in 0..1000 {

@@ -1,4 +1,4 @@
-//! Runs many simulations at the same time, each in a process of its own.
+//! Runs many simulations in parallel, each in a child process.
 
 use std::num::NonZero;
 use std::os::unix::process::ExitStatusExt;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::simulation::Report;
 
-/// A seed, and how long to simulate it. Its text is the command that repeats the simulation.
+/// A seed and its simulated duration. Displays as the command that reproduces the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
     pub seed: u64,
@@ -26,7 +26,7 @@ impl fmt::Display for Run {
 }
 
 impl Run {
-    /// Simulates the seed with `program`, which is the simulator. If the user presses Ctrl-C, the error's kind is `Interrupted`.
+    /// Runs the seed in a child process of the simulator `program`. Fails with `Interrupted` on Ctrl-C.
     pub fn report(self, program: &Path) -> io::Result<Report> {
         let Self { seed, seconds } = self;
         let mut command = Command::new(program);
@@ -39,7 +39,7 @@ impl Run {
         let report = text.lines().rev().find_map(|line| serde_json::from_str(line).ok());
         report.ok_or_else(|| {
             let errors = String::from_utf8_lossy(&output.stderr);
-            io::Error::other(format!("the simulation has ended without a report ({}): {errors}", output.status))
+            io::Error::other(format!("the simulation exited without a report ({}): {errors}", output.status))
         })
     }
 }
@@ -49,7 +49,7 @@ pub fn processors() -> NonZero<usize> {
     thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN)
 }
 
-/// Simulates all `runs`, `at_once` at a time, and passes each result to `tell`. Ends early if the user presses Ctrl-C.
+/// Simulates all `runs`, `at_once` at a time, and passes each result to `tell`. Stops early if the user presses Ctrl-C.
 pub fn run_all(
     program: &Path,
     at_once: NonZero<usize>,

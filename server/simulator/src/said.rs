@@ -1,4 +1,4 @@
-//! Collects what the members write to their logs, and the messages of panics.
+//! Captures the members' log lines and panic messages.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::{Debug, Write};
@@ -13,9 +13,9 @@ thread_local! {
     static PANIC: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Begins to listen. To be called once in a process.
+/// Installs the tracing subscriber and the panic hook. Call it once per process.
 pub fn listen() {
-    // Fails if a test has set another receiver. Then the trace has fewer lines.
+    // Fails if a test has installed another subscriber. The trace then lacks the log lines.
     let _ = tracing::subscriber::set_global_default(Listener);
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -24,7 +24,7 @@ pub fn listen() {
     }));
 }
 
-/// Returns what was said on this thread since the last call.
+/// Returns the lines logged on this thread since the last call.
 pub fn take_lines() -> Vec<String> {
     LINES.take()
 }
@@ -65,7 +65,7 @@ impl Subscriber for Listener {
     fn exit(&self, _: &Id) {}
 }
 
-/// Text of an event: its message, and then its other fields.
+/// A formatted log line: the message, followed by the other fields.
 #[derive(Default)]
 struct Line {
     message: String,

@@ -1,6 +1,7 @@
-//! Runs one simulation on a thread of its own.
+//! Runs one simulation on a dedicated thread.
 //!
-//! A process may run only one: tokio and other crates have counters for the whole process, which a second simulation would find changed.
+//! A process may run only one: tokio and other crates have global counters, which would make a second run
+//! nondeterministic.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -15,7 +16,7 @@ use crate::said;
 use crate::trace::Trace;
 use crate::world::World;
 
-/// A simulation counts as stuck if it takes this many times as long as the time that it simulates.
+/// A simulation counts as hung once its real time exceeds its simulated time by this factor.
 const PATIENCE: u32 = 5;
 
 #[derive(Debug, Clone, Copy)]
@@ -31,9 +32,10 @@ pub struct Options {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub seed: u64,
-    /// Hash of everything that has happened.
+    /// Hash of the trace. It is equal for all runs of a seed.
     pub trace: u64,
     /// Number of requests whose responses were checked.
+    #[serde(rename = "answered")]
     pub answered: u64,
     pub faults: BTreeMap<String, u64>,
     /// Description of the first check that has failed.
@@ -45,7 +47,7 @@ pub fn simulate(options: Options) -> Report {
     let failed = |finding: String| Report { finding: Some(finding), ..Report::of(options.seed) };
     let (done, result) = sync_channel(1);
     let simulated = thread::Builder::new().name("simulation".to_owned()).spawn(move || {
-        // The receiver has gone only if it took this thread for stuck.
+        // The receiver is gone only if it has timed out.
         let _ = done.send(run(options));
     });
     if let Err(error) = simulated {
@@ -54,13 +56,13 @@ pub fn simulate(options: Options) -> Report {
     let limit = PATIENCE * options.length;
     match result.recv_timeout(limit) {
         Ok(report) => report,
-        Err(RecvTimeoutError::Timeout) => failed(format!("it has not ended after {limit:?}")),
-        Err(RecvTimeoutError::Disconnected) => failed("it has panicked".to_owned()),
+        Err(RecvTimeoutError::Timeout) => failed(format!("the simulation timed out after {limit:?}")),
+        Err(RecvTimeoutError::Disconnected) => failed("the simulation panicked".to_owned()),
     }
 }
 
 fn run(Options { seed, length, is_traced }: Options) -> Report {
-    // Comes first, because the first hash map of a thread asks for a random number.
+    // Must come first: a thread's first `HashMap` draws the random seed for all later ones.
     kernel::simulate(seed);
     threads::simulate(hardware::effort);
     said::listen();

@@ -1,4 +1,4 @@
-//! Sums up the reports of many simulations.
+//! Aggregates the reports of many simulations.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -7,7 +7,7 @@ use std::{fmt, io};
 use crate::runs::Run;
 use crate::simulation::Report;
 
-/// Sum of the reports so far. Its text is one line.
+/// Totals of all reports so far. Displays as one line.
 pub struct Tally {
     begun: Instant,
     seeds: u64,
@@ -28,7 +28,7 @@ impl Tally {
         self.faults.get(kind).copied().unwrap_or_default()
     }
 
-    /// Adds a result. Returns what was found, with the command that repeats it.
+    /// Adds a result. For a failed run, returns the failure and the command that reproduces it.
     pub fn add(&mut self, run: Run, result: io::Result<Report>) -> Option<String> {
         self.seeds += 1;
         self.seconds += run.seconds;
@@ -59,7 +59,7 @@ impl fmt::Display for Tally {
         let (minutes, hours) = (begun.elapsed().as_secs() / 60, *seconds as f64 / 3600.0);
         write!(
             f,
-            "{minutes} min: {seeds} seeds, {hours:.1} simulated hours, {answered} checked answers, {findings} findings"
+            "{minutes} min: {seeds} seeds, {hours:.1} simulated hours, {answered} checked responses, {findings} findings"
         )?;
         let mut separator = "; faults: ";
         for (kind, count) in faults {
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_comes_with_its_command_and_counts() {
+    fn summary_counts_failures_and_prints_reproduction_command() {
         let mut tally = Tally::default();
         let report = |finding: Option<&str>| Report {
             seed: 0,
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(found, "seed 2: a lost write\n  make simulate ARGS=\"--seed 2 --seconds 1800 --trace\"");
         assert!(tally.add(run(3), Err(io::Error::other("no report"))).is_some());
         let line =
-            "0 min: 3 seeds, 1.5 simulated hours, 1000 checked answers, 2 findings; faults: 6 cut links, 2 pauses";
+            "0 min: 3 seeds, 1.5 simulated hours, 1000 checked responses, 2 findings; faults: 6 cut links, 2 pauses";
         assert_eq!(tally.to_string(), line);
     }
 }

@@ -1,4 +1,4 @@
-//! The story of a simulation: one line for each event, with its time and the machine. Its hash shows whether two runs were the same.
+//! The event trace: one line per event, with its time and actor. Equal hashes show that two runs were identical.
 
 use std::collections::hash_map::DefaultHasher;
 use std::fmt::Display;
@@ -16,7 +16,7 @@ pub enum Actor {
     /// A client that holds leases.
     Holder,
     Administrator,
-    /// What breaks machines, disks and links, and repairs them.
+    /// The fault injector.
     Fate,
 }
 
@@ -37,7 +37,7 @@ impl Trace {
         self.is_printed = self.is_printed && writeln!(io::stdout(), "{line}").is_ok();
     }
 
-    /// Adds a number to the hash that no line shows.
+    /// Mixes a number into the hash without printing a line.
     pub fn add(&mut self, number: u64) {
         number.hash(&mut self.hash);
     }
@@ -53,9 +53,9 @@ impl Display for Actor {
             Self::Member(id) => format!("member {id}"),
             Self::Client(number) => format!("client {number}"),
             Self::Watcher(number) => format!("watcher {number}"),
-            Self::Holder => "holder".to_owned(),
+            Self::Holder => "lease holder".to_owned(),
             Self::Administrator => "administrator".to_owned(),
-            Self::Fate => "fate".to_owned(),
+            Self::Fate => "nemesis".to_owned(),
         };
         f.pad(&text)
     }

@@ -1,4 +1,4 @@
-//! Simulates seeds that have failed once, and others.
+//! Runs the regression seeds and a fixed range of other seeds.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap in a test is its report")]
 
@@ -10,13 +10,13 @@ use quorate_simulator::runs::{Run, processors, run_all};
 use quorate_simulator::tally::Tally;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-simulator");
-/// The seeds that have failed once.
+/// Seeds that have failed in the past.
 const KNOWN: &str = include_str!("../seeds.txt");
-/// Other seeds of each test run, and their simulated time. `make simulate` tries more.
+/// Further seeds that every test run simulates, and their simulated time. `make simulate` tries more.
 const OTHERS: Range<u64> = 1..201;
 const SECONDS: u64 = 30;
 
-/// Simulates all runs, and fails if something is found. Returns their sum.
+/// Simulates all runs and returns their summary. Panics if any of them fails.
 #[track_caller]
 fn check(runs: impl Iterator<Item = Run> + Send) -> Tally {
     let results = Mutex::new((Tally::default(), Vec::new()));
@@ -38,19 +38,19 @@ fn parse(line: &str) -> Run {
 }
 
 #[test]
-fn two_runs_of_a_seed_are_equal_and_other_seeds_differ() {
+fn trace_is_determined_by_seed() {
     let [one, same, other] = [1, 1, 2].map(|seed| Run { seed, seconds: SECONDS }.report(Path::new(PROGRAM)).unwrap());
     assert_eq!(one, same);
     assert_ne!(one.trace, other.trace);
 }
 
 #[test]
-fn seeds_that_have_failed_once_find_nothing() {
+fn regression_seeds_pass() {
     check(KNOWN.lines().filter(|line| !line.starts_with('#')).map(parse));
 }
 
 #[test]
-fn clusters_keep_their_promises() {
+fn invariants_hold_under_random_faults() {
     let tally = check(OTHERS.map(|seed| Run { seed, seconds: SECONDS }));
     assert!(tally.faults("installed snapshots") > 0, "no member needed a snapshot");
 }

@@ -1,4 +1,5 @@
-//! Checks that the members take a bounded amount of memory. After a while without requests, nothing may be left of the earlier ones.
+//! Resource leak checks: a member's tasks, connections and pending requests must stay bounded, and drop once it is
+//! idle.
 
 use crate::Id;
 use crate::cluster::Cluster;
@@ -10,13 +11,13 @@ const TASKS: usize = 500;
 /// Maximum numbers of tasks and of pending requests at any time.
 const BUSY_TASKS: usize = 1000;
 const BUSY_PENDING: u64 = 200;
-/// Maximum number of a member's connections for each machine that was ever there. Each pair has up to four in each direction, and twice as
-/// many after a loss of power, until the old ones are closed.
+/// Maximum connections of a member, per machine in the simulation. Two members have up to four in each direction, and
+/// twice as many after a power loss, until the stale ones are closed.
 const CONNECTIONS: usize = 16;
-/// Maximum number of requests that an idle member still tries to complete, such as those of its background jobs.
+/// Maximum number of pending requests of an idle member. Its background jobs still send some.
 const PENDING: u64 = 10;
 
-/// Checks a member after each of its steps, also while requests pile up behind a fault.
+/// Checks the limits that hold after every step, even while a fault blocks requests.
 pub fn check_load(cluster: &Cluster, id: Id, parts: &Parts) -> Result<(), String> {
     let (tasks, pending) = (cluster.members.get(&id).map_or(0, Member::tasks), parts.raft.pending());
     if tasks > BUSY_TASKS || pending > BUSY_PENDING {
@@ -25,7 +26,7 @@ pub fn check_load(cluster: &Cluster, id: Id, parts: &Parts) -> Result<(), String
     Ok(())
 }
 
-/// Checks a member at the end, when no client has made requests for a while.
+/// Checks the limits for an idle member, at the end of the simulation.
 pub fn check_bounds(cluster: &Cluster, id: Id) -> Result<(), String> {
     let Some((member, parts)) = cluster.members.get(&id).and_then(|member| Some((member, member.parts()?))) else {
         return Ok(());
@@ -37,7 +38,7 @@ pub fn check_bounds(cluster: &Cluster, id: Id) -> Result<(), String> {
         ));
     }
     if member.disk.has_long_tail() {
-        return Err(format!("the log of member {id} has too many entries in memory"));
+        return Err(format!("the WAL of member {id} has too many entries in memory"));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Checks elections: each term has at most one leader, and a quorum has its term and its vote on their disks.
+//! Checks Raft's election safety: each term has at most one leader (no split brain), and a quorum has persisted its
+//! votes.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +21,15 @@ impl Elections {
         self.leaders.last_key_value().map_or(0, |(term, _)| *term)
     }
 
-    /// Checks the leader that a member follows. `leader` is 0 if it follows no member. Returns the machine of a newly elected leader.
+    /// Checks the leader that a member reports for `term`; 0 means none. Returns the leader's machine if it is newly
+    /// elected.
     pub fn check_leader(&mut self, cluster: &Cluster, term: u64, leader: Id) -> Result<Option<Id>, String> {
         if leader == 0 {
             return Ok(None);
         }
         match self.leaders.insert(term, leader) {
             Some(known) if known == leader => Ok(None),
-            Some(known) => Err(format!("it follows {leader} in term {term}, and another member {known}")),
+            Some(known) => Err(format!("it follows leader {leader} in term {term}, but another member follows {known}")),
             None => {
                 // Late votes may elect the leader of a term that is already over.
                 let is_newest = term == self.term();
@@ -41,17 +43,17 @@ impl Elections {
     }
 }
 
-/// Checks that no loss of power can make a quorum forget its vote.
+/// Checks that a quorum's votes for `leader` would survive a power loss.
 fn check_votes(cluster: &Cluster, term: u64, leader: Id) -> Result<(), String> {
     let votes = cluster.members.values().map(|member| member.has_vote_on_disk(term, leader));
     let votes = votes.collect::<Result<Vec<bool>, String>>()?.into_iter().filter(|has_voted| *has_voted).count();
-    // The logs speak of losses that never were.
+    // Opening crash images of the WALs logs warnings about crashes that never happened. Keep them out of the trace.
     drop(said::take_lines());
-    // The leader may already have removed a voter that this doesn't know of.
+    // Allow for one voter less: the leader may have removed one, and no store has applied that yet.
     let voters = cluster.voters().machines().len();
     let needed = voters.saturating_sub(1) / 2 + 1;
     if votes >= needed {
         return Ok(());
     }
-    Err(format!("{leader} leads term {term}, but only {votes} of {voters} voters have that vote on their disks"))
+    Err(format!("{leader} leads term {term}, but only {votes} of {voters} voters have persisted that vote"))
 }

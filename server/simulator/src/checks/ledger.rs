@@ -1,8 +1,12 @@
-//! The history of all keys, and the checks that compare it with what members and clients see.
+//! The linearizability checker: a reference history of all keys, against which members and client responses are
+//! checked.
 //!
-//! A revision is recorded when the first member has applied it. From then on, it must be the same on every member, so no acknowledged write
-//! can get lost. And because each answer has a revision, a client's responses are linearizable if two simple rules hold: the response is right
-//! at its revision, and its revision isn't lower than that of any answer from before the request. No search for an order is needed.
+//! A revision is recorded when the first member applies it. It must then be identical on every member, so no
+//! acknowledged write can be lost. Every response carries a revision, so no search for a linearization is needed. Two
+//! rules suffice:
+//!
+//! 1. A response matches the history at its revision.
+//! 2. Its revision is at least that of every response received before its request was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,9 +40,9 @@ pub struct Ledger {
     keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     /// Revision at which each value was written. Clients write no value twice.
     values: BTreeMap<Bytes, i64>,
-    /// Values of requests that had no effect, according to the response.
+    /// Values of writes that were reported as definitely failed. They must never appear in the history.
     refused: BTreeSet<Bytes>,
-    /// The highest revision of all answers so far.
+    /// The highest revision of any response so far.
     answered: i64,
     /// The highest compact revision of all members so far.
     compacted: i64,
@@ -58,7 +62,7 @@ impl Ledger {
         self.compacted = self.compacted.max(revision);
     }
 
-    /// Returns the revision that the response to a request must reach if the request is made now.
+    /// Returns the lowest revision that a response may have if its request is sent now.
     pub fn answered(&self) -> i64 {
         self.answered
     }
@@ -94,7 +98,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks what a compaction has left of a revision. Clients compact only revisions that they have seen in a response, so it is recorded.
+    /// Checks that the changes left in a compacted revision are a subset of the recorded ones. Clients only compact
+    /// revisions that are already recorded.
     pub fn check_rest(&self, frame: &Frame) -> Result<(), String> {
         let revision = frame.revision;
         let known = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
@@ -104,64 +109,62 @@ impl Ledger {
         })
     }
 
-    /// Checks the revisions and the version of a new pair. They follow from the pair before it.
+    /// Checks a put's create revision, mod revision and version against the key's previous version.
     fn check_numbers(&self, pair: &KeyValue, revision: i64) -> Result<(), String> {
         let former = self.at(&pair.key, revision - 1);
         let (created, version) = former.map_or((revision, 1), |former| (former.create_revision, former.version + 1));
         let is_right = (pair.create_revision, pair.mod_revision, pair.version) == (created, revision, version);
         is_right.then_some(()).ok_or_else(|| {
-            format!("{pair:?} was written at revision {revision}, but must have version {version}, and revision {created} as its first")
+            format!("{pair:?} was written at revision {revision}, but must have version {version}, and create revision {created}")
         })
     }
 
-    /// Returns a key's pair as it was at a revision.
+    /// Returns the key-value pair of `key` at `revision`.
     pub fn at(&self, key: &Bytes, revision: i64) -> Option<&KeyValue> {
         let versions = self.keys.get(key)?;
         let count = versions.partition_point(|(at, _)| *at <= revision);
         versions[..count].last()?.1.as_ref()
     }
 
-    /// Checks that a client was right to be told that it has changed some keys at a revision, and nothing else. `value` is `None` for a
-    /// deletion.
+    /// Checks an acknowledged write: `revision` must set exactly `keys` to `value`, which is `None` for a deletion.
     pub fn check_written(&self, keys: &[Bytes], value: Option<&Bytes>, revision: i64) -> Result<(), String> {
         let changes = self.revisions.get(&revision).map(Vec::as_slice).unwrap_or_default();
         let has_value = |change: &Change| change.pair.as_ref().map(|pair| &pair.value) == value;
         let is_right = changes.iter().all(has_value) && changes.iter().map(|change| &change.key).eq(keys);
         is_right.then_some(()).ok_or_else(|| {
-            format!("the answer says that revision {revision} changed {keys:?} to {value:?}, but it is {changes:?}")
+            format!("the response says that revision {revision} changed {keys:?} to {value:?}, but it is {changes:?}")
         })
     }
 
-    /// Checks that a client has read what some keys had at a revision. So it sees a transaction completely or not at all.
+    /// Checks that a read returned the state of `keys` at `revision`. This also checks that transactions are atomic.
     pub fn check_found(&self, keys: &[Bytes], found: &[KeyValue], revision: i64) -> Result<(), String> {
         let expected = keys.iter().filter_map(|key| self.at(key, revision));
         found.iter().eq(expected.clone()).then_some(()).ok_or_else(|| {
             let expected: Vec<&KeyValue> = expected.collect();
-            format!("the answer says that {keys:?} were {found:?} at revision {revision}, but they were {expected:?}")
+            format!("the response says that {keys:?} were {found:?} at revision {revision}, but they were {expected:?}")
         })
     }
 
-    /// Checks that these are all pairs that existed at a revision, in key order.
+    /// Checks that `pairs` is the entire keyspace at `revision`, in key order.
     pub fn check_all(&self, revision: i64, pairs: &[KeyValue]) -> Result<(), String> {
         let keys: Vec<Bytes> = self.keys.keys().cloned().collect();
         self.check_found(&keys, pairs, revision)
     }
 
-    /// Checks that a response isn't older than those from before its request, whose highest revision was `before`. A change has a new
-    /// revision.
+    /// Checks real-time order. `before` is the highest revision of any response before the request was sent. A read
+    /// must reach it, and a write must exceed it.
     pub fn check_order(&self, before: i64, revision: i64, has_changed: bool) -> Result<(), String> {
         let least = before + i64::from(has_changed);
         (revision >= least).then_some(()).ok_or_else(|| {
-            format!("the answer has revision {revision}, but there was one with revision {before} before the request")
+            format!("the response has revision {revision}, but there was one with revision {before} before the request")
         })
     }
 
-    /// Records the revision of a response.
     pub fn note_answer(&mut self, revision: i64) {
         self.answered = self.answered.max(revision);
     }
 
-    /// Records that a client was told that its request had no effect.
+    /// Records that the write of `value` was reported as definitely failed. Returns an error if it was applied.
     pub fn note_refused(&mut self, value: &Bytes) -> Result<(), String> {
         if let Some(revision) = self.values.get(value) {
             return Err(format!(
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_differ_leave_out_or_repeat_a_write_are_caught() {
+    fn detects_diverging_skipped_and_duplicate_writes() {
         let mut ledger = ledger();
         ledger.record(&frame(3, None)).unwrap();
         ledger.note_refused(&bytes("r")).unwrap();
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_revision_may_lack_changes_but_has_no_others() {
+    fn compacted_revision_must_be_subset_of_recorded_changes() {
         let ledger = ledger();
         let (nothing, written) = (Frame { revision: 2, events: Box::new([]) }, pair("a", 2));
         assert!(ledger.check_rest(&nothing).is_ok() && ledger.check_rest(&frame(2, Some(&written))).is_ok());
@@ -235,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_revisions_and_versions_are_caught() {
+    fn detects_wrong_revisions_and_versions() {
         let right = pair("c", 6);
         for wrong in [
             KeyValue { create_revision: 4, ..right.clone() },
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_answers_are_caught() {
+    fn detects_non_linearizable_responses() {
         let mut ledger = ledger();
         let (keys, other, first, second) = ([bytes("k")], [bytes("k"), bytes("l")], pair("a", 2), pair("b", 4));
         for (found, revision, is_right) in [
@@ -278,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_of_a_range_waits_for_the_next_change_in_it() {
+    fn next_in_returns_first_change_in_key_range() {
         let ledger = ledger();
         let next = |key: &str, from| ledger.next_in(&Range::Key(bytes(key)), from).map(|(revision, _)| revision);
         assert_eq!((next("k", 1), next("k", 3), next("k", 6), next("other", 1)), (Some(2), Some(3), None, None));

@@ -1,4 +1,4 @@
-//! Checks in each calm that the cluster works again: writes succeed, and every member with a vote answers reads.
+//! Liveness checks: in each recovery phase, writes must succeed again, and every voter must serve linearizable reads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,30 +14,32 @@ use crate::member::Member;
 use crate::member::flags::ELECTION;
 use crate::{Id, Time};
 
-/// Time from the beginning of a calm until a write must succeed: three election timeouts, and the longest pause before Raft calls a member
-/// again that it couldn't reach. In that time, the members notice that a leader is gone, one or two elections fail because the votes are
-/// split, and a new leader reaches the others. The members measure this with clocks that may be slow.
+/// Time from the start of a recovery phase until a write must succeed: three election timeouts plus Raft's maximum
+/// reconnect backoff, measured by the slowest clock. This covers detecting the leader's failure, one or two split
+/// votes, and the new leader's first contact with its followers.
 pub const RECOVERY: Duration = hardware::longest(Duration::from_secs(3 * ELECTION.as_secs() + 1));
-/// Time in which a member must answer a read when there is a leader again.
+/// Time in which a member must serve a read once there is a leader.
 const READ: Duration = Duration::from_secs(1);
-/// Time for a write after a calm in which the clients have only read.
+/// Time in which a write must succeed after a read-mostly period.
 const WRITE: Duration = Duration::from_secs(2);
-/// Time for the writes of the guests that come before each check.
+/// How long before each write check the one-shot clients send their puts.
 const GUESTS_WRITE: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct Liveness {
-    /// Members that were asked for a read, with the time when their process began.
+    /// Members that were sent a read, each with the start time of its process.
     asked: Vec<(Id, Time)>,
     answered: Arc<Mutex<BTreeSet<Id>>>,
 }
 
 impl Liveness {
-    /// Asks every member with a vote for a read, except those that have only just begun or don't reach the leader.
+    /// Sends a linearizable read to every voter, except those that have just started or are partitioned from the
+    /// leader.
     pub fn ask_for_reads(&mut self, cluster: &mut Cluster, minority_leader: Option<&(Id, Vec<Id>)>) {
         *self = Self::default();
         let apart = match minority_leader {
-            // A removal that was under way can give that leader a quorum. It then continues without the members that it doesn't reach.
+            // A pending member removal can give the partitioned leader a quorum. It then stays leader, and the members
+            // that it can't reach can't serve reads.
             Some((leader, unreached)) if cluster.known_leader() == Some(*leader) => unreached.clone(),
             Some((leader, _)) => vec![*leader],
             None => Vec::new(),
@@ -59,7 +61,8 @@ impl Liveness {
         }
     }
 
-    /// Checks that the leader has answered. It only needs to hear from its followers, and they must not wait for their disks for that.
+    /// Checks that the leader has served its read. A read index needs only heartbeat responses, which must not wait for
+    /// an fsync.
     pub fn check_leaders_read(&self, cluster: &Cluster) -> Result<(), String> {
         let leader = cluster.known_leader();
         match self.unanswered(cluster).find(|id| Some(*id) == leader) {
@@ -68,16 +71,16 @@ impl Liveness {
         }
     }
 
-    /// Checks that all members have answered. Then the clients write again.
+    /// Checks that all members have served their reads, and lets the clients write again.
     pub fn check_reads(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         cluster.phase.is_quiet = false;
         match self.unanswered(cluster).next() {
-            Some(id) => Err(format!("member {id} has not answered a read in time, although there is a leader")),
+            Some(id) => Err(format!("member {id} has not served a read in time, although there is a leader")),
             None => Ok(()),
         }
     }
 
-    /// Returns the members that were asked for a read and haven't answered, unless their process has ended.
+    /// Returns the members whose read is still pending, except those whose process has exited since.
     fn unanswered(&self, cluster: &Cluster) -> impl Iterator<Item = Id> {
         let Liveness { asked, answered } = self;
         let runs = move |(id, begun): &&(Id, Time)| cluster.members.get(id).and_then(Member::begun) == Some(*begun);
@@ -85,7 +88,8 @@ impl Liveness {
     }
 }
 
-/// Plans the checks of a calm in which the cluster must work after `recovery`. Returns the time when they are over.
+/// Schedules the liveness checks for a cluster that must be available after `recovery`. Returns the time of the last
+/// check.
 pub fn plan_verdicts(cluster: &mut Cluster, recovery: Duration, has_slow_disks: bool) -> Time {
     let recovered = cluster.now + recovery;
     let read = if has_slow_disks { 2 * READ } else { READ };
@@ -94,12 +98,13 @@ pub fn plan_verdicts(cluster: &mut Cluster, recovery: Duration, has_slow_disks: 
         cluster.agenda.add(recovered + SLOW_SYNC / 2, Event::CheckLeadersRead);
     }
     cluster.agenda.add(recovered + read, Event::CheckReads);
-    // In a quiet time, the clients write only after the reads. So these can't depend on later writes.
+    // In a read-mostly period, writes resume only after the read check. This catches reads that block until the next
+    // write.
     let (begin, limit) = match cluster.phase.is_quiet {
         true => (recovered + read, recovered + read + WRITE),
         false => (cluster.now, recovered),
     };
-    // The regular clients may all wait for a member that is cut off.
+    // The regular clients may all be blocked on a partitioned member.
     cluster.agenda.add(limit - GUESTS_WRITE, Event::GuestsEverywhere);
     cluster.agenda.add(limit, Event::CheckWrites(begin));
     limit.max(recovered + read)

@@ -1,4 +1,4 @@
-//! Compares the members with each other after each of their steps.
+//! Invariant checks. After every step of a member, its WAL and store are compared with those of the other members.
 
 pub(crate) mod bounds;
 pub(crate) mod elections;
@@ -19,11 +19,11 @@ pub struct Checks {
     pub ledger: Ledger,
     pub elections: elections::Elections,
     pub liveness: liveness::Liveness,
-    /// Checksums of everything that was written up to some log entries, by the index of the entry.
+    /// Running checksums of the store's writes, by applied index.
     sums: BTreeMap<u64, Sum>,
-    /// State of each process at the last comparison.
+    /// How far each machine's current process has been checked.
     compared: BTreeMap<Id, Compared>,
-    /// Index of the last durable entry, by the id of the member.
+    /// Index of the last durable entry, by member ID.
     durable: BTreeMap<Id, u64>,
 }
 
@@ -34,17 +34,18 @@ struct Compared {
 }
 
 impl Checks {
-    /// Forgets what was compared of a member, because its process has ended. The next one may have applied less.
+    /// Restarts the checks of a member from the beginning. After a crash, its next process may have a lower applied
+    /// index.
     pub fn forget(&mut self, member: Id) {
         self.compared.remove(&member);
     }
 
-    /// Allows the member with this id to start without some durable entries, because its own data can't show their loss.
+    /// Allows a member to restart without some durable entries, after a fault that it can't detect locally.
     pub fn excuse_loss(&mut self, id: Id) {
         self.durable.remove(&id);
     }
 
-    /// Compares what a member has done since the last look with what the others have done.
+    /// Checks everything that a member has applied since the last call.
     pub fn look_at(&mut self, member: Id, parts: &Parts) -> Result<(), String> {
         self.check_log(member, parts)?;
         let store = &parts.store;
@@ -60,21 +61,22 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks that the log has all entries that it calls durable, and in a new process all that the former one called so.
+    /// Checks that the WAL contains every entry that it reports as durable, and that no such entry is lost in a
+    /// restart.
     fn check_log(&mut self, member: Id, Parts { raft, log, .. }: &Parts) -> Result<(), String> {
         let (durable, last) = (log.last_on_disk(), log.last().index);
         if durable > last {
-            return Err(format!("its log ends at entry {last}, but calls entry {durable} durable"));
+            return Err(format!("its WAL ends at entry {last}, but reports entry {durable} as durable"));
         }
         match self.durable.insert(raft.identity().member_id, durable) {
             Some(before) if before > last && !self.compared.contains_key(&member) => {
-                Err(format!("it has started with a log that ends at entry {last}, although entry {before} was durable"))
+                Err(format!("it has started with a WAL that ends at entry {last}, although entry {before} was durable"))
             }
             _ => Ok(()),
         }
     }
 
-    /// Returns where the comparison of a new process begins. Compacted revisions aren't complete any more.
+    /// Returns where the checks of a new process start: after the compacted revisions, which are incomplete.
     fn first(&self, store: &Store) -> Compared {
         Compared { revision: store.compact_revision().min(self.ledger.newest()).max(1), index: 0 }
     }
@@ -84,7 +86,7 @@ impl Checks {
             return Ok(());
         }
         let frames = store.events(after + 1, through, usize::MAX).map_err(|error| error.to_string())?;
-        // A member may have compacted revisions in the same step. Of these, some changes are missing.
+        // A member may apply and compact a revision in the same step, which removes some of its changes.
         let after = after.max(store.compact_revision()).min(through);
         let (compacted, whole): (Vec<_>, Vec<_>) = frames.iter().partition(|frame| frame.revision <= after);
         if !whole.iter().map(|frame| frame.revision).eq(after + 1..=through) {

@@ -1,7 +1,7 @@
-//! Stands for RocksDB. It keeps a store's rows in memory, and writes them to the simulated disk only when they are flushed.
+//! A fake RocksDB. It keeps a store's rows in memory, and writes them to the simulated disk only on a flush.
 //!
-//! Its files are like RocksDB's: changes go to tables, which are never changed afterwards, and the file `CURRENT` lists the tables that
-//! count. So snapshots consist of several files, and a power loss can take any of them that wasn't synced.
+//! As in RocksDB, a flush writes an immutable SST file. The file `CURRENT` lists the live SST files. So a snapshot
+//! consists of several files, and a power loss can drop any that wasn't fsynced.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::DefaultHasher;
@@ -24,16 +24,16 @@ use crate::environment::kernel;
 
 const CURRENT: &str = "CURRENT";
 pub const TABLE: &str = ".sst";
-/// Maximum number of tables. The next flush writes all rows to a single one.
+/// Maximum number of SST files. At this number, the next flush compacts all rows into one file.
 const TABLES: usize = 8;
 
-/// The databases on a disk, for one process. Clones share them.
+/// The storage engine of one simulated process. Clones share their state.
 #[derive(Clone)]
 pub struct Databases {
     disk: MemoryDisk,
     /// Rows of the database that was opened last. `None` before that.
     newest: Arc<Mutex<Option<Memory>>>,
-    /// Whether the next copy of a database fails.
+    /// Whether the next checkpoint fails.
     fails_to_copy: Arc<AtomicBool>,
 }
 
@@ -42,12 +42,12 @@ impl Databases {
         Self { disk, newest: Arc::default(), fails_to_copy: Arc::default() }
     }
 
-    /// Decides whether the next copy of a database fails. Unlike a fault of the disk, this leaves the log and the database intact.
+    /// Sets whether the next checkpoint fails. Unlike a disk fault, this leaves the WAL and the database intact.
     pub fn fail_next_copy(&self, fails: bool) {
         self.fails_to_copy.store(fails, Ordering::Relaxed);
     }
 
-    /// Makes a key's row unreadable in the database that is in use. `number` chooses the row.
+    /// Corrupts one MVCC row of the open database. `number` selects the row.
     pub fn break_row(&self, number: usize) {
         if let Some(rows) = &*self.newest.lock() {
             rows.break_row(number);
@@ -57,7 +57,7 @@ impl Databases {
 
 impl fmt::Debug for Databases {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Databases")
+        f.write_str("FakeEngine")
     }
 }
 
@@ -74,7 +74,7 @@ impl Engine for Databases {
     }
 
     fn open_for_reading(&self, folder: &Path, _: &Options) -> Result<Arc<dyn Backend>, Error> {
-        // These rows may come from another member, so their damage isn't recorded as that of this store.
+        // These rows may come from another member, so corruption in them must not mark the local store as corrupt.
         Ok(Arc::new(Database::read(self, folder, Damage::default(), false)?))
     }
 }
@@ -83,25 +83,25 @@ struct Database {
     rows: Memory,
     disk: MemoryDisk,
     folder: PathBuf,
-    /// A number that no other open database has.
+    /// Random ID that identifies this database as the source of its checkpoints.
     source: u64,
     files: Mutex<Files>,
-    /// Whether a flush has failed. Then the database takes no more writes, as RocksDB does.
+    /// Whether a flush has failed. Like RocksDB, the database then rejects all writes.
     has_failed: AtomicBool,
     is_unwanted: AtomicBool,
     fails_to_copy: Arc<AtomicBool>,
 }
 
 struct Files {
-    /// The tables that count, oldest first.
+    /// Names of the live SST files, oldest first.
     tables: Vec<String>,
-    /// Number of the newest table.
+    /// Number of the newest SST file.
     newest: u64,
-    /// Changes since the last flush.
+    /// The memtable: changes since the last flush.
     unflushed: BTreeMap<(Family, Bytes), Option<Bytes>>,
 }
 
-/// Content of a table.
+/// Contents of a fake SST file.
 #[derive(Clone, PartialEq, Message)]
 struct Table {
     #[prost(message, repeated, tag = "1")]
@@ -110,12 +110,12 @@ struct Table {
 
 #[derive(Clone, PartialEq, Message)]
 struct Change {
-    /// Place in [`Family::ALL`].
+    /// Index into [`Family::ALL`].
     #[prost(uint32, tag = "1")]
     family: u32,
     #[prost(bytes = "bytes", tag = "2")]
     key: Bytes,
-    /// `None` if the row was removed.
+    /// `None` for a tombstone.
     #[prost(message, optional, tag = "3")]
     row: Option<Row>,
 }
@@ -127,8 +127,8 @@ struct Row {
 }
 
 impl Database {
-    /// Reads the tables that count. Records in `damage` when a row is read later that was damaged meanwhile. If `creates` is set, an empty
-    /// directory is a new database.
+    /// Loads the live SST files. Corruption that later reads detect is recorded in `damage`. With `creates`, an empty
+    /// directory becomes a new database.
     fn read(databases: &Databases, folder: &Path, damage: Damage, creates: bool) -> Result<Self, Error> {
         let Databases { disk, fails_to_copy, .. } = databases.clone();
         let names = disk.list(folder).map_err(failed(folder))?;
@@ -145,7 +145,7 @@ impl Database {
         for table in &tables {
             let changes = Table::load(&disk, &folder.join(table))?.changes;
             let others = changes.into_iter().map(Change::into_parts).collect::<Option<Vec<_>>>();
-            let others = others.ok_or_else(|| Error::Damaged(format!("the table {table} has an unknown family")))?;
+            let others = others.ok_or_else(|| Error::Damaged(format!("SST file {table} has an unknown column family")))?;
             rows.write(Batch { others, ..Batch::default() })?;
         }
         let numbers = names.iter().filter_map(|name| name.strip_suffix(TABLE)?.parse::<u64>().ok());
@@ -162,7 +162,7 @@ impl Database {
         })
     }
 
-    /// Removes tables that an interrupted flush has left.
+    /// Removes the orphaned SST files of an interrupted flush.
     fn remove_leftovers(&self) -> io::Result<()> {
         let files = self.files.lock();
         let is_left = |name: &String| name.ends_with(TABLE) && !files.tables.contains(name);
@@ -170,7 +170,7 @@ impl Database {
         names.iter().filter(|name| is_left(name)).try_for_each(|name| self.disk.remove_file(&self.folder.join(name)))
     }
 
-    /// Writes all changes since the last flush to a new table. If `is_whole` is set, the table gets all rows and replaces the others.
+    /// Flushes the memtable to a new SST file. With `is_whole`, the file gets all rows and replaces the other files.
     fn write_table(&self, files: &mut Files, is_whole: bool) -> io::Result<()> {
         let changes = if is_whole { self.all_rows()? } else { files.unflushed.iter().map(Change::of).collect() };
         files.newest += 1;
@@ -211,7 +211,7 @@ impl Database {
     }
 }
 
-/// Makes `tables` those that count. After a power loss, it was done or not.
+/// Atomically replaces the list of live SST files in `CURRENT`.
 fn list_tables(disk: &MemoryDisk, folder: &Path, tables: &[String]) -> io::Result<()> {
     let new = folder.join("CURRENT.new");
     disk.write(&new, tables.join("\n").as_bytes())?.sync_all()?;
@@ -220,7 +220,7 @@ fn list_tables(disk: &MemoryDisk, folder: &Path, tables: &[String]) -> io::Resul
 }
 
 impl Table {
-    /// Writes and syncs the table, with its checksum.
+    /// Writes the file with its checksum, and fsyncs it.
     fn save(&self, disk: &MemoryDisk, path: &Path) -> io::Result<()> {
         let content = self.encode_to_vec();
         disk.write(path, &[&checksum(&content)[..], &content].concat())?.sync_all()
@@ -328,7 +328,7 @@ impl Backend for Database {
 impl Drop for Database {
     fn drop(&mut self) {
         if self.is_unwanted.load(Ordering::Relaxed) {
-            // The next start removes what this leaves.
+            // If this fails, the next startup removes the directory.
             let _ = self.disk.remove_dir_all(&self.folder);
         }
     }
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_power_loss_while_a_snapshot_is_installed_leaves_the_old_rows_or_the_new_ones() {
+    fn snapshot_install_is_atomic_across_power_loss() {
         let mut installed = 0;
         for operations in 0..30 {
             let disk = new_disk();
@@ -386,13 +386,13 @@ mod tests {
     }
 
     #[test]
-    fn a_power_loss_while_rows_are_flushed_loses_no_earlier_flush() {
+    fn power_loss_during_flush_keeps_earlier_flushes() {
         for operations in 0..200 {
             let disk = new_disk();
             let (store, mut writer) = open(&disk, "/member/store");
             disk.end_after(Some(operations));
             let mut flushed = 0;
-            // Begins to replace the tables by a single one.
+            // Enough flushes to trigger a compaction of the SST files.
             for index in 1..=2 * TABLES as u64 {
                 let entry = Entry { position: Position::new(1, index), payload: Payload::Blank };
                 if writer.apply(vec![entry]).is_err() || store.flush().is_err() {

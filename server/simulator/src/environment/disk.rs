@@ -1,7 +1,7 @@
-//! The disk of a machine, with a member's log, its store, and the snapshots that it sends and receives.
+//! A machine's simulated disk, which holds the member's WAL, store and snapshots in transit.
 //!
-//! The log's commands take time. They are durable, and answered, when the disk is done with them. While the disk is full, the log waits for
-//! space, as that of a member does. The store and snapshots may still have some ([`Space`]).
+//! WAL writes have latency: they become durable, and are acknowledged, only when the disk completes them. While the
+//! disk is full, the WAL blocks, as in production. The store and snapshots may still be writable ([`Space`]).
 
 use std::cell::RefCell;
 use std::io;
@@ -25,66 +25,66 @@ pub const ROOT: &str = "/";
 /// The member's directory. Snapshots are in it too.
 pub const MEMBER: &str = "/member";
 const LOG: &str = "/member/wal";
-/// Place of the log while its volume isn't mounted.
+/// Where the WAL directory is moved while its volume is unmounted.
 const UNMOUNTED: &str = "/unmounted";
 const STORE: &str = "/member/store";
 const SEGMENT: &str = ".wal";
-/// Small segments, so that the log often begins a new one.
+/// Small, so that the WAL rotates segments often.
 const SEGMENT_BYTES: u64 = 4 << 10;
-/// Few entries stay in memory, so that the log is often read from the disk.
+/// Small, so that entries are often read from disk instead of the in-memory tail.
 const TAIL_BYTES: usize = 4 << 10;
-/// Number of operations of the disk for a usual batch of the log, and for one that begins a segment.
+/// Disk operations in an ordinary WAL batch, and in one that rotates the segment.
 const BATCH_OPERATIONS: u64 = 4;
 const SEGMENT_OPERATIONS: u64 = 16;
 
-/// How much space a disk has.
+/// Free space on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Space {
     Enough,
     /// The disk counts as full, but the store can still be written.
     Little,
-    /// Files can't grow, and there can't be new ones.
+    /// Files can neither grow nor be created.
     Nothing,
 }
 
-/// A fault of the storage that changes no byte, and passes.
+/// A transient storage fault that leaves all data intact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outage {
-    /// Reads of the log's segments fail with an I/O error.
+    /// Reads of WAL segments fail with an I/O error.
     LogUnreadable,
-    /// So do those of the small files beside the log.
+    /// Reads of WAL segments and of the metadata files in the member directory fail.
     AllUnreadable,
-    /// The log's directory is an empty mount point.
+    /// The WAL directory is an empty mount point.
     LogUnmounted,
 }
 
-/// Writes the log. `None` while no process has opened it.
+/// The WAL's writer, which the simulator steps manually. `None` while no process has the WAL open.
 pub type LogWriter = Rc<RefCell<Option<Writer>>>;
 
 pub struct Disk {
     random: Random,
     files: MemoryDisk,
-    /// The databases of the current process.
+    /// The storage engine of the current process.
     databases: Databases,
     writer: LogWriter,
-    /// Time when the queued commands are written.
+    /// Time when the queued WAL writes complete.
     done: Option<Time>,
     space: Space,
-    /// Shortest and longest time for one batch of commands.
+    /// Latency range of one batch of WAL writes.
     fastest: Duration,
     slowest: Duration,
-    /// Time since which no operation fails. `None` while one may.
+    /// Time when the last fault was healed. `None` while operations may fail.
     healed: Option<Time>,
-    /// All files as they were once.
+    /// An earlier copy of all files, for a disk rollback.
     copy: Option<MemoryDisk>,
 }
 
 impl Disk {
     const FASTEST: Duration = Duration::from_micros(100);
-    /// Longest time that a healthy disk needs.
+    /// Maximum latency of a healthy disk.
     pub const HEALTHY: Duration = Duration::from_millis(4);
 
-    /// Returns a disk with a new log, which has the entries `first`.
+    /// Creates a disk with a new WAL that contains the entries `first`.
     pub fn new(random: Random, metadata: Metadata, first: &[Entry]) -> Result<Self, wal::Error> {
         let (files, folder) = (MemoryDisk::default(), Path::new(MEMBER));
         let made = files.create_dir(folder).and_then(|()| files.sync_dir(Path::new(ROOT)));
@@ -120,18 +120,18 @@ impl Disk {
         DataFolder::on(Arc::new(self.files.clone()), Path::new(ROOT))
     }
 
-    /// Returns the place for the writer of a log that a process opens.
+    /// Returns the slot in which a process stores its WAL writer.
     pub fn log_writer(&self) -> LogWriter {
         self.writer.clone()
     }
 
-    /// Returns the databases for a process that starts.
+    /// Creates the storage engine for a new process.
     pub fn open_databases(&mut self) -> Databases {
         self.databases = Databases::new(self.files.clone());
         self.databases.clone()
     }
 
-    /// Returns the term and the vote that the log would have after a loss of power at this moment.
+    /// Returns the Raft hard state that would survive a power loss right now.
     pub fn durable_state(&self) -> Result<HardState, wal::Error> {
         let files = self.files.crash(|| false);
         let (_, recovered, _) = Wal::open_by_hand(Path::new(LOG), log_options(Arc::new(files)))?;
@@ -144,7 +144,7 @@ impl Disk {
         names.iter().any(|name| name.starts_with(OUTGOING) || consensus::is_incoming_snapshot(name))
     }
 
-    /// Returns the time when the disk has finished what it writes. Begins with what the log has queued.
+    /// Returns when the current WAL write completes. Starts one if the WAL has queued writes.
     pub fn due(&mut self) -> Option<Time> {
         if self.is_writing() && !self.is_full() && self.done.is_none() {
             self.done = Some(kernel::now() + self.random.time(self.fastest, self.slowest));
@@ -152,12 +152,12 @@ impl Disk {
         self.done.filter(|_| !self.is_full())
     }
 
-    /// Returns whether the log has something that isn't written yet.
+    /// Returns whether the WAL has pending writes.
     pub fn is_writing(&self) -> bool {
         self.writer.borrow().as_ref().is_some_and(Writer::has_work)
     }
 
-    /// Finishes what the disk writes if that is due.
+    /// Completes the current WAL write if it is due.
     pub fn work(&mut self) {
         if !self.is_full() && self.done.take_if(|done| *done <= kernel::now()).is_some() {
             self.write_log();
@@ -170,7 +170,7 @@ impl Disk {
         }
     }
 
-    /// Returns whether the log keeps more entries in memory than it may.
+    /// Returns whether the WAL's in-memory tail exceeds its size limit.
     pub fn has_long_tail(&self) -> bool {
         self.writer.borrow().as_ref().is_some_and(|writer| writer.memory_bytes() > TAIL_BYTES)
     }
@@ -179,12 +179,12 @@ impl Disk {
         (self.fastest, self.slowest) = (Self::FASTEST, slowest);
     }
 
-    /// Lets every batch take about this time.
+    /// Gives every batch of WAL writes roughly this latency.
     pub fn set_steady_pace(&mut self, pace: Duration) {
         (self.fastest, self.slowest) = (pace, pace + Self::HEALTHY);
     }
 
-    /// Begins an outage. No process may run.
+    /// Starts a storage outage. The process must be stopped.
     pub fn begin_outage(&mut self, outage: Outage) -> io::Result<()> {
         self.healed = None;
         if outage != Outage::LogUnmounted {
@@ -216,13 +216,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes the next sync of a file fail.
+    /// Makes the next fsync fail.
     pub fn fail_next_sync(&mut self) {
         self.healed = None;
         self.files.set_fault(Some(Fault { operation: Operation::Sync, after: 0, error: io::ErrorKind::Other }));
     }
 
-    /// Makes the next copy of the store fail.
+    /// Makes the next checkpoint of the store fail.
     pub fn fail_next_copy(&self) {
         self.databases.fail_next_copy(true);
     }
@@ -237,7 +237,7 @@ impl Disk {
         self.space != Space::Enough
     }
 
-    /// Ends all faults that pass.
+    /// Heals fsync and checkpoint failures, a pending crash point, a full disk and high latency.
     pub fn heal(&mut self) {
         self.files.set_fault(None);
         self.databases.fail_next_copy(false);
@@ -247,17 +247,18 @@ impl Disk {
         self.healed.get_or_insert(kernel::now());
     }
 
-    /// Returns whether no operation has failed after this time.
+    /// Returns whether the disk has been free of faults since `time`.
     pub fn has_worked_since(&self, time: Time) -> bool {
         self.healed.is_some_and(|healed| healed <= time)
     }
 
-    /// Flips a bit of the log. No process may run. Returns false if there is no log.
+    /// Flips a bit in the WAL. The process must be stopped. Returns false if there is no WAL.
     pub fn damage_log(&mut self) -> io::Result<bool> {
         self.flip_bit(Path::new(LOG), SEGMENT)
     }
 
-    /// Flips a bit of the store's tables. The process can't read one of its rows from then on. Returns false if there are no tables.
+    /// Flips a bit in one of the store's SST files, and makes a row unreadable for the running process. Returns false
+    /// if there are no SST files.
     pub fn damage_store(&mut self) -> io::Result<bool> {
         let store = Path::new(STORE);
         let Some(rows) = self.files.list(store).unwrap_or_default().pop() else { return Ok(false) };
@@ -275,7 +276,8 @@ impl Disk {
         names.into_iter().find(|name| name.starts_with(OUTGOING)).map(|name| folder.join(name))
     }
 
-    /// Flips a bit of a snapshot that is being sent. The store may have the same table. Returns false if there is no such table.
+    /// Flips a bit in an SST file of an outgoing snapshot. The store may share the file through a hard link. Returns
+    /// false if there is no such file.
     pub fn damage_outgoing_snapshot(&mut self) -> io::Result<bool> {
         self.outgoing_snapshot().map_or(Ok(false), |snapshot| self.flip_bit(&snapshot, TABLE))
     }
@@ -285,7 +287,7 @@ impl Disk {
         let names: Vec<&str> = names.iter().map(String::as_str).filter(|name| name.ends_with(suffix)).collect();
         let Some(path) = self.random.pick(&names).map(|name| folder.join(name)) else { return Ok(false) };
         let mut bytes = self.files.content(&path)?;
-        // The rest of a log segment is empty.
+        // Skip the preallocated zeros at the end of a WAL segment.
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default() as u64 + 1;
         let bit = self.random.below(8 * used) as usize;
         if let Some(byte) = bytes.get_mut(bit / 8) {
@@ -295,7 +297,7 @@ impl Disk {
         Ok(true)
     }
 
-    /// Removes files for good. No process may run.
+    /// Deletes files permanently. The process must be stopped.
     pub fn lose(&self, lost: Lost) -> io::Result<()> {
         let path = match lost {
             Lost::Segment => return self.lose_segment(),
@@ -311,23 +313,24 @@ impl Disk {
         let newest = self.files.list(log)?.into_iter().filter(|name| name.ends_with(SEGMENT)).max();
         newest.map_or(Ok(()), |name| self.files.remove_file(&log.join(name)))?;
         self.files.sync_dir(log)?;
-        // An empty directory would look like a mount point, for which a member waits longer than a calm lasts.
+        // An empty directory would look like an unmounted volume, for which a member waits longer than a recovery phase
+        // lasts.
         if self.files.crash(|| false).list(log)?.is_empty() { self.lose(Lost::Log) } else { Ok(()) }
     }
 
-    /// Copies everything that is durable.
+    /// Saves a copy of all durable data for a later rollback.
     pub fn copy(&mut self) {
         self.copy = Some(self.files.crash(|| false));
     }
 
-    /// Returns to the copy. No process may run.
+    /// Rolls the whole disk back to the saved copy. The process must be stopped.
     pub fn restore_copy(&mut self) {
         if let Some(copy) = self.copy.take() {
             self.replace_files(copy);
         }
     }
 
-    /// Returns to the copy's log, and keeps the store. No process may run.
+    /// Rolls only the WAL back to the saved copy. The process must be stopped.
     pub fn restore_log(&mut self) -> io::Result<()> {
         let (Some(copy), log) = (self.copy.take(), Path::new(LOG)) else { return Ok(()) };
         self.files.remove_dir_all(log)?;
@@ -339,24 +342,24 @@ impl Disk {
         self.files.sync_dir(Path::new(MEMBER))
     }
 
-    /// Takes no more operations of the process after this number of further ones.
+    /// Sets a crash point: after this many more operations, the disk rejects all others.
     pub fn cut_off_after(&self, operations: u64) {
         self.files.end_after(Some(operations));
     }
 
-    /// Returns whether the process was cut off, so that it must end.
+    /// Returns whether the crash point was reached. The caller must then crash the process.
     pub fn is_cut_off(&self) -> bool {
         self.files.has_ended()
     }
 
-    /// Drops what the process had queued. What it had written stays, even without a sync. The process must be gone.
+    /// Drops the queued writes of a killed process. Completed writes survive in the page cache, even without an fsync.
     pub fn end_process(&mut self) {
         self.writer.take();
         self.done = None;
         self.files.end_after(None);
     }
 
-    /// Writes a part of what the log has queued, as the power fails between any two operations of the disk.
+    /// Performs only part of the queued WAL writes, to simulate a power loss between any two disk operations.
     pub fn write_last(&mut self) {
         if !self.is_cut_off() {
             let most = if self.random.chance(50) { BATCH_OPERATIONS } else { SEGMENT_OPERATIONS };
@@ -366,7 +369,7 @@ impl Disk {
         }
     }
 
-    /// Loses parts of everything that isn't synced. The process must be gone.
+    /// Drops a random part of all data that wasn't fsynced. The process must be stopped.
     pub fn lose_power(&mut self) {
         self.end_process();
         let mut choice = self.random.split();
@@ -382,11 +385,11 @@ impl Disk {
     }
 }
 
-/// What disappears from a disk.
+/// Files that a fault deletes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
     Log,
-    /// The newest segment of the log.
+    /// The newest WAL segment.
     Segment,
     Store,
 }
@@ -417,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_that_waits_for_the_disk_is_lost_with_the_power() {
+    fn vote_is_not_durable_until_disk_completes_write() {
         let mut disk = disk(1);
         let log = disk.open_log().unwrap();
         let vote = HardState { term: 3, vote: 2, ..HardState::default() };
@@ -428,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_after_a_power_loss_makes_damage_to_the_last_entries_recognizable() {
+    fn wal_tail_corruption_is_detected_after_power_loss_and_restart() {
         let entry = |index| {
             let (kind, position) = (EntryKind::Normal, Position::new(1, index));
             Entry { kind, position, data: Bytes::from(vec![0; 600]) }
@@ -444,7 +447,7 @@ mod tests {
             disk.end_process();
             assert!(disk.damage_log().unwrap());
             match disk.open_log() {
-                // Some bits mean nothing.
+                // The flip may hit an unused bit, such as padding.
                 Ok(log) => assert_eq!(log.last().index, 3, "{seed}"),
                 Err(error) => noticed += u64::from(error.is_loss()),
             }

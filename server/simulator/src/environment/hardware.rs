@@ -1,12 +1,12 @@
-//! What a program notices of the machine on which it runs: its clocks and its disks.
+//! A machine's hardware as a process observes it: clock drift, wall clock and disk stalls.
 //!
-//! The clocks of each machine have a speed of their own, which is up to 5 percent wrong. Real clocks are much better. Nothing that the
-//! members promise about data depends on a clock, so that holds at any speed. Two other promises depend on it:
+//! Each machine's clock drifts by up to 5 percent, far more than real clocks do. No consistency or durability guarantee
+//! depends on clocks. Two other properties do:
 //!
-//! - **Elections.** A member refuses its vote for 0.9 election timeouts after it last heard from its leader, and stands for election after a
-//!   whole one. With an error of at most 5 percent, even the fastest candidate finds that the slowest voter is free, because 1 / 1.05 is
-//!   more than 0.9 / 0.95. With a larger error, an election may need another attempt.
-//! - **Leases.** Only the leader measures their time. So by a right clock, a lease may end up to 5 percent too early or too late.
+//! - **Elections.** A member rejects vote requests for 0.9 election timeouts after it last heard from its leader (the
+//!   leader lease), and campaigns after a full one. With 5 percent drift, the slowest voter's lease has expired when
+//!   the fastest member campaigns, because 1 / 1.05 > 0.9 / 0.95. With more drift, an election may need another round.
+//! - **Leases.** Only the leader's clock measures TTLs, so a lease may expire up to 5 percent early or late.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::Time;
 use crate::environment::kernel;
 use crate::random::Random;
 
-/// Speeds of clocks, in thousandths of the right one.
+/// Clock rates, in thousandths of the true rate.
 const RIGHT: u64 = 1000;
 const SLOWEST: u64 = 950;
 const FASTEST: u64 = 1050;
 
-/// Longest time for a piece of work that a real member would leave to another thread.
+/// Maximum duration of a blocking task, which a real member would run on another thread.
 const EFFORT_US: u64 = 3000;
 
 thread_local! {
@@ -29,14 +29,14 @@ thread_local! {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Hardware {
-    /// Speed of the clocks, in thousandths of the right one.
+    /// Clock rate, in thousandths of the true rate.
     speed: u64,
-    /// Time of day when the simulation began, according to this machine, as time since 1970.
+    /// This machine's wall clock at the start of the simulation, as Unix time.
     pub wall: Duration,
-    /// Whether the machine keeps the time of day without power.
+    /// Whether the wall clock keeps running while the machine is powered off.
     has_battery: bool,
     has_power: bool,
-    /// Time until which the store's disk finishes nothing.
+    /// Time until which the store's disk I/O is stalled.
     pub stalled_until: Time,
     pub is_disk_full: bool,
 }
@@ -56,7 +56,7 @@ impl Hardware {
         Self { speed, has_battery: random.chance(75), ..Self::USUAL }
     }
 
-    /// Does `work` on this machine.
+    /// Runs `work` with this as the [`current`] hardware.
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         let before = CURRENT.replace(self);
         let result = work();
@@ -64,12 +64,12 @@ impl Hardware {
         result
     }
 
-    /// Returns the time that the clocks show after `time`, counted from the beginning of the simulation.
+    /// Converts true time since the start of the simulation to this machine's clock.
     pub fn measure(self, time: Time) -> Duration {
         scale(time, self.speed, RIGHT)
     }
 
-    /// Returns how long it takes until the clocks have gone on by `time`.
+    /// Converts a duration on this machine's clock to true time.
     pub fn wait(self, time: Duration) -> Duration {
         scale(time, RIGHT, self.speed)
     }
@@ -78,7 +78,7 @@ impl Hardware {
         self.has_power = false;
     }
 
-    /// Starts the machine, unless it runs. Without a battery, each start has the same time of day.
+    /// Powers the machine on. Without a battery, the wall clock is reset to the same value at every boot.
     pub fn turn_on(&mut self) {
         if !self.has_power && !self.has_battery {
             self.wall = kernel::WALL.saturating_sub(self.measure(kernel::now()));
@@ -87,29 +87,30 @@ impl Hardware {
     }
 }
 
-/// Returns the machine on which the current code runs.
+/// Returns the hardware of the machine whose code is running.
 pub fn current() -> Hardware {
     CURRENT.get()
 }
 
-/// Returns how long the next piece of work takes that a real member would leave to another thread. Most of it waits for the store's disk.
+/// Returns the simulated duration of the next blocking task. Most such tasks do store I/O, so this includes any disk
+/// stall.
 pub fn effort() -> Duration {
     let own = current();
     let stalled = own.measure(own.stalled_until.saturating_sub(kernel::now()));
     stalled + Duration::from_micros(1 + kernel::random() % EFFORT_US)
 }
 
-/// Returns the longest time that passes while some machine measures `time`.
+/// Returns the true time that passes while the slowest clock measures `time`.
 pub const fn longest(time: Duration) -> Duration {
     scale(time, RIGHT, SLOWEST)
 }
 
-/// Returns the shortest time that passes while some machine measures `time`.
+/// Returns the true time that passes while the fastest clock measures `time`.
 pub const fn shortest(time: Duration) -> Duration {
     scale(time, RIGHT, FASTEST)
 }
 
-/// Returns `time * factor / divisor`, rounded up to nanoseconds. So no timer ends before its time by a machine's own clock.
+/// Returns `time * factor / divisor`, rounded up to nanoseconds so that no timer fires early by its machine's clock.
 const fn scale(time: Duration, factor: u64, divisor: u64) -> Duration {
     Duration::from_nanos((time.as_nanos() as u64 * factor).div_ceil(divisor))
 }
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_ends_exactly_when_the_machines_clock_says_so() {
+    fn timer_fires_exactly_on_time_by_drifting_clock() {
         let mut random = Random::new(1);
         for _ in 0..1000 {
             let hardware = Hardware::new(&mut random);
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn work_sees_its_own_machine_and_a_stalled_disk_holds_it_up() {
+    fn disk_stall_delays_blocking_tasks_only_on_its_machine() {
         let stalled = Hardware { stalled_until: Duration::from_secs(9), is_disk_full: true, ..Hardware::USUAL };
         assert!(stalled.run(|| current().is_disk_full && effort() >= Duration::from_secs(9)));
         assert!(!current().is_disk_full && effort() < Duration::from_secs(1));

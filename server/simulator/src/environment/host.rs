@@ -1,4 +1,4 @@
-//! A simulated machine, as the product's recovery uses it.
+//! Implements the server's `recovery::Host` trait for a simulated machine.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::member::process::Progress;
 
 const PING: Duration = Duration::from_secs(5);
 
-/// What a process gets from its machine.
+/// The configuration, storage and network of one simulated process.
 pub struct Host {
     pub config: Config,
     pub databases: Databases,
@@ -65,8 +65,8 @@ impl recovery::Host for Host {
     }
 
     fn store_options(&self) -> store::Options {
-        // Few events stay in memory, and streams get few at a time, in some processes only one. So watchers often fall behind, and read the
-        // store.
+        // A small event buffer and small batches (one event, in some processes) make watchers lag often, so that they
+        // catch up from the store.
         let watch = watch::Options {
             ring_bytes: 4 << 10,
             max_watchers: 1000,

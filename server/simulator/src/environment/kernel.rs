@@ -1,11 +1,11 @@
-//! Takes the place of the operating system for the thread that simulates: its clock, its random numbers and its waiting.
+//! Makes the simulation thread deterministic by overriding libc's `clock_gettime`, `getrandom` and `epoll_wait`.
 //!
-//! The standard library, tokio and all other crates ask the C library for these. The linker prefers the functions of this file to those of
-//! the C library, also in the standard library's own code. So no code can get a real time or a real random number by mistake. All other
-//! threads still get the responses of the real system.
+//! The linker prefers these definitions to libc's, for std, tokio and every other crate. So no code can read real time
+//! or entropy by mistake. On all other threads, the functions forward to the real system calls.
 //!
-//! Time moves only when [`set_time`] is called. A simulated machine never sleeps: when tokio would wait for its next timer, [`poll_idle`]
-//! returns the time of that timer. Programs see this time as the clocks of their [`hardware`] show it.
+//! Time advances only through [`set_time`]. A simulated machine never sleeps: when tokio would park until its next
+//! timer, [`poll_idle`] returns that timer's deadline. Processes see time through the drifting clock of their
+//! [`hardware`].
 
 use std::cell::Cell;
 use std::task::{Context, Poll, Waker};
@@ -17,13 +17,14 @@ use crate::Time;
 use crate::environment::hardware;
 use crate::random::mix;
 
-/// Time since the machines were booted when a simulation begins. Some code subtracts durations from the current time.
+/// The monotonic clock at the start of a simulation. Not zero, because some code subtracts durations from the current
+/// time.
 const BOOTED: Duration = Duration::from_secs(86_400);
-/// Time of day when a simulation begins, as time since 1970.
+/// The wall clock at the start of a simulation, as Unix time.
 pub const WALL: Duration = Duration::from_secs(1_700_000_000);
 
 thread_local! {
-    /// `None` on threads that don't simulate.
+    /// The simulated time. `None` on all threads but the simulation thread.
     static NOW: Cell<Option<Time>> = const { Cell::new(None) };
     static RANDOM: Cell<u64> = const { Cell::new(0) };
     /// Set when the current machine has nothing to do: the time of its next timer, if it has one.
@@ -32,7 +33,7 @@ thread_local! {
     static WAITING: Cell<Option<Waker>> = const { Cell::new(None) };
 }
 
-/// Begins to answer this thread's questions from `seed`.
+/// Switches this thread to simulated time, and to randomness derived from `seed`.
 pub fn simulate(seed: u64) {
     RANDOM.set(seed);
     NOW.set(Some(Time::ZERO));
@@ -46,14 +47,14 @@ pub fn now() -> Time {
     NOW.get().unwrap_or_default()
 }
 
-/// Returns the next random number of all code that isn't part of the simulator.
+/// Returns the next random number for the code under test.
 pub fn random() -> u64 {
     let (state, number) = mix(RANDOM.get());
     RANDOM.set(state);
     number
 }
 
-/// Completes when no task of the current machine can continue. Returns the time of its next timer, if it has one.
+/// Completes when the current machine has no runnable task. Returns the deadline of its next timer, if any.
 pub fn poll_idle(context: &mut Context<'_>) -> Poll<Option<Time>> {
     match IDLE.take() {
         Some(next) => Poll::Ready(next),
@@ -64,26 +65,26 @@ pub fn poll_idle(context: &mut Context<'_>) -> Poll<Option<Time>> {
     }
 }
 
-/// Reads a clock.
+/// Returns simulated time on the simulation thread, and real time elsewhere.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     let Some(now) = NOW.get() else {
-        // SAFETY: passes the caller's arguments on to the system call that this function stands for.
+        // SAFETY: passes the caller's arguments on to the system call that this function wraps.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int };
     };
     let is_wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
     let own = hardware::current();
     let now = own.measure(now) + if is_wall { own.wall } else { BOOTED };
-    // SAFETY: the caller passes a valid place for the result.
+    // SAFETY: the caller passes a pointer that is valid for writing a `timespec`.
     unsafe { time.write(timespec { tv_sec: now.as_secs() as i64, tv_nsec: i64::from(now.subsec_nanos()) }) };
     0
 }
 
-/// Fills a buffer with random bytes.
+/// Returns seeded bytes on the simulation thread, and real entropy elsewhere.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
     if NOW.get().is_none() {
-        // SAFETY: passes the caller's arguments on to the system call that this function stands for.
+        // SAFETY: passes the caller's arguments on to the system call that this function wraps.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as ssize_t };
     }
     for at in 0..length {
@@ -93,17 +94,18 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
     length as ssize_t
 }
 
-/// Waits for events, such as a wake-up from another machine. tokio calls this when no task can continue.
+/// On the simulation thread, records tokio's next timer instead of blocking.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(queue: c_int, events: *mut epoll_event, most: c_int, timeout_ms: c_int) -> c_int {
     let Some(now) = NOW.get() else {
         let no_mask: *const c_void = std::ptr::null();
-        // SAFETY: passes the caller's arguments on to the system call that this function stands for. It reads no signal mask.
+        // SAFETY: passes the caller's arguments on to the system call that this function wraps. It reads no signal mask.
         return unsafe {
             libc::syscall(libc::SYS_epoll_pwait, queue, events, most, timeout_ms, no_mask, 0_usize) as c_int
         };
     };
-    // A simulated machine has no files for which it could wait. tokio calls this with a timeout only when no task can continue.
+    // A simulated machine has no file descriptors to wait for. tokio passes a nonzero timeout only when no task is
+    // runnable.
     if timeout_ms != 0 {
         // A negative timeout means that there is no timer.
         let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
@@ -123,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns what code of other crates sees in a simulation.
+    /// Returns the elapsed time, wall clock, `HashMap` order and random number that a simulated thread observes.
     fn sights(seed: u64) -> (Duration, Duration, Vec<u32>, u64) {
         let simulated = thread::spawn(move || {
             simulate(seed);
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_simulated_thread_sees_only_values_that_follow_from_its_seed() {
+    fn time_and_randomness_are_determined_by_seed() {
         let (passed, wall, order, number) = sights(1);
         assert_eq!((passed, wall), (Duration::from_secs(7), WALL + Duration::from_secs(7)));
         assert_eq!(sights(1), (passed, wall, order.clone(), number));

@@ -1,4 +1,5 @@
-//! A simulated machine. It runs one program, with tasks and timers as on a real machine, but only when it is told to, and in no time.
+//! A simulated machine: a single-threaded tokio runtime for one process. It runs only when stepped, and a step takes no
+//! simulated time.
 
 use std::future::poll_fn;
 use std::io;
@@ -10,18 +11,18 @@ use tokio::runtime::{Builder, Runtime};
 use crate::Time;
 use crate::environment::kernel;
 
-/// A machine whose program returns a `T`. Dropping it ends the program and all of its tasks at once, as a kill does.
+/// A machine whose main future returns a `T`. Dropping it cancels all tasks at once, like SIGKILL.
 pub struct Machine<T> {
     runtime: Runtime,
-    /// `None` after its end.
+    /// `None` once it has completed.
     program: Option<Pin<Box<dyn Future<Output = T>>>>,
 }
 
-/// State of a machine that can't continue for the moment.
+/// State of a machine that has no runnable task.
 pub enum Idle<T> {
     /// Time of the next timer, if there is one.
     Until(Option<Time>),
-    /// The program has ended.
+    /// The main future has completed.
     Ended(T),
 }
 
@@ -32,7 +33,7 @@ impl<T> Machine<T> {
         Ok(Self { runtime, program: Some(Box::pin(program)) })
     }
 
-    /// Runs everything that can continue at this time.
+    /// Runs until no task is runnable at the current simulated time.
     pub fn run(&mut self) -> Idle<T> {
         let program = &mut self.program;
         self.runtime.block_on(poll_fn(|context| {
@@ -50,12 +51,11 @@ impl<T> Machine<T> {
         }))
     }
 
-    /// Returns the number of tasks that have not ended.
+    /// Returns the number of live tasks.
     pub fn tasks(&self) -> usize {
         self.runtime.metrics().num_alive_tasks()
     }
 
-    /// Adds a task to the program.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         drop(self.runtime.spawn(task));
     }
@@ -63,7 +63,7 @@ impl<T> Machine<T> {
 
 impl<T> Drop for Machine<T> {
     fn drop(&mut self) {
-        // Some parts of the program use the runtime when they are dropped.
+        // Some destructors need the runtime context.
         let _inside = self.runtime.enter();
         self.program = None;
     }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_returns_when_it_would_wait_and_continues_at_that_time() {
+    fn idle_machine_reports_next_timer_and_resumes_at_it() {
         let simulated = thread::spawn(|| {
             kernel::simulate(1);
             let begun = Instant::now();
@@ -88,12 +88,12 @@ mod tests {
             let mut machine = Machine::new(program).unwrap();
             let passed = loop {
                 match machine.run() {
-                    // tokio also wakes up before that time, to sort its timers.
+                    // tokio also wakes up before the deadline, to advance its timer wheel.
                     Idle::Until(Some(next)) => {
                         assert!(matches!(machine.run(), Idle::Until(Some(same)) if same == next));
                         kernel::set_time(next);
                     }
-                    Idle::Until(None) => panic!("the program waits for a time"),
+                    Idle::Until(None) => panic!("a timer must be pending"),
                     Idle::Ended(passed) => break passed,
                 }
             };

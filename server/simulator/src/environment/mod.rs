@@ -1,4 +1,4 @@
-//! What surrounds a member: the operating system, the hardware, the network and RocksDB.
+//! A member's simulated environment: operating system, hardware, network and RocksDB.
 
 pub(crate) mod database;
 pub(crate) mod disk;

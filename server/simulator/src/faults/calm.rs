@@ -1,4 +1,5 @@
-//! Repairs everything between two storms. The cluster must work then, although a few members or links may still be missing.
+//! The recovery phase between two fault phases. The nemesis heals its faults, and the cluster must become available,
+//! even if a minority stays down or partitioned.
 
 use std::time::Duration;
 
@@ -11,14 +12,14 @@ use crate::member::{Death, Member};
 use crate::trace::Actor;
 use crate::{Id, Time};
 
-/// Time between two puts of guests while all disks are slow. The regular clients mostly wait then.
+/// Interval between one-shot puts while all disks are slow. The regular clients are mostly blocked then.
 const GUEST_PAUSE: Duration = Duration::from_millis(150);
 
 impl Fate {
-    /// Begins a calm. If it isn't the last one, a minority of the members may stay away, all disks may be slow, or the leader may reach
-    /// only a few members.
+    /// Starts a recovery phase. Except in the final one, a minority may stay down, all disks may be slow, or the leader
+    /// may be partitioned from a quorum.
     pub fn calm(&mut self, cluster: &mut Cluster, is_last: bool) -> Result<(), String> {
-        cluster.log(Actor::Fate, if is_last { "the last calm begins" } else { "a calm begins" });
+        cluster.log(Actor::Fate, if is_last { "the final recovery phase starts" } else { "a recovery phase starts" });
         cluster.agenda.cancel(Event::is_fate);
         (cluster.phase.is_calm, cluster.phase.is_over) = (true, is_last);
         (self.minority_leader, self.scenario) = (None, None);
@@ -30,12 +31,12 @@ impl Fate {
         let minority_leader = leader.filter(|_| is_cut_off);
         let absent = if may_lack_some && minority_leader.is_none() { self.choose_absent(cluster) } else { Vec::new() };
         let is_slow = may_lack_some && minority_leader.is_none() && self.random.chance(15);
-        // A leader that reaches a few members tries to win the others back, which may delay their election. So do slow disks.
+        // A leader in a partial partition can delay the election of its successor, and so can slow disks.
         let recovery = if minority_leader.is_some() || is_slow { 2 * RECOVERY } else { RECOVERY };
         cluster.phase.is_quiet &= !is_slow;
         let end = liveness::plan_verdicts(cluster, recovery, is_slow) + self.random.time(SECOND, 3 * SECOND);
         for id in &absent {
-            cluster.log_fault(format_args!("member {id} stays away"));
+            cluster.log_fault(format_args!("member {id} stays down"));
             cluster.end_process(*id, Death::PowerLoss);
             cluster.agenda.add(end, Event::Restart(*id));
         }
@@ -60,7 +61,7 @@ impl Fate {
         Ok(())
     }
 
-    /// Chooses members that stay away. The others have a quorum.
+    /// Picks members that stay down during the recovery phase, leaving a quorum.
     fn choose_absent(&mut self, cluster: &Cluster) -> Vec<Id> {
         let most = cluster.spare_voters();
         if !self.absent.is_empty() {
@@ -75,8 +76,8 @@ impl Fate {
         absent
     }
 
-    /// Cuts a leader from so many voters that it has no quorum until `end`. If there are four voters, the others don't have one either without
-    /// the member that it still reaches.
+    /// Creates a partial partition until `end`, in which the leader is one voter short of a quorum. With four voters, a
+    /// new leader needs the vote of the member that the old one still reaches.
     fn cut_off_leader(&mut self, cluster: &mut Cluster, leader: Id, mut others: Vec<Id>, end: Time) {
         let quorum = others.len().div_ceil(2) + 1;
         for _ in 2..quorum {

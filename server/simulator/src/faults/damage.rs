@@ -1,6 +1,8 @@
-//! Takes data from members for good, as bad disks and fires do. Such a member rebuilds its store from its log, or the others replace it.
+//! Permanent data loss: bit flips, deleted files and destroyed machines. The member rebuilds its store from its WAL, or
+//! the cluster replaces it.
 //!
-//! They can do so only while they have a quorum without it. So all voters must be whole before one of them loses something.
+//! A replacement needs a quorum without that member, so these faults are injected only while all voters have intact
+//! data.
 
 use crate::Id;
 use crate::agenda::Event;
@@ -11,14 +13,14 @@ use crate::faults::process_faults;
 use crate::member::{Death, Member};
 use crate::random::Random;
 
-/// What happens to the data of a member.
+/// A fault that corrupts or deletes a member's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Damage {
-    /// A bit of the log flips, while the member doesn't run.
+    /// A bit flips in the WAL while the member is down.
     Log,
-    /// A bit of the store flips. The member notices it at the next start, or when it reads the row.
+    /// A bit flips in the store. The member detects it at the next startup, or when it reads the row.
     Store,
-    /// The log, its newest segment or the store disappears, while the member doesn't run.
+    /// The WAL, its newest segment or the store is deleted while the member is down.
     Missing(Lost),
 }
 
@@ -32,16 +34,16 @@ const DAMAGES: [Damage; 7] = [
     Damage::Missing(Lost::Store),
 ];
 
-/// Kills a member's process, and takes files from its disk.
+/// Kills a member's process and deletes some of its files.
 pub fn take_files(cluster: &mut Cluster, id: Id, lost: Lost) -> Result<(), String> {
     cluster.end_process(id, Death::Killed);
     apply_damage(cluster, id, Damage::Missing(lost))
 }
 
-/// Damages a member's data.
+/// Corrupts or deletes a random part of a member's data. Only kills the member if the cluster couldn't survive that.
 ///
-/// The member must run. Its last start has written a sync mark after the last entry of the log. Without that mark, a damaged end looks
-/// as if it had never been written completely. A loss of power may take the mark until the next start.
+/// The member must be running, because its startup wrote a sync mark after the last WAL entry. Without the mark, a
+/// corrupt tail looks like a torn write. After a power loss, the mark may be missing until the next startup.
 pub fn damage_data(cluster: &mut Cluster, random: &mut Random, id: Id) -> Result<&'static str, String> {
     let runs = cluster.members.get(&id).and_then(Member::parts).is_some();
     let Some(damage) = random.pick(&DAMAGES).filter(|_| runs && cluster.is_whole()) else {
@@ -52,8 +54,8 @@ pub fn damage_data(cluster: &mut Cluster, random: &mut Random, id: Id) -> Result
     }
     apply_damage(cluster, id, damage)?;
     Ok(match damage {
-        Damage::Log => "damaged logs",
-        Damage::Store => "damaged stores",
+        Damage::Log => "corrupt WALs",
+        Damage::Store => "corrupt stores",
         Damage::Missing(Lost::Segment) => "missing segments",
         Damage::Missing(_) => "missing directories",
     })
@@ -66,7 +68,7 @@ fn apply_damage(cluster: &mut Cluster, id: Id, damage: Damage) -> Result<(), Str
         Damage::Store => member.disk.damage_store(),
         Damage::Missing(lost) => member.disk.lose(lost).map(|()| true),
     };
-    // A young store has no tables yet.
+    // A store that has never flushed has no SST file to corrupt.
     if damaged.map_err(|error| error.to_string())? {
         member.note_damage();
     }
@@ -74,7 +76,7 @@ fn apply_damage(cluster: &mut Cluster, id: Id, damage: Damage) -> Result<(), Str
     Ok(())
 }
 
-/// Ends a member if it may not have noticed yet that its data is damaged. Its next start does.
+/// Kills a member that may have undetected corruption, so that its next startup detects it.
 pub fn uncover_damage(cluster: &mut Cluster, id: Id) {
     if cluster.members.get(&id).is_some_and(|member| !member.is_sound()) {
         cluster.end_process(id, Death::Killed);
@@ -86,7 +88,7 @@ pub fn destroy_machine(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'
     if !cluster.is_whole() {
         return process_faults::break_process(cluster, random, id, Death::PowerLoss);
     }
-    cluster.log_fault(format_args!("the machine of member {id} burns down"));
+    cluster.log_fault(format_args!("the machine of member {id} is destroyed"));
     cluster.end_process(id, Death::PowerLoss);
     let Some(member) = cluster.members.get_mut(&id) else { return "destroyed machines" };
     member.is_removed = true;

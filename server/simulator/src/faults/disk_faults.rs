@@ -1,4 +1,4 @@
-//! Makes disks slow, full or faulty. No data is lost for good by that.
+//! Transient disk faults: high latency, full disks, fsync failures and write stalls. None of them loses durable data.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::faults::fate::{MS, SECOND};
 use crate::random::Random;
 use crate::{Id, Time};
 
-/// Time for a sync of a slow disk. An election takes two of them, which just fit into the election timeout.
+/// The fsync latency of a slow disk. An election needs two fsyncs, which just fit into the election timeout.
 pub const SLOW_SYNC: Duration = Duration::from_millis(430);
 
 pub fn slow_down_disk(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
@@ -22,20 +22,20 @@ pub fn slow_down_disk(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'s
     "slow disks"
 }
 
-/// Lets each sync of all members take long until `end`. The cluster must work nevertheless.
+/// Slows down every member's fsyncs until `end`. The cluster must stay available.
 pub fn slow_down_all_disks(cluster: &mut Cluster, end: Time) {
     cluster.log_fault(format_args!("the disks of all members take {SLOW_SYNC:?}"));
-    cluster.count_fault("calms with slow disks");
+    cluster.count_fault("recovery phases with slow disks");
     for (id, member) in &mut cluster.members {
         member.disk.set_steady_pace(SLOW_SYNC);
         cluster.agenda.add(end, Event::MendDisk(*id));
     }
 }
 
-/// Fills a disk. The log then writes nothing, and the member soon notices it.
+/// Fills a disk. WAL writes block, and the member's next free space check detects it.
 pub fn fill_disk(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
     let space = if random.chance(70) { Space::Little } else { Space::Nothing };
-    cluster.log_fault(format_args!("the disk of member {id} has no space for the log, and {space:?} for the store"));
+    cluster.log_fault(format_args!("the disk of member {id} has no space for the WAL, and {space:?} for the store"));
     if let Some(member) = cluster.members.get_mut(&id) {
         member.disk.set_space(space);
     }
@@ -44,17 +44,17 @@ pub fn fill_disk(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static
 }
 
 pub fn fail_sync(cluster: &mut Cluster, id: Id) -> &'static str {
-    cluster.log_fault(format_args!("the next sync of member {id} will fail"));
+    cluster.log_fault(format_args!("the next fsync of member {id} will fail"));
     if let Some(member) = cluster.members.get_mut(&id) {
         member.disk.fail_next_sync();
     }
     "failed syncs"
 }
 
-/// Lets the store's disk finish nothing for a while, as when RocksDB waits for its compactions. The log isn't affected.
+/// Stalls the store's disk I/O for a while, like a RocksDB write stall. The WAL isn't affected.
 pub fn stall_store(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
     let end = cluster.now + random.time(200 * MS, 6 * SECOND);
-    // Work that has begun can't be hurried up, so it must end with the storm.
+    // A stalled task can't be woken early, so the stall must end with the fault phase.
     let calm = cluster.agenda.next_of(|event| matches!(event, Event::Calm | Event::LastCalm));
     let end = calm.map_or(end, |calm| end.min(calm));
     cluster.log_fault(format_args!("the store of member {id} stalls until {end:?}"));

@@ -1,4 +1,4 @@
-//! Breaks machines, disks and links. Storms, in which things break, and calms alternate.
+//! The nemesis, as Jepsen calls its fault injector. It alternates between fault phases and recovery phases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use crate::trace::Actor;
 
 pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
-/// Percentage of the storms that follow a scenario.
+/// Percentage of fault phases that run a scenario instead of random faults.
 const SCENARIOS: u64 = 30;
 
 pub struct Fate {
     pub random: Random,
-    /// A leader that reaches only a minority in this calm, and the machines that it doesn't reach.
+    /// The leader that is partitioned from a quorum in this recovery phase, and the machines that it can't reach.
     pub minority_leader: Option<(Id, Vec<Id>)>,
-    /// Members that lose power as soon as they write a newer term, because they vote or follow another leader.
+    /// Members that lose power as soon as they persist a term above the given one, to vote or to follow a new leader.
     pub(super) ambushed: BTreeMap<Id, u64>,
-    /// What this storm does instead of random faults.
+    /// The scenario that this fault phase runs instead of random faults.
     pub(super) scenario: Option<Scenario>,
-    /// Members that stay away in the next calm, as far as the others have a quorum. If this is empty, chance decides.
+    /// Members that stay down in the next recovery phase, as far as quorum allows. If empty, they are picked at random.
     pub(super) absent: Vec<Id>,
 }
 
@@ -34,12 +34,12 @@ impl Fate {
         Self { random, minority_leader: None, ambushed: BTreeMap::new(), scenario: None, absent: Vec::new() }
     }
 
-    /// Begins a storm.
+    /// Starts a fault phase and schedules its end.
     pub fn storm(&mut self, cluster: &mut Cluster) {
         cluster.phase.is_calm = false;
         self.absent.clear();
         cluster.phase.is_quiet = self.random.chance(30);
-        cluster.log(Actor::Fate, "a storm begins");
+        cluster.log(Actor::Fate, "a fault phase starts");
         let end = cluster.now + self.random.time(5 * SECOND, 15 * SECOND);
         cluster.agenda.add(end, Event::Calm);
         if !(self.random.chance(SCENARIOS) && self.begin_scenario(cluster)) {
@@ -47,7 +47,7 @@ impl Fate {
         }
     }
 
-    /// Breaks something.
+    /// Injects one random fault and schedules the next.
     pub fn strike(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         let next = cluster.now + self.random.time(50 * MS, 2 * SECOND);
         cluster.agenda.add(next, Event::Strike);
@@ -78,17 +78,17 @@ impl Fate {
         Ok(())
     }
 
-    /// Prepares power losses in the next election.
+    /// Arranges for these members to lose power during the next election.
     fn ambush(&mut self, cluster: &mut Cluster, ids: &[Id]) -> &'static str {
         cluster.log_fault(format_args!("members will lose power while they vote"));
         for id in ids {
             let term = cluster.members.get(id).and_then(Member::parts).map(|parts| parts.raft.term());
             self.ambushed.extend(term.map(|term| (*id, term)));
         }
-        "ambushes"
+        "armed vote crashes"
     }
 
-    /// Takes the power from an ambushed member that is writing a newer term.
+    /// Cuts a member's power if a vote crash is armed for it and it is persisting a newer term.
     pub fn spring_ambush(&mut self, cluster: &mut Cluster, id: Id) {
         let Some(known) = self.ambushed.get(&id) else { return };
         let Some(member) = cluster.members.get(&id) else { return };

@@ -1,4 +1,4 @@
-//! Cuts links between machines, and makes them slow or unreliable.
+//! Network faults: symmetric and asymmetric partitions, latency, packet loss, connection resets and firewalls.
 
 use crate::Id;
 use crate::agenda::Event;
@@ -21,10 +21,10 @@ pub fn cut(cluster: &mut Cluster, random: &mut Random, one: Id, other: Id) -> &'
     "cut links"
 }
 
-/// Cuts a machine from all others, in one direction or in both.
+/// Partitions a machine from all others, in one direction or in both.
 pub fn isolate(cluster: &mut Cluster, random: &mut Random, id: Id, ids: &[Id]) -> &'static str {
     let (hears, speaks) = [(true, false), (false, true), (false, false)][random.below(3) as usize];
-    cluster.log_fault(format_args!("member {id} is isolated; it hears: {hears}, it is heard: {speaks}"));
+    cluster.log_fault(format_args!("member {id} is isolated; can receive: {hears}, can send: {speaks}"));
     for other in ids.iter().copied().filter(|other| *other != id) {
         cluster.network.set_link(other, id, Link { is_cut: !hears, ..Link::default() });
         cluster.network.set_link(id, other, Link { is_cut: !speaks, ..Link::default() });
@@ -49,16 +49,16 @@ pub fn lose_packets(cluster: &mut Cluster, random: &mut Random, one: Id, other: 
     "lossy links"
 }
 
-/// Lets connections break again and again, mostly in the middle of calls.
+/// Resets the link's connections at random, usually in the middle of an RPC.
 pub fn break_connections(cluster: &mut Cluster, random: &mut Random, one: Id, other: Id) -> &'static str {
     let breaking_percent = 1 + random.below(20);
-    cluster.log_fault(format_args!("{breaking_percent} % of the packets from {one} to {other} break their connection"));
+    cluster.log_fault(format_args!("{breaking_percent} % of the packets from {one} to {other} reset their connection"));
     cluster.network.set_link(one, other, Link { breaking_percent, ..Link::default() });
     plan_link_repair(cluster, random, one, other);
     "links that break connections"
 }
 
-/// Lets only one of two machines open connections.
+/// Blocks connections from `one` to `other`, but not those in the opposite direction.
 pub fn close_link(cluster: &mut Cluster, random: &mut Random, one: Id, other: Id) -> &'static str {
     cluster.log_fault(format_args!("member {one} can't open connections to {other}"));
     cluster.network.set_link(one, other, Link { is_closed: true, ..Link::default() });

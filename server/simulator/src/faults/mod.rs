@@ -1,4 +1,4 @@
-//! Faults of processes, links and disks, and their schedule.
+//! Fault injection: the nemesis and its process, network, disk and data faults.
 
 pub(crate) mod calm;
 pub(crate) mod damage;

@@ -1,4 +1,4 @@
-//! Ends and pauses processes, and sets the clocks of their machines.
+//! Process faults: kills, power losses, pauses and wall clock jumps.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ pub fn break_process(cluster: &mut Cluster, random: &mut Random, id: Id, death: 
     kind
 }
 
-/// Plans the next start of a member. In half of all cases, that follows almost at once.
+/// Schedules a member's restart. Half of all restarts are almost immediate.
 pub fn plan_restart(cluster: &mut Cluster, random: &mut Random, id: Id) {
     let longest = if random.chance(50) { 100 * MS } else { 5 * SECOND };
     let back = cluster.now + random.time(5 * MS, longest);
     cluster.agenda.add(back, Event::Restart(id));
 }
 
-/// Takes the power from all machines at once.
+/// Cuts the power of all machines at once.
 pub fn black_out(cluster: &mut Cluster, random: &mut Random, ids: &[Id]) -> &'static str {
     cluster.log_fault(format_args!("all members lose power"));
     for id in ids {
@@ -47,12 +47,12 @@ pub fn pause(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str
     "pauses"
 }
 
-/// Lets the time of day jump by up to an hour, as after the correction of a clock that was wrong.
+/// Steps the wall clock to an offset of up to an hour, as an NTP correction might.
 pub fn change_time_of_day(cluster: &mut Cluster, random: &mut Random, id: Id) -> &'static str {
     let wall = kernel::WALL - HOUR + random.time(Duration::ZERO, 2 * HOUR);
-    cluster.log_fault(format_args!("the time of day of member {id} changes"));
+    cluster.log_fault(format_args!("the wall clock of member {id} jumps"));
     if let Some(member) = cluster.members.get_mut(&id) {
         member.hardware.wall = wall;
     }
-    "changed times of day"
+    "wall clock jumps"
 }

@@ -1,12 +1,12 @@
-//! A disk that returns to an older state, because an administrator has restored a copy of its machine, or because it has lost synced
-//! writes.
+//! Disk rollback: a disk reverts to an older state, as when a VM snapshot is restored or fsynced writes are lost.
 //!
-//! The member has lost entries that it acknowledged. The leader remembers them, so the member must notice that and let the others replace
-//! it. This happens in the last calm, because the members promise it only while the same leader continues. Sometimes only the log
-//! returns. If the store has flushed newer entries, the member must notice the loss without help.
+//! The member has lost entries that it acknowledged. The leader remembers the acknowledgements, so the member must
+//! detect the loss and get itself replaced. This is only guaranteed under a stable leader, so the fault runs in the
+//! final recovery phase. Sometimes only the WAL is rolled back. If the store has flushed newer entries, the member must
+//! detect that locally.
 //!
-//! In half of all cases, all members lose power at the same time, some of them lag, and the disk may be the leader's. Then the member needn't
-//! notice anything, but no entry may be lost for the cluster.
+//! In half of the cases, all members lose power at the same time, some of them lag, and the disk may be the leader's.
+//! The member then need not detect anything, but the cluster must not lose a committed entry.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::member::{Death, Member, machine_of};
 use crate::random::Random;
 use crate::trace::Actor;
 
-/// Time between the copy of a disk and its relapse. The clients are silent three times as long after that.
+/// Time between copying a disk and rolling it back. The workload continues for three times as long afterwards.
 pub const RELAPSE: Duration = Duration::from_secs(1);
 
 pub struct Relapse {
@@ -28,17 +28,17 @@ pub struct Relapse {
     has_happened: bool,
 }
 
-/// The copy of a disk.
+/// A member's state when its disk was copied.
 #[derive(Clone, Copy)]
 struct Copied {
     /// Number of the machine.
     host: Id,
     member: Id,
-    /// Index of the last entry that the member had applied by then.
+    /// The store's applied index.
     applied: u64,
-    /// Index of the last entry in its log by then.
+    /// Index of the last WAL entry.
     logged: u64,
-    /// Whether all machines lose power when the disk returns to this copy.
+    /// Whether all machines lose power at the rollback.
     is_for_blackout: bool,
 }
 
@@ -47,12 +47,12 @@ impl Relapse {
         Self { random, copied: None, has_happened: false }
     }
 
-    /// Returns whether a machine's disk has returned to its copy.
+    /// Returns whether the disk of `host` was rolled back.
     pub fn is_of(&self, host: Id) -> bool {
         self.has_happened && self.copied.is_some_and(|copied| copied.host == host)
     }
 
-    /// Copies a disk in most simulations.
+    /// In most simulations, copies a random member's disk and schedules its rollback.
     pub fn copy_disk(&mut self, cluster: &mut Cluster) {
         // If another member has lost its data too, there may be no quorum without this one.
         let whole = cluster.most_advanced().filter(|_| cluster.is_whole());
@@ -76,7 +76,7 @@ impl Relapse {
         }
     }
 
-    /// Lets the disk return to its copy, if the member has applied entries since then. Starts all members that don't run.
+    /// Rolls the disk back if the member has applied entries since the copy. Then restarts all stopped members.
     pub fn relapse(&mut self, cluster: &mut Cluster, checks: &mut Checks) -> Result<(), String> {
         let Some(Copied { host, member: id, applied, logged, is_for_blackout }) = self.copied else {
             return Ok(());
@@ -86,10 +86,10 @@ impl Relapse {
         let has_proof = parts.is_some_and(|parts| has_flushed_after(&parts, logged));
         if has_progressed {
             let keeps_store = has_proof && !is_for_blackout && self.random.chance(50);
-            let part = if keeps_store { "log" } else { "disk" };
-            cluster.log_fault(format_args!("the {part} of member {host} returns to its copy"));
+            let part = if keeps_store { "WAL" } else { "disk" };
+            cluster.log_fault(format_args!("the {part} of member {host} is rolled back"));
             self.has_happened = true;
-            cluster.count_fault(if is_for_blackout { "relapsed disks in blackouts" } else { "relapsed disks" });
+            cluster.count_fault(if is_for_blackout { "disk rollbacks in blackouts" } else { "disk rollbacks" });
             let ended = if is_for_blackout { cluster.used_machines() } else { vec![host] };
             ended.into_iter().for_each(|id| cluster.end_process(id, Death::PowerLoss));
             match cluster.members.get_mut(&host) {
@@ -104,25 +104,26 @@ impl Relapse {
         cluster.used_machines().into_iter().try_for_each(|id| cluster.restart(id))
     }
 
-    /// Checks that the member has noticed what it lacks.
+    /// Checks that the member has detected the rollback and was replaced.
     pub fn check_relapse(&self, cluster: &Cluster) -> Result<(), String> {
         let copied = self.copied.filter(|copied| self.has_happened && !copied.is_for_blackout);
         let Some(Copied { host, member, .. }) = copied else { return Ok(()) };
         let is_same = cluster.members.get(&host).is_some_and(|machine| machine.id == member);
-        if is_same { Err(format!("member {host} has not noticed that its disk has lost entries")) } else { Ok(()) }
+        if is_same { Err(format!("member {host} has not detected that its disk has lost entries")) } else { Ok(()) }
     }
 }
 
-/// Stops as many voters as the cluster can spare, except two machines.
+/// Kills as many voters as quorum allows, so that they lag. Spares the machines in `without`.
 fn let_some_lag(cluster: &mut Cluster, without: [Id; 2]) {
     let others = cluster.voters().machines().into_iter().filter(|id| !without.contains(id));
     for id in others.take(cluster.spare_voters() as usize).collect::<Vec<Id>>() {
-        cluster.log_fault(format_args!("member {id} stops until a disk returns to its copy"));
+        cluster.log_fault(format_args!("member {id} stops until a disk is rolled back"));
         cluster.end_process(id, Death::Killed);
     }
 }
 
-/// Returns whether the store has applied and flushed entries after `index` by itself. The log deletes only flushed entries.
+/// Returns whether the store has flushed entries after `index` that didn't come from a snapshot. The WAL only purges
+/// flushed entries.
 fn has_flushed_after(Parts { log, store, .. }: &Parts, index: u64) -> bool {
     log.purged().index > index && store.installed().is_ok_and(|installed| installed.is_none_or(|at| at.index <= index))
 }

@@ -1,4 +1,6 @@
-//! Storms whose faults follow a plan. Each one leads to a state that random faults hardly ever reach.
+//! Scenarios: fault phases with a fixed sequence of faults. Each reaches a state that random faults almost never do.
+//!
+//! A scenario acts on the initial leader and on one of its followers, the target.
 
 use std::time::Duration;
 
@@ -81,22 +83,23 @@ static PLANS: [Plan; 7] = [
     },
 ];
 
-/// Time in which the clients write so much that a member needs a snapshot afterwards.
+/// Downtime after which a member lags so far that it needs a snapshot.
 const FALLING_BEHIND: Duration = Duration::from_secs(4);
-/// Number of writes that an isolated leader appends. The log of its successor stays shorter until the calm's reads are checked.
+/// Number of entries that an isolated leader appends. Enough to keep its successor's Raft log shorter until the read
+/// check.
 const UNCOMMITTED: usize = 40;
 
 struct Plan {
     /// Name of the fault in reports.
     name: &'static str,
-    /// Fewest voters with which the plan works.
+    /// Minimum number of voters that the scenario needs.
     voters: usize,
     steps: &'static [Step],
 }
 
 type Step = (Cue, fn(&mut Stage, &Roles) -> Result<(), String>);
 
-/// What a step may act on.
+/// The state that a scenario step can access.
 struct Stage<'a> {
     cluster: &'a mut Cluster,
     workload: &'a mut Workload,
@@ -104,17 +107,17 @@ struct Stage<'a> {
     absent: &'a mut Vec<Id>,
 }
 
-/// What a step waits for.
+/// The condition that starts a scenario step.
 enum Cue {
-    /// Between half of this time and all of it has passed.
+    /// A random delay between half of this duration and all of it.
     Within(Duration),
     /// A member has become the leader, and the others don't know it yet.
     Election,
-    /// The witness has installed a snapshot.
+    /// The target follower has installed a snapshot.
     Snapshot,
 }
 
-/// A plan that is being carried out.
+/// A running scenario.
 pub struct Scenario {
     name: &'static str,
     /// The steps that are left.
@@ -122,11 +125,11 @@ pub struct Scenario {
     roles: Roles,
 }
 
-/// The machines of a scenario.
+/// The machines that a scenario acts on.
 #[derive(Clone)]
 struct Roles {
     voters: Vec<Id>,
-    /// The leader at the beginning, and one of its followers.
+    /// The initial leader, and the follower that the scenario targets.
     former: Id,
     witness: Id,
     /// The leader that was elected last.
@@ -142,7 +145,7 @@ impl Roles {
 }
 
 impl Fate {
-    /// Begins a scenario. Returns false if the cluster isn't ready for one.
+    /// Starts a random scenario. Returns false unless the cluster has a leader and all voters are healthy.
     pub fn begin_scenario(&mut self, cluster: &mut Cluster) -> bool {
         let (voters, running) = (Vec::from_iter(cluster.voters().machines()), cluster.running());
         let Some(leader) = cluster.known_leader().filter(|leader| voters.contains(leader)) else { return false };
@@ -153,14 +156,14 @@ impl Fate {
         let followers: Vec<Id> = voters.iter().copied().filter(|id| *id != leader).collect();
         let random = &mut self.random;
         let (Some(plan), Some(witness)) = (random.pick(&plans), random.pick(&followers)) else { return false };
-        cluster.log_fault(format_args!("a scenario begins with leader {leader} and witness {witness}: {}", plan.name));
+        cluster.log_fault(format_args!("a scenario starts with leader {leader} and target {witness}: {}", plan.name));
         let roles = Roles { voters, former: leader, witness, leader, newcomer: cluster.next_id() };
         self.scenario = Some(Scenario { name: plan.name, steps: plan.steps, roles });
         self.plan_step(cluster);
         true
     }
 
-    /// Tells the scenario that the member on this machine has won an election.
+    /// Notifies the scenario that the member on machine `leader` has won an election.
     pub fn note_election(&mut self, cluster: &mut Cluster, leader: Id) {
         let Some(scenario) = &mut self.scenario else { return };
         scenario.roles.leader = leader;
@@ -175,7 +178,7 @@ impl Fate {
         matches!(scenario.steps, [(Cue::Snapshot, _), ..]).then_some(scenario.roles.witness)
     }
 
-    /// Tells the scenario that the member on this machine has installed a snapshot.
+    /// Notifies the scenario that the member on `host` has installed a snapshot.
     pub fn note_snapshot(&mut self, cluster: &mut Cluster, host: Id) {
         if self.awaited_snapshot() == Some(host) {
             cluster.agenda.add(cluster.now, Event::Step);
@@ -192,7 +195,8 @@ impl Fate {
         Ok(())
     }
 
-    /// Plans the next step, or the calm after the last one. Only a scenario that gets so far counts as a fault.
+    /// Schedules the next step or, after the last one, the recovery phase. Only completed scenarios are counted in the
+    /// report.
     fn plan_step(&mut self, cluster: &mut Cluster) {
         let Some(Scenario { name, steps, .. }) = self.scenario else { return };
         match steps {
@@ -221,7 +225,8 @@ fn write_at_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     Ok(())
 }
 
-/// The former leader reaches a quorum, but not its successor. Only the followers can tell it that it was replaced.
+/// Sends a read and lease renewals to the deposed leader. It reaches a quorum but not the new leader, so only the
+/// followers can stop it from serving stale data.
 fn ask_former_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     stage.cluster.connect(roles.former, &roles.except(&[roles.former, roles.leader]));
     stage.cluster.resume(roles.former);
@@ -238,14 +243,15 @@ fn write_at_isolated_leader(stage: &mut Stage, roles: &Roles) -> Result<(), Stri
     Ok(())
 }
 
-/// The former leader has the longest log, so it mostly wins again.
+/// The old leader has the longest Raft log, so it usually wins the election again.
 fn restart_all(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     roles.voters.iter().for_each(|id| stage.cluster.end_process(*id, Death::Killed));
     stage.cluster.connect(roles.former, &roles.except(&[roles.former]));
     roles.voters.iter().try_for_each(|id| stage.cluster.restart(*id))
 }
 
-/// The followers confirm the leader, but write nothing yet. So the read waits for the leader's first entry.
+/// The followers respond to heartbeats but persist nothing yet, so the read waits for the new leader's first entry to
+/// commit.
 fn read_beside_slow_followers(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     for id in roles.except(&[roles.leader]) {
         if let Some(member) = stage.cluster.members.get_mut(&id) {
@@ -256,7 +262,7 @@ fn read_beside_slow_followers(stage: &mut Stage, roles: &Roles) -> Result<(), St
     Ok(())
 }
 
-/// The followers forget the leader's entries, and elect one of themselves.
+/// The followers lose the leader's unwritten entries, and elect a new leader among themselves.
 fn restart_followers_without_leader(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     let followers = roles.except(&[roles.leader]);
     stage.cluster.separate(&[roles.leader], &followers);
@@ -267,7 +273,7 @@ fn restart_followers_without_leader(stage: &mut Stage, roles: &Roles) -> Result<
     })
 }
 
-/// The witness forwards a write. Only the leader and the witness get its entry.
+/// The target follower forwards a write, whose entry reaches only itself and the leader.
 fn write_in_minority(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     let minority = [roles.former, roles.witness];
     stage.cluster.separate(&minority, &roles.except(&minority));
@@ -275,14 +281,15 @@ fn write_in_minority(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     Ok(())
 }
 
-/// The new leader replaces the entry in the log of the former one, and nowhere else.
+/// The new leader overwrites the uncommitted entry on the old leader only.
 fn connect_leaders_only(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     stage.cluster.separate(&[roles.leader], &roles.except(&[roles.leader, roles.former]));
     stage.cluster.connect(roles.leader, &[roles.former]);
     Ok(())
 }
 
-/// Without the two leaders, the witness has the longest log. It wins, and commits the entry that the former leader has discarded.
+/// Without the two leaders, the target follower has the longest Raft log. It wins, and commits the entry that the old
+/// leader has discarded.
 fn connect_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     stage.cluster.separate(&[roles.witness], &[roles.former]);
     stage.cluster.connect(roles.witness, &roles.except(&[roles.witness, roles.former, roles.leader]));
@@ -302,14 +309,15 @@ fn restart_witness_and_fail_copy(stage: &mut Stage, roles: &Roles) -> Result<(),
     stage.cluster.restart(roles.witness)
 }
 
-/// The witness doesn't run, and the other followers can't replace the leader because they end too.
+/// Transfers leadership to the target follower, which is down. Kills the other followers, so that none can take over.
 fn hand_over_to_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     roles.except(&[roles.leader]).into_iter().for_each(|id| stage.cluster.end_process(id, Death::Killed));
     stage.workload.maintenance.move_leader(stage.cluster, roles.witness);
     Ok(())
 }
 
-/// The others replace the witness by a member with an empty log. Its disk is so slow that the log shows nothing of its snapshot for a while.
+/// Deletes the target follower's WAL, so that an empty member replaces it. A slow disk keeps its WAL from recording the
+/// snapshot for a while.
 fn let_witness_begin_anew(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     damage::take_files(stage.cluster, roles.witness, Lost::Log)?;
     if let Some(member) = stage.cluster.members.get_mut(&roles.witness) {
@@ -318,7 +326,8 @@ fn let_witness_begin_anew(stage: &mut Stage, roles: &Roles) -> Result<(), String
     stage.cluster.restart(roles.witness)
 }
 
-/// The witness looks like a new member again. Only the leader knows that it has acknowledged a snapshot.
+/// Without its store, the target follower looks like a new member again. Only the leader knows that it has acknowledged
+/// a snapshot.
 fn take_store_from_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     match stage.cluster.have_their_data(roles.except(&[roles.witness])) {
         true => damage::take_files(stage.cluster, roles.witness, Lost::Store),
@@ -336,13 +345,14 @@ fn add_isolated_newcomer(stage: &mut Stage, roles: &Roles) -> Result<(), String>
     Ok(())
 }
 
-/// No leader calls the newcomer any more, and it knows no member's id. It must find out by itself that it was removed.
+/// No leader contacts the new member any more, and it knows no member IDs. It must discover its removal by itself.
 fn remove_newcomer(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     stage.workload.administrator.ask_for_change(stage.cluster, Change::Remove(roles.newcomer));
     Ok(())
 }
 
-/// Other followers stay away in the calm, so writes succeed only when the witness has caught up.
+/// Keeps other followers down in the recovery phase, so that writes succeed only once the target follower has caught
+/// up.
 fn depend_on_witness(stage: &mut Stage, roles: &Roles) -> Result<(), String> {
     *stage.absent = roles.except(&[roles.leader, roles.witness]);
     Ok(())

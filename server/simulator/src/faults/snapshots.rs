@@ -1,4 +1,4 @@
-//! Interrupts snapshots that members send and receive, and checks what they have installed.
+//! Injects faults into snapshot transfers, and checks installed snapshots against the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,9 +21,9 @@ use crate::random::Random;
 use crate::trace::Actor;
 use crate::{Id, Time};
 
-/// Number of operations of a disk while it receives and installs a snapshot, or a little more.
+/// Slightly more than the number of disk operations needed to receive and install a snapshot.
 const OPERATIONS: u64 = 80;
-/// Longest time between two of these faults.
+/// Maximum interval between arming two snapshot faults.
 const PAUSE: Duration = Duration::from_secs(4);
 
 pub struct Snapshots {
@@ -33,19 +33,19 @@ pub struct Snapshots {
     seen: BTreeMap<Id, Seen>,
 }
 
-/// What happens to a machine during a snapshot.
+/// A fault during a snapshot transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// The process ends between any two operations of its disk.
+    /// The process crashes between two random disk operations.
     End,
     FullDisk,
     FailedSync,
     CutLinks,
-    /// A bit flips in a table that is about to be sent.
+    /// A bit flips in an SST file that is about to be sent.
     FlippedBit,
 }
 
-/// What a machine's store had when it was looked at last.
+/// A store's applied index and last installed snapshot at the previous check.
 #[derive(Default)]
 struct Seen {
     applied: u64,
@@ -73,8 +73,8 @@ impl Snapshots {
         self.interrupted_next.insert(host);
     }
 
-    /// Breaks something if a chosen machine is sending or receiving a snapshot. In a calm, only a member whose disk has relapsed is
-    /// interrupted.
+    /// Injects a fault if `host` is armed and is sending or receiving a snapshot. In a recovery phase, only a member
+    /// whose disk was rolled back is interrupted.
     pub fn interrupt_snapshot(
         &mut self,
         cluster: &mut Cluster,
@@ -117,12 +117,12 @@ impl Snapshots {
             }
             Fault::CutLinks => cut_links(cluster, host, back),
         }
-        cluster.log(Actor::Fate, format_args!("the snapshot of member {host} meets a fault: {fault:?}"));
+        cluster.log(Actor::Fate, format_args!("the snapshot of member {host} is interrupted: {fault:?}"));
         cluster.count_fault("interrupted snapshots");
         Ok(())
     }
 
-    /// Ends a member whose disk takes no more operations, because it has met [`Fault::End`].
+    /// Crashes a member whose disk has reached the crash point of [`Fault::End`], and schedules its restart.
     pub fn end_interrupted(&mut self, cluster: &mut Cluster, host: Id) {
         let random = &mut self.random;
         let death = if random.chance(50) { Death::Killed } else { Death::PowerLoss };
@@ -132,7 +132,7 @@ impl Snapshots {
         cluster.agenda.add(back, Event::Restart(host));
     }
 
-    /// Compares everything in a store with the history if it has installed a snapshot since the last look.
+    /// Checks the whole store against the history if it has installed a snapshot since the last call.
     pub fn check_snapshot(
         &mut self,
         cluster: &mut Cluster,
@@ -152,7 +152,7 @@ impl Snapshots {
         cluster.log(Actor::Member(host), format_args!("has installed a snapshot of entry {position}"));
         cluster.count_fault("installed snapshots");
         fate.note_snapshot(cluster, host);
-        // Makes the comparison begin at the first revision that isn't compacted.
+        // Check again from the first uncompacted revision.
         checks.forget(host);
         checks.look_at(host, parts)?;
         compare_keys(&parts.store, &checks.ledger)

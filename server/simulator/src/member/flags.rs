@@ -12,9 +12,9 @@ use crate::environment::network::url;
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 pub const ELECTION: Duration = Duration::from_secs(1);
 
-/// With the first two, a member that was away for a few seconds needs a snapshot.
+/// Flags of every member. The snapshot settings are so low that a few seconds of downtime require a snapshot.
 const ALWAYS: [&str; 3] = ["--snapshot-count=30", "--snapshot-catchup-entries=12", "--initial-cluster-state=existing"];
-/// Jobs that are off by default. They run every few seconds, so that faults meet them.
+/// Enables jobs that are off by default, with short intervals so that they overlap with faults.
 const PERIODIC_JOBS: [&str; 4] = [
     "--auto-compaction-retention=10s",
     "--corrupt-check-time=7s",
@@ -66,7 +66,7 @@ impl Flags {
         };
         match Command::read(&sources) {
             Command::Serve { config, .. } => Ok(*config),
-            refused => Err(format!("the server refuses its flags: {refused:?}")),
+            refused => Err(format!("the server rejects its flags: {refused:?}")),
         }
     }
 }

@@ -1,7 +1,7 @@
-//! A machine with a disk, and the member of the cluster that runs there.
+//! A simulated member: its machine, disk and process.
 //!
-//! The machines have numbers. The first member on a machine has that number as its id. If the member loses data, the others replace it by a
-//! new one, which runs on the same machine and has another id.
+//! Machines are numbered, and the first member on a machine uses that number as its member ID. A member that loses data
+//! is replaced by a successor, which runs on the same machine under a new ID.
 
 pub(crate) mod flags;
 pub(crate) mod process;
@@ -25,7 +25,7 @@ use crate::random::Random;
 use crate::{Id, Time};
 
 const CLUSTER: u64 = 1;
-/// Difference between the ids of a member and of the one that replaces it. No simulation has as many machines.
+/// Difference between the IDs of a member and its successor. Larger than any machine number.
 const GENERATION: Id = 10_000;
 
 /// Returns the id of the member that replaces another one.
@@ -41,22 +41,23 @@ pub fn machine_of(member: Id) -> Id {
 pub struct Member {
     /// Number of the machine.
     host: Id,
-    /// Id in the cluster.
+    /// The member ID.
     pub id: Id,
     pub disk: Disk,
     pub hardware: Hardware,
     pub flags: Flags,
-    /// Whether a process has prepared the replacement of this member, and may have asked the others for it.
+    /// Whether the member has prepared its own replacement, and may have requested it.
     has_successor: bool,
-    /// Whether the member has a history of its own, so that clients and checks leave it alone.
+    /// Whether the member has forked from the cluster, as a copy or through `--force-new-cluster`. Clients and checks
+    /// ignore it.
     pub is_apart: bool,
-    /// Time when fate damaged the member's data.
+    /// Time when the nemesis corrupted or deleted the member's data.
     damaged: Option<Time>,
-    /// `None` while the member doesn't run.
+    /// `None` while the member is down.
     process: Option<Process>,
-    /// Whether the process is stopped for a while, together with its clock.
+    /// Whether the process is paused, as by SIGSTOP.
     is_paused: bool,
-    /// Whether the machine is never used again, because the cluster has removed its member or because it has burnt down.
+    /// Whether the machine is out of use for good, because its member was removed or it was destroyed.
     pub is_removed: bool,
 }
 
@@ -64,22 +65,22 @@ struct Process {
     machine: Machine<Ended>,
     progress: Rc<RefCell<Progress>>,
     begun: Time,
-    /// Time when the process continues by itself.
+    /// Time when the process next wakes up.
     next: Option<Time>,
 }
 
-/// How a process ends.
+/// How a process crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Death {
-    /// The kernel closes its connections and keeps everything that it has written.
+    /// SIGKILL: the kernel closes the connections, and completed writes survive.
     Killed,
-    /// The machine is silent, and its disk may have lost everything that wasn't synced.
+    /// The machine stops responding, and writes that weren't fsynced may be lost.
     PowerLoss,
 }
 
 impl Member {
-    /// Creates a machine and its first member. `founders` are the first members of the cluster, or empty for a member that joins later. That one
-    /// knows the peer URLs `others`.
+    /// Creates a machine and its first member. `founders` is the initial cluster. It is empty for a member that joins
+    /// later, which gets the peer URLs `others` instead.
     pub fn new(id: Id, founders: &[Id], others: &[String], flags: Flags, mut random: Random) -> Result<Self, String> {
         let metadata = Metadata { node_id: id, cluster_id: CLUSTER };
         let first = if founders.is_empty() { Vec::new() } else { vec![first_entry(founders)?] };
@@ -134,19 +135,21 @@ impl Member {
         Ok(())
     }
 
-    /// Notes that fate has damaged the member's data.
+    /// Records that the nemesis has corrupted or deleted the member's data.
     pub fn note_damage(&mut self) {
         self.damaged = Some(kernel::now());
     }
 
-    /// Returns whether the member must have all of its data. A start reads and checks everything, so earlier damage is repaired then.
+    /// Returns whether the member's data must be intact. Startup verifies all data, so a successful one has repaired
+    /// any earlier corruption.
     pub fn is_sound(&self) -> bool {
         let has_started = |process: &Process| process.progress.borrow().parts.is_some();
         let checked = self.process.as_ref().filter(|process| has_started(process)).map(|process| process.begun);
         self.damaged.is_none_or(|damaged| checked > Some(damaged))
     }
 
-    /// Returns whether the member looks like a new one after fate has damaged its data. Then only a leader can tell whether it has lost some.
+    /// Returns whether the member has an empty store after a data fault. It then looks new, and only the leader can
+    /// detect the loss.
     pub fn may_have_lost_all(&self) -> bool {
         let is_empty = |process: &Process| {
             process.progress.borrow().parts.as_ref().is_some_and(|parts| parts.store.applied().index == 0)
@@ -154,28 +157,29 @@ impl Member {
         self.damaged.is_some() && self.process.as_ref().is_some_and(is_empty)
     }
 
-    /// Returns whether the process has no reason to fail: neither its disk nor its data has had a fault.
+    /// Returns whether a failure of the process would be a bug, because neither its disk nor its data has had a fault.
     pub fn has_to_work(&self) -> bool {
         !self.is_apart && self.is_sound() && self.begun().is_some_and(|begun| self.disk.has_worked_since(begun))
     }
 
-    /// Returns whether a process of this member has found damage, and may have asked the others for a replacement.
+    /// Returns whether the member has detected data loss, and may have requested its replacement.
     pub fn has_successor(&self) -> bool {
         self.has_successor
     }
 
-    /// Returns whether the process has begun to prepare its replacement since the last call.
+    /// Returns whether the process has started preparing its replacement since the last call.
     pub fn take_surrender(&mut self) -> bool {
         self.process.as_ref().is_some_and(|process| std::mem::take(&mut process.progress.borrow_mut().gives_up))
     }
 
-    /// Notes that the member prepares its replacement.
+    /// Records that the member is preparing its replacement.
     pub fn give_up(&mut self) {
         self.has_successor = true;
         self.note_damage();
     }
 
-    /// Takes the id of the member that the process runs as. Returns whether that is a new one, which has replaced the former.
+    /// Adopts the member ID of the running process. Returns true if it changed, which means that the member was
+    /// replaced.
     pub fn renew(&mut self) -> bool {
         let Some(id) = self.own_parts().map(|parts| parts.raft.identity().member_id).filter(|id| *id != self.id) else {
             return false;
@@ -184,13 +188,13 @@ impl Member {
         true
     }
 
-    /// Returns whether a loss of power at this moment would leave the member's vote for the leader of a term, or a newer term. Damaged data
-    /// can't show that, so it counts as true then.
+    /// Returns whether the member's vote for `leader` in `term`, or a newer term, would survive a power loss right now.
+    /// A WAL that is unreadable because of an injected fault counts as true.
     pub fn has_vote_on_disk(&self, term: u64, leader: Id) -> Result<bool, String> {
         match self.disk.durable_state() {
             Ok(state) => Ok(state.term > term || (state.term, state.vote) == (term, leader)),
             Err(_) if !self.is_sound() || self.is_apart || !self.disk.has_worked_since(kernel::now()) => Ok(true),
-            Err(error) => Err(format!("a loss of power would damage the log of member {}: {error}", self.host)),
+            Err(error) => Err(format!("a power loss would corrupt the WAL of member {}: {error}", self.host)),
         }
     }
 
@@ -205,7 +209,7 @@ impl Member {
                 self.disk.write_last();
             }
         }
-        // Dropping the process runs code that a process doesn't run when it is killed.
+        // Block the disk first: dropping the process runs destructors, which a real crash wouldn't.
         self.disk.cut_off_after(0);
         let hardware = self.hardware;
         hardware.run(|| self.process = None);
@@ -222,7 +226,6 @@ impl Member {
         self.process.is_some()
     }
 
-    /// Returns the time when the current process began.
     pub fn begun(&self) -> Option<Time> {
         self.process.as_ref().map(|process| process.begun)
     }
@@ -236,23 +239,23 @@ impl Member {
         self.stir();
     }
 
-    /// Returns the parts of a member of the cluster, if it serves and isn't paused.
+    /// Returns the components if the member is serving, and is neither paused nor forked.
     pub fn parts(&self) -> Option<Parts> {
         self.own_parts().filter(|_| !self.is_apart)
     }
 
-    /// Works like [`parts`](Self::parts), also while the member closes its data. Clients may still get answers then.
+    /// Like [`parts`](Self::parts), but also during shutdown, when clients may still get responses.
     pub fn checked_parts(&self) -> Option<Parts> {
         self.process.as_ref().filter(|_| !self.is_paused && !self.is_apart)?.progress.borrow().parts.clone()
     }
 
-    /// Works like [`parts`](Self::parts), also for a member that has a history of its own.
+    /// Like [`parts`](Self::parts), but also for a forked member.
     pub fn own_parts(&self) -> Option<Parts> {
         let progress = self.process.as_ref().filter(|_| !self.is_paused)?.progress.borrow();
         progress.parts.clone().filter(|_| !progress.is_ending)
     }
 
-    /// Lets the process run at this time.
+    /// Schedules the process to run at the current time.
     pub fn stir(&mut self) {
         if let Some(process) = &mut self.process {
             process.next = Some(kernel::now());
@@ -272,13 +275,13 @@ impl Member {
         self.stir();
     }
 
-    /// Returns the time when the member continues by itself.
+    /// Returns the time of the member's next timer or disk completion.
     pub fn due(&mut self) -> Option<Time> {
         let process = self.process.as_ref().filter(|_| !self.is_paused)?;
         [process.next, self.disk.due()].into_iter().flatten().min()
     }
 
-    /// Runs everything that can continue at this time. Returns a reason if the process has ended by itself.
+    /// Runs the process until it is idle. Returns the reason if it has exited.
     pub fn run(&mut self) -> Option<Ended> {
         let process = self.process.as_mut().filter(|_| !self.is_paused)?;
         self.hardware.is_disk_full = self.disk.is_full();
@@ -297,7 +300,7 @@ impl Member {
     }
 }
 
-/// Returns the first entry of a new cluster's log.
+/// Returns the first entry of a new cluster's Raft log.
 fn first_entry(founders: &[Id]) -> Result<Entry, String> {
     let members = founders.iter().map(|id| (*id, vec![url(*id)], false)).collect();
     let data = consensus::membership_entry(members).map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! The program of a member: the product's recovery, log, store, Raft, leases, jobs and peer port, on a simulated machine.
+//! A simulated member's `main`: runs the server's real recovery, WAL, store, Raft, leases, jobs and peer API.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -27,21 +27,21 @@ use crate::environment::hardware;
 use crate::environment::host::{self, Host};
 use crate::environment::network::url;
 
-/// Time between two looks at the free space.
+/// Interval between free space checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the simulation sees of a process.
+/// The state that a process exposes to the simulator.
 #[derive(Default)]
 pub struct Progress {
     /// `None` until the member has started.
     pub parts: Option<Parts>,
-    /// Whether the member has stopped serving, and closes its data.
+    /// Whether the member has stopped serving and is shutting down.
     pub is_ending: bool,
     /// Set when the member prepares its replacement. The simulation clears it.
     pub gives_up: bool,
 }
 
-/// The parts of a running member that clients, administrators and checks use.
+/// The components of a running member that the workload and the checks use.
 #[derive(Clone)]
 pub struct Parts {
     pub raft: consensus::Handle,
@@ -50,11 +50,11 @@ pub struct Parts {
     pub lessor: Lessor,
 }
 
-/// Reason why a program has ended by itself.
+/// Reason why a process has exited by itself.
 pub enum Ended {
     /// The other members have removed this one.
     Removed,
-    /// The member has failed or can't start. A supervisor starts the program again.
+    /// The member has failed or can't start. A supervisor restarts it.
     Failed(String),
     /// The member must not use its data any more, and restarts to be replaced.
     DataLost(String),
@@ -65,7 +65,7 @@ pub enum Ended {
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Removed => f.write_str("ends, because it was removed"),
+            Self::Removed => f.write_str("exits because it was removed"),
             Self::Failed(reason) => write!(f, "fails: {reason}"),
             Self::DataLost(reason) => write!(f, "stops using its data: {reason}"),
             Self::OthersLost(reason) => write!(f, "keeps its data: {reason}"),
@@ -96,7 +96,7 @@ pub async fn run(host: Host, progress: Rc<RefCell<Progress>>) -> Ended {
         match recovery.start().await? {
             Start::Member(opened) => run_opened(&recovery, *opened, &progress).await,
             Start::Removed => Ok(Ended::Removed),
-            Start::Empty => Ok(Ended::Failed("it takes itself for a new member".to_owned())),
+            Start::Empty => Ok(Ended::Failed("it treats its data directory as empty".to_owned())),
         }
     };
     ran.await.unwrap_or_else(|ended| ended)
@@ -144,7 +144,7 @@ async fn run_opened(
     })
 }
 
-/// Answers the calls of other members until the future is dropped.
+/// Serves peer RPCs until the future is dropped.
 async fn serve_peers<T>(host: &Host, parts: &Parts, member: client::Member, metrics: Arc<Metrics>) -> T {
     let Parts { raft, store, lessor, .. } = parts.clone();
     let admin = admin::Admin {

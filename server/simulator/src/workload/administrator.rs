@@ -1,4 +1,4 @@
-//! The simulated administrator adds members, gives learners their vote, and removes and replaces members.
+//! The membership workload: a simulated administrator adds, promotes, removes and replaces members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,23 +15,24 @@ use crate::random::Random;
 use crate::trace::Actor;
 use crate::{Id, Time};
 
-/// Number of members between which the cluster changes.
+/// Bounds on the cluster size.
 const FEWEST_VOTERS: usize = 3;
 pub const MOST_MEMBERS: usize = 5;
-/// Times after a change at which the administrator looks for members to start. A change may take long.
+/// Delays after a membership change at which the administrator checks for members to start. A change can take long to
+/// commit.
 const LOOKS: [Duration; 3] = [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(5)];
-/// Pause before the administrator continues with a replacement.
+/// Interval between the steps of a member replacement.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Longest time until the machine of a new member is there.
+/// Maximum time to provision a new member's machine.
 const DELIVERY: Duration = Duration::from_secs(30);
 
 pub struct Administrator {
     random: Random,
-    /// Whether the members of this cluster change at all.
+    /// Whether this simulation has random membership changes.
     is_active: bool,
-    /// Times when the machines of new members are there.
+    /// Time when each new member's machine is ready.
     deliveries: BTreeMap<Id, Time>,
-    /// Results of changes.
+    /// Results of membership changes, until they are added to the trace.
     results: Arc<Mutex<Vec<String>>>,
 }
 
@@ -40,7 +41,7 @@ impl Administrator {
         Self { is_active: random.chance(50), random, deliveries: BTreeMap::new(), results: Arc::default() }
     }
 
-    /// Chooses a change for a cluster with these members. `voters` is the number of those that have their vote already.
+    /// Picks a random membership change. `voters` is the current number of voters.
     fn choose(&mut self, cluster: &mut Cluster, members: &[Listed], voters: usize) -> Option<Change> {
         let ids = |is_learner| {
             let some = members.iter().filter(move |member| member.is_learner == is_learner);
@@ -60,7 +61,7 @@ impl Administrator {
         other.or_else(|| self.random.pick(&learners)).map(Change::Remove)
     }
 
-    /// Returns the time when the machine of a new member is there. Most are there at once.
+    /// Returns when a new member's machine is ready. Most are ready immediately.
     fn delivery(&mut self, id: Id, now: Time) -> Time {
         let random = &mut self.random;
         *self.deliveries.entry(id).or_insert_with(|| match random.chance(70) {
@@ -69,7 +70,7 @@ impl Administrator {
         })
     }
 
-    /// Asks a member for a change of the members.
+    /// Requests a random membership change during a fault phase, and schedules the next one.
     pub fn administer(&mut self, cluster: &mut Cluster) {
         if !self.is_active {
             return;
@@ -85,16 +86,16 @@ impl Administrator {
         }
     }
 
-    /// Goes on with the replacement of a member whose machine is gone. Each step is repeated until the members show that it is done, because
-    /// its result may get lost.
+    /// Advances the replacement of a member whose machine was destroyed. Responses can be lost, so each step is retried
+    /// until the member list reflects it.
     pub fn replace(&mut self, cluster: &mut Cluster, gone: Id, new: Id) {
         let known = cluster.known_members();
-        // The others may have replaced the member by another one on the same machine, shortly before that was gone.
+        // A successor may have replaced the member on the same machine just before it was destroyed.
         let listed = known.iter().map(|member| member.id).find(|id| machine_of(*id) == machine_of(gone));
         if known.is_empty() || listed.is_some() {
             self.ask_for_change(cluster, Change::Remove(listed.unwrap_or(gone)));
         } else if known.iter().any(|member| member.id == new) || cluster.phase.is_over {
-            // Near the end, a new member would have no time to catch up.
+            // In the final phase, a new member would have no time to catch up.
             return;
         } else {
             self.ask_for_change(cluster, Change::Add { id: new, peer_urls: vec![url(new)], learner: false });
@@ -102,13 +103,13 @@ impl Administrator {
         cluster.agenda.add(cluster.now + AGAIN, Event::Replace(gone, new));
     }
 
-    /// Asks a running member for a change.
+    /// Sends a membership change to a random running member.
     pub fn ask_for_change(&mut self, cluster: &mut Cluster, change: Change) {
         let running = cluster.running();
         let Some(id) = self.random.pick(&running) else { return };
         let Some(member) = cluster.members.get_mut(&id) else { return };
         let Some(parts) = member.parts() else { return };
-        cluster.trace.log(cluster.now, Actor::Administrator, format_args!("asks member {id}: {change:?}"));
+        cluster.trace.log(cluster.now, Actor::Administrator, format_args!("sends to member {id}: {change:?}"));
         if let Change::Remove(unwanted) = change {
             cluster.unwanted.insert(unwanted);
         }
@@ -125,7 +126,7 @@ impl Administrator {
         }
     }
 
-    /// Tells the results of changes.
+    /// Adds the results of completed membership changes to the trace.
     pub fn take_changes(&mut self, cluster: &mut Cluster) {
         let results = std::mem::take(&mut *self.results.lock());
         for result in results {
@@ -133,10 +134,10 @@ impl Administrator {
         }
     }
 
-    /// Starts the members that were added, each on a new machine. Some machines come late.
+    /// Starts each newly added member, once its machine is provisioned.
     pub fn populate(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         for Listed { id, .. } in cluster.known_members() {
-            // A member that has replaced another one runs on the machine of that one.
+            // A successor reuses the machine of the member that it replaced.
             if cluster.members.contains_key(&machine_of(id)) {
                 continue;
             }

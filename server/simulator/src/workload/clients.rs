@@ -1,4 +1,4 @@
-//! Clients that make one request after the other, and compare the responses with the ledger.
+//! The KV workload: closed-loop clients whose responses are checked against the history.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,23 +15,22 @@ use crate::trace::Actor;
 use crate::workload::operation::{Answer, Failure, KEYS, Operation, Outcome};
 use crate::{Id, Time};
 
-/// Number of regular clients. Those with higher numbers are guests, which make only one request.
+/// Number of regular clients. Higher indexes belong to one-shot clients, which send a single request.
 const CLIENTS: usize = 4;
-/// Percentage of reads.
 const READS: u64 = 37;
-/// Longest pauses between two requests of a client, of which each simulation has one. Requests take most of a simulation's time, so only some
-/// clusters are busy.
+/// Maximum think times between a client's requests; each simulation picks one. Requests dominate the CPU cost, so only
+/// some clusters are busy.
 const PAUSES_MS: [u64; 4] = [60, 120, 120, 180];
 
 pub struct Clients {
     random: Random,
     clients: Vec<Client>,
     longest_pause: Duration,
-    /// Answers that have arrived.
+    /// Results that haven't been checked yet.
     answers: Arc<Mutex<Vec<Arrived>>>,
-    /// Number of requests with a response.
+    /// Number of successful responses.
     pub answered: u64,
-    /// Time of the newest request that has changed a key.
+    /// Send time of the latest request that changed a key.
     last_change: Option<Time>,
 }
 
@@ -46,7 +45,7 @@ struct Request {
     number: u64,
     member: Id,
     operation: Operation,
-    /// The highest revision of all answers from before this request.
+    /// The highest revision of any response before this request was sent.
     before: i64,
     begun: Time,
 }
@@ -74,7 +73,7 @@ impl Clients {
         0..self.clients.len()
     }
 
-    /// Makes a client's next request, unless no member runs.
+    /// Sends a client's next request to a random member. Retries later if none is running.
     pub fn request(&mut self, cluster: &mut Cluster, ledger: &Ledger, client: usize) {
         let running = cluster.running();
         let Some(id) = self.random.pick(&running) else { return self.continue_soon(cluster, client) };
@@ -85,7 +84,7 @@ impl Clients {
         self.send_request(cluster, ledger, client, number, id, operation);
     }
 
-    /// Lets a guest put a value at any running member.
+    /// Sends a one-shot put to a random running member.
     pub fn put_anywhere(&mut self, cluster: &mut Cluster, ledger: &Ledger) {
         let running = cluster.running();
         if let Some(id) = self.random.pick(&running) {
@@ -118,7 +117,7 @@ impl Clients {
     ) {
         let Some(member) = cluster.members.get_mut(&id) else { return };
         let Some(parts) = member.parts() else { return };
-        cluster.trace.log(cluster.now, Actor::Client(client), format_args!("asks member {id}: {operation}"));
+        cluster.trace.log(cluster.now, Actor::Client(client), format_args!("sends to member {id}: {operation}"));
         let (asked, answers) = (operation.clone(), self.answers.clone());
         member.spawn(async move {
             let result = asked.perform(&parts).await;
@@ -127,20 +126,20 @@ impl Clients {
         let before = ledger.answered();
         let waiting = Some(Request { number, member: id, operation, before, begun: cluster.now });
         self.clients[client] = Client { last: number, waiting };
-        // Each client tries several times before the time is up in which writes must succeed again.
+        // Timeouts are short in a recovery phase, so that each client retries several times before the liveness check.
         let longest = Duration::from_secs(if cluster.phase.is_calm { 2 } else { 8 });
         let patience = self.random.time(Duration::from_secs(1), longest);
         cluster.agenda.add(cluster.now + patience, Event::GiveUp(client, number));
     }
 
-    /// Ends all requests for good.
+    /// Abandons all pending requests and stops sending new ones.
     pub fn silence(&mut self, cluster: &mut Cluster) {
         cluster.phase.is_silent = true;
         self.end_requests(cluster, |_| true);
         cluster.agenda.cancel(|event| matches!(event, Event::Request(_)));
     }
 
-    /// Lets a client make its next request after a short pause.
+    /// Schedules a regular client's next request after a random think time.
     fn continue_soon(&mut self, cluster: &mut Cluster, client: usize) {
         if cluster.phase.is_silent || client >= CLIENTS {
             return;
@@ -153,11 +152,11 @@ impl Clients {
     pub fn take_answers(&mut self, cluster: &mut Cluster, ledger: &mut Ledger) -> Result<(), String> {
         let arrived = std::mem::take(&mut *self.answers.lock());
         for Arrived { client, number, result } in arrived {
-            // A client that has stopped waiting doesn't learn the result.
+            // Ignore the results of requests that have timed out.
             let waiting = self.clients[client].waiting.take_if(|waiting| waiting.number == number);
             let Some(request) = waiting else { continue };
             self.check_answer(cluster, ledger, client, &request, result)
-                .map_err(|reason| format!("client {client} asked for {}: {reason}", request.operation))?;
+                .map_err(|reason| format!("client {client} requested {}: {reason}", request.operation))?;
             self.continue_soon(cluster, client);
         }
         Ok(())
@@ -183,7 +182,7 @@ impl Clients {
                 }
             }
             Err(Failure::NoEffect(reason)) => {
-                cluster.log(actor, format_args!("is refused: {reason}"));
+                cluster.log(actor, format_args!("is rejected: {reason}"));
                 if let Some(value) = operation.value() {
                     ledger.note_refused(value)?;
                 }
@@ -195,20 +194,20 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends a request that has no response yet. It may take effect nevertheless.
+    /// Times out a pending request. Its outcome is indeterminate: it may still take effect.
     pub fn give_up(&mut self, cluster: &mut Cluster, client: usize, number: u64) {
         if self.clients[client].waiting.take_if(|waiting| waiting.number == number).is_some() {
-            cluster.log(Actor::Client(client), "stops waiting");
+            cluster.log(Actor::Client(client), "times out");
             self.continue_soon(cluster, client);
         }
     }
 
-    /// Ends the requests to a member whose process has ended.
+    /// Abandons the pending requests to a member whose process has exited.
     pub fn lose_requests(&mut self, cluster: &mut Cluster, member: Id) {
         self.end_requests(cluster, |request| request.member == member);
     }
 
-    /// Ends all requests, so that each client makes a new one.
+    /// Abandons all pending requests, so that each client sends a new one.
     pub fn renew_requests(&mut self, cluster: &mut Cluster) {
         self.end_requests(cluster, |_| true);
     }
@@ -221,7 +220,7 @@ impl Clients {
         }
     }
 
-    /// Checks that a write has succeeded that began after `begin`.
+    /// Checks that a write sent at or after `begin` has succeeded.
     pub fn check_writes(&self, begin: Time) -> Result<(), String> {
         match self.last_change >= Some(begin) {
             true => Ok(()),
@@ -243,7 +242,7 @@ fn choose(random: &mut Random, ledger: &Ledger, value: String, may_write: bool) 
         32..READS => Operation::Get { key: None, is_serializable: true },
         READS..67 => Operation::Put { key, value },
         67..77 => Operation::Delete { key },
-        // Sometimes expects an old version, so that the transaction reads.
+        // Sometimes compare with a stale revision, so that the failure branch runs.
         number @ 77..99 => {
             let keys = if number < 87 { vec![key] } else { vec![key, KEYS[(at + distance) % KEYS.len()].clone()] };
             let revision = recently(random, 4);

@@ -1,5 +1,5 @@
-//! Clients that hold leases, each with one key. A lease may end only when its whole time has passed since its last renewal, and must end soon
-//! after that.
+//! The lease workload. Each lease has one key. It must not expire until its TTL has passed since the last renewal, and
+//! must expire soon after.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +24,9 @@ use crate::{Id, Time};
 
 /// Maximum number of leases that are renewed at the same time.
 const MOST: usize = 3;
-/// Longest time between two actions of all holders.
+/// Maximum interval between two lease operations.
 const PAUSE: Duration = Duration::from_millis(600);
-/// Shortest time that a lease has left when a new leader begins.
+/// Minimum remaining TTL of a lease after a leader change.
 const EXTENSION: Duration = Duration::from_secs(ELECTION.as_secs() + 1);
 
 pub struct Leases {
@@ -35,7 +35,7 @@ pub struct Leases {
     /// Leases whose keys exist, as far as their holders know.
     leases: Vec<Lease>,
     heard: Arc<Mutex<Vec<Heard>>>,
-    /// The newest revision at which their keys were looked for.
+    /// The last revision at which the leases' keys were checked.
     looked_at: i64,
 }
 
@@ -44,15 +44,15 @@ struct Lease {
     time: Duration,
     /// Time when the last successful renewal was requested.
     renewed: Time,
-    /// Whether the holder continues with renewals.
+    /// Whether the holder still renews the lease.
     is_kept: bool,
-    /// Whether the holder has asked for the lease's end, so that it may come at any time.
+    /// Whether a revocation was requested. The lease may then disappear at any time.
     is_revoked: bool,
 }
 
 struct Heard {
     id: i64,
-    /// Time when the holder asked.
+    /// Time when the request was sent.
     asked: Time,
     answer: Answer,
 }
@@ -61,18 +61,19 @@ enum Answer {
     /// The lease exists, and so does its key.
     Granted(Duration),
     Renewed,
-    /// The leader has renewed the lease, but its store still has this remaining time, in seconds, for the next leader.
+    /// A violation: the leader renewed the lease, but kept this checkpointed TTL in seconds, which the next leader
+    /// would use.
     StillRecorded(i64),
-    /// The leader of this term has renewed the lease, although a newer one was elected before the holder asked.
+    /// A violation: the leader of this term renewed the lease, although a newer leader was elected before the request.
     RenewedByFormer(u64),
     /// The lease has this many whole seconds left.
     Remaining(i64),
     Missing,
-    /// The lease has ended, and so has its key at this revision.
+    /// The lease was revoked, and its key deleted, at this revision.
     Revoked(i64),
 }
 
-/// What a holder asks the leader.
+/// A lease RPC that only the leader can serve.
 #[derive(Clone, Copy)]
 enum Question {
     Renew,
@@ -92,7 +93,7 @@ impl Leases {
         self.leases.iter_mut().find(|lease| lease.id == id)
     }
 
-    /// Grants, renews, asks about, revokes or abandons a lease.
+    /// Grants, renews, queries, revokes or abandons a lease at random, and schedules the next operation.
     pub fn hold_leases(&mut self, cluster: &mut Cluster, elections: &Elections) {
         if cluster.phase.is_silent {
             return self.leases.iter_mut().for_each(|lease| lease.is_kept = false);
@@ -117,7 +118,7 @@ impl Leases {
         }
     }
 
-    /// Asks a member to renew all leases that have a holder.
+    /// Renews all held leases through `member`.
     pub fn renew_leases(&mut self, cluster: &mut Cluster, elections: &Elections, member: Id) {
         for id in self.kept() {
             self.ask_about_lease(cluster, elections, member, id, Question::Renew);
@@ -125,7 +126,7 @@ impl Leases {
     }
 
     fn abandon_lease(&mut self, cluster: &mut Cluster, id: i64) {
-        cluster.log(Actor::Holder, format_args!("renews lease {id} no more"));
+        cluster.log(Actor::Holder, format_args!("stops renewing lease {id}"));
         if let Some(lease) = self.find(id) {
             lease.is_kept = false;
         }
@@ -134,7 +135,7 @@ impl Leases {
     fn grant_lease(&mut self, cluster: &mut Cluster, member: Id) {
         self.last_id += 1;
         let (id, ttl) = (self.last_id, 2 + self.random.below(2) as i64);
-        cluster.log(Actor::Holder, format_args!("asks member {member} for lease {id} of {ttl} s"));
+        cluster.log(Actor::Holder, format_args!("sends to member {member}: grant lease {id} with TTL {ttl} s"));
         self.ask_for_lease(cluster, member, id, move |parts| async move {
             let lease = pb::LeaseGrantRequest { id, ttl };
             parts.raft.propose(pb::InternalRaftRequest { lease_grant: Some(lease), ..Default::default() }).await?;
@@ -146,7 +147,7 @@ impl Leases {
     }
 
     fn revoke_lease(&mut self, cluster: &mut Cluster, member: Id, id: i64) {
-        cluster.log(Actor::Holder, format_args!("asks member {member} to revoke lease {id}"));
+        cluster.log(Actor::Holder, format_args!("sends to member {member}: revoke lease {id}"));
         if let Some(lease) = self.find(id) {
             (lease.is_kept, lease.is_revoked) = (false, true);
         }
@@ -193,14 +194,14 @@ impl Leases {
         let Some(parts) = member.parts() else { return };
         let (asked, heard, answer) = (cluster.now, self.heard.clone(), ask(parts));
         member.spawn(async move {
-            // After an error, the holder tries again, and knows only of earlier renewals.
+            // Ignore errors: a holder can only rely on acknowledged renewals.
             if let Ok(answer) = answer.await {
                 heard.lock().push(Heard { id, asked, answer });
             }
         });
     }
 
-    /// Checks that no lease has ended too early.
+    /// Checks the lease responses, and that no lease has expired early.
     pub fn check_leases(
         &mut self,
         cluster: &mut Cluster,
@@ -213,7 +214,7 @@ impl Leases {
             if let Answer::Granted(time) = answer {
                 cluster.log(Actor::Holder, format_args!("has lease {id}"));
                 self.leases.push(Lease { id, time, renewed: asked, is_kept: true, is_revoked: false });
-                // Its key may have ended already.
+                // The lease may have expired already, so check the keys again.
                 self.looked_at = 0;
                 continue;
             }
@@ -238,11 +239,11 @@ impl Leases {
         Ok(())
     }
 
-    /// Checks that all leases have ended. No lease was renewed in the silence at the end, which lasts longer than any lease does, even if a new
-    /// leader has extended it by an election timeout.
+    /// Checks that all leases have expired. The idle period at the end outlasts every TTL, even if a new leader has
+    /// extended it by an election timeout.
     pub fn check_ended_leases(&self) -> Result<(), String> {
         match self.leases.first() {
-            Some(lease) => Err(format!("lease {} was last renewed at {:?} and has not ended", lease.id, lease.renewed)),
+            Some(lease) => Err(format!("lease {} was last renewed at {:?} and has not expired", lease.id, lease.renewed)),
             None => Ok(()),
         }
     }
@@ -262,7 +263,7 @@ impl Lease {
             Answer::RenewedByFormer(term) => {
                 Err(format!("lease {} was renewed by the leader of term {term}, which was replaced", self.id))
             }
-            // A new leader gives each lease an election timeout more.
+            // A new leader extends each lease by an election timeout.
             Answer::Remaining(seconds) if Duration::from_secs(seconds.unsigned_abs()) > self.time + ELECTION => {
                 Err(format!("lease {} of {:?} has {seconds} s left", self.id, self.time))
             }
@@ -270,22 +271,23 @@ impl Lease {
         }
     }
 
-    /// Checks that the lease may have ended by now. `elected` is the time when the last leader was elected. Leaders may have fast clocks.
+    /// Checks that the lease is allowed to be gone by `now`, even on the fastest clock. `elected` is the time of the
+    /// last election.
     fn check_end(&self, now: Time, elected: Time) -> Result<(), String> {
         let Self { id, time, renewed, is_revoked, .. } = self;
         let end = *renewed + hardware::shortest(*time);
-        // A new leader gives a lease the rest of its time, which is at least a second, and an election timeout more.
+        // A new leader gives a lease its remaining TTL, at least a second, plus an election timeout.
         let extended = if *renewed <= elected && elected < end { elected + hardware::shortest(EXTENSION) } else { end };
         if *is_revoked || now >= end.max(extended) {
             return Ok(());
         }
         Err(format!(
-            "lease {id} of {time:?} has ended, but it was renewed at {renewed:?}, and a leader elected at {elected:?}"
+            "lease {id} of {time:?} has expired, but it was renewed at {renewed:?}, and a leader elected at {elected:?}"
         ))
     }
 }
 
-/// Asks the leader about a lease, through any member, as the lease service does. Returns `None` if the lease doesn't exist.
+/// Serves or forwards a lease RPC, as the Lease service does. Returns `None` if the lease doesn't exist.
 async fn ask_leader(Parts { raft, lessor, .. }: &Parts, question: Question, id: i64) -> Result<Option<i64>, Error> {
     let Some((leader, mut client)) = raft.leader_client() else {
         return match question {
@@ -315,13 +317,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_that_ends_before_its_time_is_caught() {
+    fn detects_early_lease_expiry() {
         let second = Duration::from_secs(1);
         let mut lease = Lease { id: 1, time: 2 * second, renewed: 5 * second, is_kept: true, is_revoked: false };
         let [start, five, six, seven, eight] = [0, 5, 6, 7, 8].map(Duration::from_secs);
         assert!(lease.check_end(seven, start).is_ok() && lease.check_end(six, start).is_err());
         assert!(lease.check_end(seven, six).is_err() && lease.check_end(eight, six).is_ok(), "a new leader");
-        assert!(lease.check_end(seven, seven).is_ok(), "the former leader has ended it");
+        assert!(lease.check_end(seven, seven).is_ok(), "it expired under the previous leader");
         assert!(lease.hear(Answer::Renewed, six, seven, five).is_ok());
         assert!(lease.hear(Answer::Missing, seven, seven, five).is_err());
         assert!(lease.hear(Answer::Remaining(4), seven, seven, five).is_err());

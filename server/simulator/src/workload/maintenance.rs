@@ -1,4 +1,4 @@
-//! The simulated administrator looks after running members: defragments them, takes backups, and moves the leadership.
+//! The maintenance workload: defragmentation, backups and leadership transfers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ pub struct Maintenance {
 }
 
 enum Finished {
-    /// Describes how other work has ended.
+    /// A result that is only added to the trace.
     Work(String),
     Backup(Backup),
 }
 
 /// The keys in a backup.
 struct Backup {
-    /// The newest revision in it.
+    /// The backup's latest revision.
     revision: i64,
     pairs: BTreeMap<Bytes, KeyValue>,
 }
@@ -44,7 +44,7 @@ impl Maintenance {
         Self { random, finished: Arc::default() }
     }
 
-    /// Begins some work on a member.
+    /// Starts a random maintenance operation, and schedules the next one.
     pub fn maintain(&mut self, cluster: &mut Cluster) {
         if cluster.phase.is_silent {
             return;
@@ -55,20 +55,21 @@ impl Maintenance {
         let Some(id) = self.random.pick(&running) else { return };
         match self.random.below(3) {
             0 => self.work_on(cluster, id, "is defragmented", defragment),
-            1 => self.work_on(cluster, id, "is copied", copy),
+            1 => self.work_on(cluster, id, "is backed up", copy),
             _ => self.move_leader(cluster, id),
         }
     }
 
-    /// Moves the leadership to the member on a machine. In a calm, clients would notice that.
+    /// Transfers leadership to the member on machine `to`. Does nothing in a recovery phase, where it would disturb the
+    /// liveness checks.
     pub fn move_leader(&mut self, cluster: &mut Cluster, to: Id) {
         let Some(to) = cluster.members.get(&to).map(|member| member.id) else { return };
         let leads = |member: &Member| member.parts().is_some_and(|parts| parts.raft.is_leader());
         let leader = cluster.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id);
         if let Some(leader) = leader.filter(|_| !cluster.phase.is_calm) {
-            self.work_on(cluster, leader, "hands over", move |Parts { raft, .. }| async move {
+            self.work_on(cluster, leader, "transfers leadership", move |Parts { raft, .. }| async move {
                 let moved = raft.move_leader(to, raft.request_timeout()).await;
-                Finished::Work(format!("moving the leadership to member {to}: {moved:?}"))
+                Finished::Work(format!("leadership transfer to member {to}: {moved:?}"))
             });
         }
     }
@@ -87,7 +88,7 @@ impl Maintenance {
         });
     }
 
-    /// Checks the backups that are finished.
+    /// Traces completed operations, and checks completed backups against the history.
     pub fn take_backups(&mut self, cluster: &mut Cluster, ledger: &Ledger) -> Result<(), String> {
         let finished = std::mem::take(&mut *self.finished.lock());
         for finished in finished {

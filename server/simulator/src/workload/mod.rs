@@ -1,4 +1,4 @@
-//! The clients and the administrator of the simulated cluster.
+//! The workload: KV, watch and lease clients, and an administrator.
 
 pub(crate) mod administrator;
 pub(crate) mod clients;

@@ -1,4 +1,4 @@
-//! What clients ask for, and what they learn from the responses.
+//! KV operations: how each is executed, and how its response is checked.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use quorate_store::apply;
 use crate::checks::ledger::Ledger;
 use crate::member::process::Parts;
 
-/// The keys of all clients, in order. They are few, so that the clients compete for them.
+/// All keys of the workload, in order. There are few, to create contention.
 pub static KEYS: [Bytes; 5] = [
     Bytes::from_static(b"a"),
     Bytes::from_static(b"b"),
@@ -23,7 +23,7 @@ pub static KEYS: [Bytes; 5] = [
     Bytes::from_static(b"d"),
     Bytes::from_static(b"e"),
 ];
-/// End of the range of these keys.
+/// Exclusive end of the range that covers [`KEYS`].
 const END: &[u8] = b"f";
 
 #[derive(Debug, Clone)]
@@ -35,12 +35,13 @@ pub enum Operation {
     Delete {
         key: Bytes,
     },
-    /// Reads a key, or all keys, unless `is_serializable` is set with a quorum's confirmation.
+    /// Reads one key, or all keys if `key` is `None`. The read is linearizable unless `is_serializable` is set.
     Get {
         key: Option<Bytes>,
         is_serializable: bool,
     },
-    /// Writes a value to some keys if each was last changed at its revision, which is 0 for a missing key. Otherwise reads all keys.
+    /// A transaction that writes `value` to the keys if each has the expected mod revision (0 for a missing key), and
+    /// otherwise reads all keys.
     Exchange {
         expected: Vec<(Bytes, i64)>,
         value: Bytes,
@@ -70,7 +71,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug)]
 pub struct Answer {
     pub revision: i64,
@@ -81,7 +82,7 @@ pub struct Answer {
 pub enum Outcome {
     /// The operation has changed its keys at the revision of the response.
     Changed,
-    /// These are the pairs of all keys that the operation has read.
+    /// The key-value pairs that the operation has read.
     Found(Vec<KeyValue>),
     Compacted,
 }
@@ -102,9 +103,9 @@ impl fmt::Display for Answer {
 
 #[derive(Debug)]
 pub enum Failure {
-    /// The operation has changed nothing, and never will.
+    /// A definite failure: the operation has changed nothing, and never will.
     NoEffect(String),
-    /// The operation may have taken effect, or may do so later.
+    /// An indeterminate result: the operation may have taken effect, or may do so later.
     Unknown(String),
 }
 
@@ -127,11 +128,11 @@ impl Operation {
         }
     }
 
-    /// Carries the operation out on a member, as its client services do.
+    /// Executes the operation on a member, as its KV service does.
     pub async fn perform(&self, Parts { raft, store, .. }: &Parts) -> Result<Answer, Failure> {
         let is_local = matches!(self, Self::Get { is_serializable: true, .. });
         if raft.is_learner() && !is_local {
-            return Err(Failure::NoEffect("a learner answers only serializable reads".to_owned()));
+            return Err(Failure::NoEffect("a learner serves only serializable reads".to_owned()));
         }
         let Some(request) = self.request() else {
             if !is_local {
@@ -163,7 +164,7 @@ impl Operation {
         pb::RangeRequest { key, range_end, ..Default::default() }
     }
 
-    /// Returns the request for the log, or `None` for a read.
+    /// Returns the Raft proposal, or `None` for a read.
     fn request(&self) -> Option<pb::InternalRaftRequest> {
         let put = |key: &Bytes, value: &Bytes| pb::PutRequest {
             key: key.clone(),
@@ -199,7 +200,7 @@ impl Operation {
         Some(request)
     }
 
-    /// Checks a response. `before` is the highest revision of all answers from before the request.
+    /// Checks a response. `before` is the highest revision of any response before the request was sent.
     pub fn check(&self, answer: &Answer, before: i64, ledger: &Ledger) -> Result<(), String> {
         let revision = answer.revision;
         let has_changed = matches!(answer.outcome, Outcome::Changed);
@@ -216,7 +217,7 @@ impl Operation {
         let compared = |key| ledger.at(key, revision - i64::from(has_changed)).map_or(0, |pair| pair.mod_revision);
         match has_changed == expected.iter().all(|(key, revision)| compared(key) == *revision) {
             true => Ok(()),
-            false => Err(format!("the transaction has decided wrongly about {expected:?}")),
+            false => Err(format!("the transaction took the wrong branch for {expected:?}")),
         }
     }
 
@@ -253,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_that_took_the_wrong_branch_is_caught() {
+    fn detects_txn_that_took_wrong_branch() {
         let exchange = |revisions: [i64; 2]| {
             let expected = KEYS.iter().cloned().zip(revisions).collect();
             Operation::Exchange { expected, value: "v".into() }

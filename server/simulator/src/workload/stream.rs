@@ -1,4 +1,4 @@
-//! A client's stream of changes from a member. Several watchers share it, and some join it while it is busy.
+//! A watch stream to a member. Several watchers share it, and some join while it has a backlog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use tokio::sync::mpsc;
 
 use crate::checks::ledger::Change;
 
-/// Before a watcher joins, the client reads nothing for the time of this many messages. So the stream mostly has unread revisions then.
+/// Before a watcher joins, the client stops reading for this many message delays, so that the stream usually has a
+/// backlog.
 const PAUSED_MESSAGES: u32 = 10;
 
 pub enum Request {
-    /// Begins a watch with this number.
+    /// Creates a watch with the client-side ID `watch`.
     Begin {
         watch: u64,
         range: Range,
@@ -25,24 +26,24 @@ pub enum Request {
     },
 }
 
-/// What a stream says about a watch.
+/// A message from the stream to one watcher.
 pub enum News {
     /// Changes, each with its revision.
     Changes(Vec<(i64, Change)>),
-    /// The watcher has got everything up to this revision.
+    /// A progress notification: all events up to this revision were delivered.
     Progress(i64),
-    /// The next revisions are removed, up to this one.
+    /// The watcher's next revision is compacted. This is the compact revision.
     Compacted(i64),
-    /// The member can't read its store any more. Another one can continue.
+    /// The member's store is corrupt. The watcher can resume on another member.
     Damaged,
     Failed(String),
 }
 
-/// Passes everything that the store says about the watches to `tell`, until `requests` is closed. The client needs the time `pace` for each
-/// message.
+/// Runs a watch stream until `requests` is closed, and passes its messages to `tell`. `pace` is the client's processing
+/// time per message.
 pub async fn serve(store: Store, mut requests: mpsc::Receiver<Request>, pace: Duration, tell: impl Fn(u64, News)) {
     let mut cursor = Cursor::new(store.watch(), Arc::new(store.clone()));
-    // The numbers of the watches, by their ids in the cursor.
+    // Maps the cursor's watch IDs to the client-side IDs.
     let mut watches = BTreeMap::new();
     loop {
         if let Some(revision) = cursor.progress() {
@@ -116,7 +117,7 @@ fn take(cursor: &mut Cursor, watches: &mut BTreeMap<i64, u64>, request: Request,
     }
 }
 
-/// Returns the id of a watch in the cursor, and what the batch says about it.
+/// Converts a batch to its watch ID in the cursor and a notification.
 fn read(batch: Batch) -> (i64, News) {
     match batch {
         Batch::Events { watch_id, events, .. } => {

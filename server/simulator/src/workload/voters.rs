@@ -1,4 +1,4 @@
-//! The members that have a vote, as one of them knows them.
+//! The voter configuration, as one member has applied it.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use quorate_store::Store;
 use crate::Id;
 use crate::member::machine_of;
 
-/// The sets of voters. There are two while the members change, and a quorum of each is needed.
+/// The voter sets. Joint consensus has two, and needs a quorum of each.
 #[derive(Debug, Default)]
 pub struct Voters(Vec<BTreeSet<Id>>);
 
@@ -23,17 +23,17 @@ impl Voters {
         Self(membership.configs.into_iter().map(|config| config.ids.into_iter().collect()).collect())
     }
 
-    /// Returns whether a change of the voters has only begun.
+    /// Returns whether the cluster is in joint consensus.
     pub fn are_changing(&self) -> bool {
         self.0.len() > 1
     }
 
-    /// Returns how many voters may be missing, no matter which, while the others still have a quorum.
+    /// Returns how many arbitrary voters can fail without losing quorum.
     pub fn spare(&self) -> u64 {
         self.0.iter().map(|voters| (voters.len() as u64).saturating_sub(1) / 2).min().unwrap_or_default()
     }
 
-    /// Returns the voters that stay when some have left.
+    /// Removes the voters that match the predicate.
     pub fn without(mut self, leaves: impl Fn(Id) -> bool) -> Self {
         self.0.iter_mut().for_each(|voters| voters.retain(|id| !leaves(*id)));
         self
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn while_the_voters_change_both_sets_need_a_quorum_without_the_missing_ones() {
+    fn fault_tolerance_in_joint_consensus_is_minimum_of_both_sets() {
         for (sets, expected) in [
             (vec![], 0),
             (vec![vec![1, 3]], 0),

@@ -1,4 +1,5 @@
-//! Clients that watch keys. They continue at another member when theirs has ended, and sometimes before that.
+//! The watch workload. Watchers must get every event once and in order. They switch members when theirs exits, and at
+//! random.
 
 use std::ops::Range as Numbers;
 use std::sync::Arc;
@@ -21,35 +22,35 @@ use crate::workload::stream::{self, News, Request};
 /// Number of watchers. The first ones watch one key each, and the others everything.
 const WATCHERS: usize = 6;
 const WATCHED_KEYS: usize = 4;
-/// Pause before a watcher looks for another member.
+/// Delay before a watcher reconnects.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A watcher begins up to this many revisions before or after the newest one.
+/// A watcher starts up to this many revisions before or after the latest one.
 const DISTANCE: u64 = 40;
-/// Maximum number of requests that wait for a stream.
+/// Capacity of a stream's request queue.
 const REQUESTS: usize = 100;
-/// Longest time that a client needs for a message. Then others wait, and the stream falls behind.
+/// Maximum time that a client takes to process a message. Slow clients make the stream lag.
 const SLOWEST: Duration = Duration::from_millis(20);
 
 pub struct Watchers {
     random: Random,
     watchers: Vec<Watcher>,
-    /// Everything that has arrived, with the numbers of the watches.
+    /// Notifications that haven't been checked yet, each with its watch ID.
     heard: Arc<Mutex<Vec<(u64, News)>>>,
 }
 
 struct Watcher {
     range: Range,
-    /// The watcher has every change before this revision. `None` until it begins.
+    /// The watcher has received all events before this revision. `None` until its first watch.
     next: Option<i64>,
     place: Option<Place>,
 }
 
-/// Where a watcher gets its changes.
+/// A watcher's current watch on a member.
 struct Place {
     member: Id,
-    /// Number of the watch.
+    /// The client-side watch ID.
     watch: u64,
-    /// The stream, which other watchers may share. It ends when all of them have left it.
+    /// The stream, which other watchers may share. It closes when the last one leaves.
     stream: mpsc::Sender<Request>,
 }
 
@@ -66,7 +67,7 @@ impl Watchers {
         0..self.watchers.len()
     }
 
-    /// Lets a watcher choose a member, and continue there.
+    /// Resumes a watcher on a random member, and schedules its next switch.
     pub fn watch(&mut self, cluster: &mut Cluster, ledger: &Ledger, watcher: usize) {
         cluster.agenda.cancel(|event| event == Event::Watch(watcher));
         if !cluster.phase.is_silent {
@@ -80,7 +81,7 @@ impl Watchers {
         }
     }
 
-    /// Returns `None` if no member runs, the chosen one doesn't serve yet, or its stream has ended.
+    /// Returns `None` if no member is running, the chosen one isn't serving yet, or its stream has closed.
     fn begin_watch(&mut self, cluster: &mut Cluster, ledger: &Ledger, watcher: usize) -> Option<()> {
         let (id, stream) = self.choose_stream(cluster)?;
         let newest = ledger.newest();
@@ -100,7 +101,7 @@ impl Watchers {
         Some(())
     }
 
-    /// Returns a stream of a running member. Opens one, or takes that of another watcher.
+    /// Opens a stream to a running member, or shares the stream of another watcher.
     fn choose_stream(&mut self, cluster: &mut Cluster) -> Option<(Id, mpsc::Sender<Request>)> {
         let running = cluster.running();
         let Watchers { random, watchers, heard } = self;
@@ -120,7 +121,7 @@ impl Watchers {
         Some((id, stream))
     }
 
-    /// Lets the watchers of a member whose process has ended look for another one.
+    /// Schedules a reconnect for the watchers of a member whose process has exited.
     pub fn lose_watchers(&mut self, cluster: &mut Cluster, member: Id) {
         for (number, watcher) in self.watchers.iter_mut().enumerate() {
             if watcher.place.take_if(|place| place.member == member).is_some() {
@@ -129,12 +130,12 @@ impl Watchers {
         }
     }
 
-    /// Checks everything that the watchers have heard.
+    /// Checks all received notifications against the history.
     pub fn take_events(&mut self, cluster: &mut Cluster, ledger: &Ledger) -> Result<(), String> {
         let heard = std::mem::take(&mut *self.heard.lock());
         for (watch, news) in heard {
             let is_theirs = |watcher: &Watcher| watcher.place.as_ref().is_some_and(|place| place.watch == watch);
-            // A watcher that has left ignores what still arrives.
+            // Ignore late notifications for a cancelled watch.
             let Some(number) = self.watchers.iter().position(is_theirs) else { continue };
             let watcher = &mut self.watchers[number];
             let restarts = watcher.hear(news, ledger).map_err(|reason| format!("watcher {number}: {reason}"))?;
@@ -146,12 +147,12 @@ impl Watchers {
         Ok(())
     }
 
-    /// Checks that no watcher lacks a change.
+    /// Checks that every watcher has received all of its events.
     pub fn check_watchers(&self, ledger: &Ledger) -> Result<(), String> {
         for (number, watcher) in self.watchers.iter().enumerate() {
             let missing = watcher.next.and_then(|next| ledger.next_in(&watcher.range, next));
             if let Some((revision, changes)) = missing {
-                return Err(format!("watcher {number} has not heard of revision {revision}: {changes:?}"));
+                return Err(format!("watcher {number} has not received revision {revision}: {changes:?}"));
             }
         }
         Ok(())
@@ -166,7 +167,7 @@ impl Watcher {
         }
     }
 
-    /// Checks news. Returns whether the watcher has to begin a new stream.
+    /// Checks a notification against the history. Returns whether the watcher must reconnect.
     fn hear(&mut self, news: News, ledger: &Ledger) -> Result<bool, String> {
         let next = self.next.get_or_insert(1);
         match news {
@@ -177,7 +178,7 @@ impl Watcher {
                     let changes: Vec<&Change> = changes.iter().map(|(_, change)| change).collect();
                     let found = Some((revision, changes));
                     if found != expected {
-                        return Err(format!("it has got {found:?} instead of {expected:?}"));
+                        return Err(format!("it received {found:?} instead of {expected:?}"));
                     }
                     *next = revision + 1;
                 }
@@ -186,7 +187,8 @@ impl Watcher {
             News::Progress(revision) if revision > ledger.newest() => {
                 Err(format!("it has progressed to revision {revision}, which no member has reached"))
             }
-            // A client that continues elsewhere begins after this revision, so nothing up to there may follow or be missing.
+            // A client resumes after the revision of a progress notification, so all events up to it must have been
+            // delivered.
             News::Progress(revision) => match ledger.next_in(&self.range, *next) {
                 Some((missing, changes)) if missing <= revision => {
                     Err(format!("it has progressed to revision {revision} without {changes:?} of revision {missing}"))
@@ -215,7 +217,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a ledger in which the key `a` is deleted at revisions 2 to 5.
+    /// Returns a history in which the key `a` is deleted at revisions 2 to 5.
     fn ledger() -> Ledger {
         let mut ledger = Ledger::default();
         for revision in 2..=5 {
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_is_left_out_or_repeated_is_caught() {
+    fn detects_skipped_and_duplicate_events() {
         let news = |revisions: &[i64]| {
             let change = Change { key: Bytes::from_static(b"a"), pair: None };
             News::Changes(revisions.iter().map(|revision| (*revision, change.clone())).collect())
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_that_runs_ahead_of_the_changes_is_caught() {
+    fn detects_progress_notification_ahead_of_events() {
         let range = Range::Key(Bytes::from_static(b"a"));
         let mut watcher = Watcher { range, next: Some(3), place: None };
         assert!(watcher.hear(News::Progress(2), &ledger()).is_ok());
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_that_never_was_is_caught() {
+    fn detects_wrong_compact_revision() {
         let mut ledger = ledger();
         ledger.note_compacted(4);
         for (compacted, is_right) in [(4, true), (3, false), (5, false)] {

@@ -1,4 +1,5 @@
-//! All machines and everything that acts on them. Time jumps from one event to the next.
+//! The event loop, which owns the cluster, the workload, the nemesis and the checks. Time jumps from one event to the
+//! next.
 
 mod drills;
 
@@ -28,15 +29,15 @@ use crate::{Id, Time, said};
 
 /// Time before the first faults, in which the members elect a leader.
 const BEGINNING: Duration = Duration::from_secs(4);
-/// Time at the end in which nothing breaks, so that the members become equal, and the part of it without requests.
+/// Length of the final recovery phase, in which the members converge, and of the idle period at its end.
 const CALM_END: Duration = Duration::from_secs(14);
 const SILENT_END: Duration = Duration::from_secs(5);
-/// Pause before a supervisor starts a member again that has ended by itself.
+/// Delay before a supervisor restarts a member that has exited by itself.
 const RESTART: Duration = Duration::from_secs(1);
-/// Percentage of the simulations that are drills.
+/// Percentage of seeds that run a script instead of random fault phases.
 const DRILLS: u64 = 25;
 
-/// Passes each event to the part that handles it. The parts don't see this type.
+/// Dispatches each event to the workload, the nemesis or the checks. None of them depends on this type.
 pub struct World {
     cluster: Cluster,
     workload: Workload,
@@ -49,9 +50,9 @@ pub struct World {
 }
 
 impl World {
-    /// Creates a world without members. Its storms and calms take `length`, and a drill takes the time that it needs.
+    /// Creates a simulation without members. It lasts `length`, unless the seed selects a script.
     pub fn new(seed: u64, length: Duration, trace: Trace) -> Self {
-        // The order of the draws decides what a seed means.
+        // Reordering these random draws changes the behaviour of every seed, including those in `seeds.txt`.
         let mut random = Random::new(seed);
         let network = Network::new(random.split());
         let workload = Workload {
@@ -111,12 +112,12 @@ impl World {
 
     /// Runs until `end`, or until a check fails.
     fn run_until(&mut self, end: Time) -> Result<(), String> {
-        // A drill ends processes between two runs.
+        // A script may have killed processes since the last call.
         self.notice_ended();
         while self.cluster.now < end {
             let members = self.cluster.members.values_mut().filter_map(Member::due).min();
             let next = [members, self.cluster.network.next(), self.cluster.agenda.next()].into_iter().flatten().min();
-            // Without an event, only the time passes.
+            // If no event is pending, jump to `end`.
             self.cluster.now = next.unwrap_or(end).clamp(self.cluster.now, end);
             kernel::set_time(self.cluster.now);
             while let Some(event) = self.cluster.agenda.take(self.cluster.now) {
@@ -174,7 +175,7 @@ impl World {
         Ok(())
     }
 
-    /// Runs all members that can continue at this time. They may let others continue.
+    /// Runs members until none is runnable at the current time. One member can wake another.
     fn run_members(&mut self) -> Result<(), String> {
         loop {
             let (now, stirred) = (self.cluster.now, self.cluster.network.take_stirred());
@@ -230,14 +231,14 @@ impl World {
         Ok(())
     }
 
-    /// Notes when a member prepares its replacement, and when it has become a new one. Returns an error if fate has taken nothing from it.
+    /// Tracks a member's automatic replacement. Fails if the member discards data that no fault has touched.
     fn follow_replacement(&mut self, id: Id) -> Result<(), String> {
         let has_relapsed = self.relapse.is_of(id);
         let Some(member) = self.cluster.members.get_mut(&id) else { return Ok(()) };
         if member.take_surrender() {
             let is_intact = member.is_sound() && !member.may_have_lost_all() && !has_relapsed;
             if is_intact && !member.has_successor() && !member.is_apart {
-                return Err("it gives up its data, although that is intact".to_owned());
+                return Err("it discards intact data".to_owned());
             }
             member.give_up();
         }
@@ -245,14 +246,14 @@ impl World {
             self.cluster.trace.log(
                 self.cluster.now,
                 Actor::Member(id),
-                format_args!("begins anew, as member {}", member.id),
+                format_args!("rejoins as member {}", member.id),
             );
             self.snapshots.interrupt_next_snapshot(id);
         }
         Ok(())
     }
 
-    /// Cleans up after a process that has ended by itself.
+    /// Handles a process that has exited by itself. Fails if no fault justifies the exit.
     fn bury(&mut self, id: Id, ended: Ended) -> Result<(), String> {
         self.cluster.log(Actor::Member(id), &ended);
         let had_to_work = self.cluster.members.get(&id).is_some_and(Member::has_to_work);
@@ -271,7 +272,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets the checks and the clients react to processes that have ended.
+    /// Notifies the checks and the clients of processes that have exited.
     fn notice_ended(&mut self) {
         for id in self.cluster.take_ended() {
             self.checks.forget(id);
@@ -280,7 +281,8 @@ impl World {
         }
     }
 
-    /// Checks that all members are equal at the end, and that the watchers know everything.
+    /// Runs the final checks: members have converged, watchers have caught up, leases have expired, and nothing has
+    /// leaked.
     fn check_end(&mut self) -> Result<(), String> {
         let newest = self.checks.ledger.newest();
         let Some(most_advanced) = self.cluster.most_advanced() else {
@@ -288,7 +290,7 @@ impl World {
         };
         self.relapse.check_relapse(&self.cluster)?;
         if self.cluster.voters().are_changing() {
-            return Err("a change of the members is only half done at the end".to_owned());
+            return Err("the cluster is still in joint consensus at the end".to_owned());
         }
         let members: Vec<Id> = most_advanced.raft.status().members.iter().map(|member| member.id).collect();
         for id in &members {

@@ -1,12 +1,12 @@
-//! The network between the simulated machines.
+//! The simulated network.
 //!
-//! Connections behave like those of TCP: bytes arrive completely and in order, or the connection ends. So if a packet is lost, it arrives
-//! later, and so does everything after it on the same connection, while other connections overtake it. While a link is cut or the receiver
-//! has no power, everything on it waits. A process that has ended refuses connections, and a machine without power doesn't respond at all.
-//! Behind a closed link, only one side can open connections.
+//! Connections behave like TCP: bytes arrive completely and in order, or the connection is reset. A lost packet is
+//! retransmitted, which delays later data on the same connection (head-of-line blocking), but not on others. Packets
+//! are held while a link is cut or the receiver is powered off. A machine whose process has exited refuses connections,
+//! and one that is powered off doesn't respond. Across a firewalled link, only one side can connect.
 //!
-//! No single message is repeated. But a connection may break after a request has arrived and before its response has. A caller that tries again
-//! then sends the same request twice.
+//! Messages are never duplicated. But a connection may be reset between a request and its response, so a caller that
+//! retries delivers the request twice.
 
 mod socket;
 mod state;
@@ -38,13 +38,13 @@ pub struct Network(Arc<Mutex<State>>);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Link {
     pub is_cut: bool,
-    /// Time that everything needs in addition to the usual one.
+    /// Extra latency on top of the base latency.
     pub delay: Duration,
-    /// Percentage of packets that get lost, so that the sender has to repeat them.
+    /// Percentage of packets that are lost and must be retransmitted.
     pub lost_percent: u64,
-    /// Percentage of packets that break their connection, as a router does that has forgotten it.
+    /// Percentage of packets that cause a connection reset, as when a NAT has dropped its state.
     pub breaking_percent: u64,
-    /// Whether no connections can be opened in this direction, as through a firewall. Breaks those that were.
+    /// Whether a firewall blocks connections opened in this direction. Existing ones are reset.
     pub is_closed: bool,
 }
 
@@ -53,27 +53,27 @@ impl Network {
         Self(Arc::new(Mutex::new(State::new(random))))
     }
 
-    /// Gives a machine power. From now on, it refuses connections.
+    /// Powers a machine on. It refuses connections until a process listens.
     pub fn power_on(&self, host: Id) {
         let mut state = self.0.lock();
         state.hosts.entry(host).or_default();
         state.release();
     }
 
-    /// Takes a machine from the network without a word to the others. Call it before the machine's program is dropped.
+    /// Disconnects a machine without notifying its peers. Call this before dropping its process.
     pub fn power_off(&self, host: Id) {
-        // Drops what waits to be accepted after the lock.
+        // Drop the accept backlog only after unlocking: sockets take the lock when dropped.
         let _unaccepted = self.0.lock().hosts.remove(&host);
     }
 
-    /// Begins to accept connections to a machine.
+    /// Starts accepting connections to a machine.
     pub fn listen(&self, host: Id) -> mpsc::Receiver<Socket> {
         let (accepted, incoming) = mpsc::channel(BACKLOG);
         let _former = self.0.lock().hosts.insert(host, Some(accepted));
         incoming
     }
 
-    /// Refuses connections from now on, because the process has ended.
+    /// Refuses connections from now on, as after a process has exited.
     pub fn stop_listening(&self, host: Id) {
         let _former = self.0.lock().hosts.get_mut(&host).and_then(Option::take);
     }
@@ -87,22 +87,22 @@ impl Network {
         self.0.lock().set_link(from, to, link);
     }
 
-    /// Sets the time that everything needs from one machine to another, in addition to the usual one. No repair changes it.
+    /// Sets a permanent extra one-way latency. Healing the network doesn't reset it.
     pub fn set_latency(&self, from: Id, to: Id, latency: Duration) {
         self.0.lock().latencies.insert((from, to), latency);
     }
 
-    /// Repairs all links.
+    /// Heals all link faults.
     pub fn heal(&self) {
         self.0.lock().heal();
     }
 
-    /// Returns the next time when something arrives.
+    /// Returns the arrival time of the next packet.
     pub fn next(&self) -> Option<Time> {
         self.0.lock().next()
     }
 
-    /// Delivers everything that arrives by `now`.
+    /// Delivers all packets that are due by `now`.
     pub fn deliver(&self, now: Time) {
         loop {
             let landed = self.0.lock().land(now);
@@ -116,7 +116,7 @@ impl Network {
         }
     }
 
-    /// Returns the machines that have to run because of what others did.
+    /// Returns the machines that network activity has woken since the last call.
     pub fn take_stirred(&self) -> BTreeSet<Id> {
         std::mem::take(&mut self.0.lock().stirred)
     }
@@ -126,7 +126,7 @@ impl Network {
         self.0.lock().digest()
     }
 
-    /// Connects two machines. Waits forever if the other one has no power, so the caller has to limit the time.
+    /// Connects two machines. Hangs if `to` is powered off, so the caller needs a timeout.
     async fn connect(&self, from: Id, to: Id) -> io::Result<Socket> {
         let (answer, answered) = oneshot::channel();
         self.0.lock().send(from, to, Freight::Call(answer));
@@ -137,7 +137,7 @@ impl Network {
         }
     }
 
-    /// Answers a call that has reached a machine. Without power, there is no response.
+    /// Accepts or refuses a connection attempt. A machine that is powered off doesn't respond.
     fn accept(&self, from: Id, to: Id, answer: Answer) {
         let mut state = self.0.lock();
         let Some(listener) = state.hosts.get(&to).cloned() else { return };
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_connection_loses_data_in_flight_and_ends_on_both_sides() {
+    fn connection_reset_drops_data_in_flight_and_closes_both_ends() {
         let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
         network.power_on(1);
         let mut incoming = network.listen(2);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_was_given_up_behind_a_cut_never_arrives() {
+    fn connect_cancelled_during_partition_never_arrives() {
         let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
         let mut incoming = network.listen(2);
         network.set_link(1, 2, Link { is_cut: true, ..Link::default() });
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_link_carries_only_connections_from_the_other_side() {
+    fn firewalled_link_allows_connections_only_from_other_side() {
         let (network, later) = (Network::new(Random::new(1)), Duration::from_secs(1));
         let mut incoming = [1, 2].map(|host| network.listen(host));
         network.set_link(1, 2, Link { is_closed: true, ..Link::default() });
@@ -237,7 +237,7 @@ mod tests {
         network.set_link(2, 1, Link { is_closed: true, ..Link::default() });
         network.deliver(later);
         assert!(block_on(near.write_all(b"late")).is_err());
-        // The caller has tried again and again.
+        // The blocked connection attempt is retransmitted, so it succeeds once the link is healed.
         network.heal();
         network.deliver(later);
         network.deliver(later);

@@ -1,4 +1,4 @@
-//! One end of a connection.
+//! A simulated TCP socket.
 
 use std::io;
 use std::pin::Pin;
@@ -52,7 +52,7 @@ impl AsyncWrite for Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // The rest of the connection is dropped after the lock.
+        // Drop the connection only after unlocking.
         let _closed = self.network.0.lock().close(self.connection, self.side);
     }
 }

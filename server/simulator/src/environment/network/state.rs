@@ -1,4 +1,4 @@
-//! Packets that travel between the machines, and those that have arrived.
+//! The network's shared state: links, connections and packets in flight.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,34 +16,35 @@ use crate::environment::kernel;
 use crate::random::Random;
 use crate::{Id, Time};
 
-/// Usual time from one machine to another.
+/// Range of the base one-way latency.
 const FASTEST: Duration = Duration::from_micros(100);
 const SLOWEST: Duration = Duration::from_micros(1500);
-/// Pause before the sender repeats a lost packet. It doubles each time.
+/// Delay before a lost packet is retransmitted. It doubles with each loss.
 const REPEAT: Duration = Duration::from_millis(200);
-/// Maximum number of losses of the same packet. More would disturb the calm after a storm.
+/// Maximum number of losses per packet. More would delay packets far into the recovery phase, and fail its liveness
+/// checks.
 const LOSSES: u32 = 2;
-/// Maximum number of a connection's bytes that are on their way or wait to be read. The writer waits at this number.
+/// Flow control window: the writer blocks when this many bytes are in flight or unread.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// Receiver of a new connection. It gets `None` if the connection is refused.
+/// Delivers the result of a connection attempt: the socket, or `None` if it was refused.
 pub(super) type Answer = oneshot::Sender<Option<Socket>>;
 
 pub(super) struct State {
     random: Random,
-    /// Machines with power. The value is `None` if no process listens there.
+    /// Powered-on machines with their accept queues. `None` if no process is listening.
     pub(super) hosts: BTreeMap<Id, Option<mpsc::Sender<Socket>>>,
     /// State of the links from one machine to another, if it isn't the default.
     links: BTreeMap<(Id, Id), Link>,
     pub(super) latencies: BTreeMap<(Id, Id), Duration>,
-    /// Packets on their way, by time of arrival and number.
+    /// Packets in flight, by arrival time and sequence number.
     flights: BTreeMap<(Time, u64), Flight>,
-    /// Packets that have reached a cut or a machine without power, by number.
+    /// Packets held back by a link fault or a powered-off receiver, by sequence number.
     held: BTreeMap<u64, Flight>,
     connections: BTreeMap<u64, Connection>,
-    /// Number of the last flight or connection.
+    /// The last sequence number given to a packet or connection.
     last_number: u64,
-    /// Machines for which something has changed.
+    /// Machines that network activity has woken.
     pub(super) stirred: BTreeSet<Id>,
     delivered: DefaultHasher,
 }
@@ -55,7 +56,7 @@ struct Flight {
 }
 
 pub(super) enum Freight {
-    /// Request for a connection.
+    /// A connection attempt, like TCP's SYN.
     Call(Answer),
     Answer(Answer, Option<Socket>),
     /// `side` is the receiving end of the connection. Both ends may be on one machine.
@@ -64,7 +65,7 @@ pub(super) enum Freight {
         side: usize,
         bytes: Bytes,
     },
-    /// Tells that no more bytes follow. If `is_reset` is set, the sender doesn't read any more either.
+    /// End of stream, like TCP's FIN. With `is_reset` it is like RST: the sender has stopped reading too.
     End {
         connection: u64,
         side: usize,
@@ -72,9 +73,9 @@ pub(super) enum Freight {
     },
 }
 
-/// Result of an arrival. The caller has to act after it has unlocked the state.
+/// What the caller must do for a delivered packet, after unlocking the state.
 pub(super) enum Landed {
-    /// Nothing arrives at this time.
+    /// No packet is due.
     Nothing,
     Woken([Option<Waker>; 2]),
     Call {
@@ -87,21 +88,21 @@ pub(super) enum Landed {
 
 pub(super) struct Connection {
     ends: [End; 2],
-    /// Whether it has broken. Packets on their way then get lost.
+    /// Whether the connection was reset. Its data in flight is then dropped.
     is_torn: bool,
 }
 
-/// What one end of a connection knows.
+/// State of one end of a connection.
 struct End {
     host: Id,
     is_open: bool,
     arrived: VecDeque<Bytes>,
-    /// Bytes on their way to this end, and bytes that it hasn't read.
+    /// Bytes in flight to this end, plus bytes received but not read.
     unread_bytes: usize,
     last_arrival: Time,
-    /// Whether the other end sends nothing more.
+    /// Whether the peer has stopped sending.
     has_all: bool,
-    /// Whether the other end reads nothing more.
+    /// Whether the peer has stopped reading, so that writes fail.
     is_broken: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -163,14 +164,14 @@ impl State {
         self.release();
     }
 
-    /// Returns whether something can't get to its receiver. Then the sender tries again until it does.
+    /// Returns whether a packet can't reach its receiver now. Such packets are held, to model retransmission.
     fn is_blocked(&self, Flight { from, to, freight }: &Flight) -> bool {
         let link = self.link(*from, *to);
         link.is_cut || link.is_closed && matches!(freight, Freight::Call(_)) || !self.hosts.contains_key(to)
     }
 
-    /// Lets everything continue that isn't blocked any more, in the order in which it was sent. A machine stops repeating a call when its
-    /// process has given it up.
+    /// Releases held packets that are no longer blocked, in send order. Drops connection attempts that the caller has
+    /// cancelled.
     pub(super) fn release(&mut self) {
         let now = kernel::now();
         for (number, flight) in std::mem::take(&mut self.held) {
@@ -215,7 +216,7 @@ impl State {
         self.flights.insert((at, number), Flight { from, to, freight });
     }
 
-    /// Breaks a connection. Both machines notice it a little later.
+    /// Resets a connection. Both ends learn of it after the link's latency.
     fn tear(&mut self, number: u64) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         connection.is_torn = true;
@@ -225,7 +226,7 @@ impl State {
         }
     }
 
-    /// Returns whether bytes get lost because their connection is broken or breaks at this moment.
+    /// Returns whether a data packet is dropped because its connection was reset, or is reset now by a link fault.
     fn loses(&mut self, number: u64, link: Link) -> bool {
         let is_torn = self.connections.get(&number).is_some_and(|connection| connection.is_torn);
         let breaks = !is_torn && link.breaking_percent > 0 && self.random.chance(link.breaking_percent);
@@ -235,7 +236,7 @@ impl State {
         is_torn || breaks
     }
 
-    /// Lets the next flight arrive that is due by `now`.
+    /// Delivers the next packet that is due by `now`.
     pub(super) fn land(&mut self, now: Time) -> Landed {
         let Some(first) = self.flights.first_entry().filter(|first| first.key().0 <= now) else {
             return Landed::Nothing;
@@ -291,7 +292,7 @@ impl State {
         number
     }
 
-    /// Reads what has arrived. Returns the other end's waker if that waits for this.
+    /// Reads received bytes. Also returns the peer's waker if its write was blocked by flow control.
     pub(super) fn read(
         &mut self,
         connection: u64,
@@ -351,7 +352,7 @@ impl State {
         Poll::Ready(Ok(count))
     }
 
-    /// Tells the other end that no more bytes follow.
+    /// Shuts down the write half of one end.
     pub(super) fn finish(&mut self, connection: u64, side: usize) {
         if let Some(Connection { ends, .. }) = self.connections.get(&connection) {
             let (from, to) = (ends[side].host, ends[1 - side].host);
@@ -367,7 +368,7 @@ impl State {
         if !ends[1 - side].is_open {
             return self.connections.remove(&connection);
         }
-        // A machine without power says nothing.
+        // A powered-off machine sends no reset.
         if self.hosts.contains_key(&from) {
             self.send(from, to, Freight::End { connection, side: 1 - side, is_reset: true });
         }

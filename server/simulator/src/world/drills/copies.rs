@@ -1,4 +1,5 @@
-//! An administrator starts a copy of a member's data directory on another machine. The copy is damaged, as one of a running member may be.
+//! A duplicate member: a copy of a data directory is started on another machine. The copy lacks WAL files, as a copy of
+//! a running member may.
 
 use std::time::Duration;
 
@@ -6,13 +7,13 @@ use crate::environment::disk::Lost;
 use crate::member::Death;
 use crate::world::World;
 
-/// The original must stay a member, even if it is down for a while.
+/// Checks that the duplicate can't get the original removed, even while the original is down.
 pub fn start_copy(world: &mut World) -> Result<(), String> {
     let (_, followers) = world.cast()?;
     let Some(original) = followers.first().copied() else { return Ok(()) };
     let (host, random) = (world.cluster.next_id(), world.fate.random.split());
     let mut copy = world.machine(original)?.copy_to(host, random);
-    // The copy may have the original's command line too.
+    // The duplicate may also advertise the original's peer URL.
     copy.flags.advertised = world.fate.random.chance(50).then_some(original);
     copy.flags.forces_new_cluster = copy.flags.advertised.is_none() && world.fate.random.chance(40);
     let lost = if world.fate.random.chance(50) { Lost::Log } else { Lost::Segment };
@@ -30,10 +31,10 @@ pub fn start_copy(world: &mut World) -> Result<(), String> {
     world.cluster.end_process(original, Death::Killed);
     world.run_for(world.elections(6))?;
     if !world.cluster.known_members().iter().any(|member| member.id == id) {
-        return Err(format!("a copy has had member {original} removed"));
+        return Err(format!("a duplicate caused the removal of member {original}"));
     }
     world.cluster.restart(original)?;
-    world.demand_service("beside a copy")?;
+    world.demand_service("while a duplicate member runs")?;
     world.cluster.end_process(host, Death::PowerLoss);
     world.cluster.members.remove(&host);
     world.finish_drill()

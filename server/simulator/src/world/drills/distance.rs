@@ -1,4 +1,4 @@
-//! Members that are far apart. Each link has a latency of its own in each direction, and keeps it for the whole simulation.
+//! Clusters over a WAN. Each link has a fixed latency per direction for the whole simulation.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::random::Random;
 use crate::world::World;
 
 const LONGEST_ROUND_TRIP_MS: u64 = 400;
-/// Longest round trip with which the default flags are tried. etcd's tuning guide wants longer timeouts beyond 100 ms, but many clusters run
-/// without them.
+/// Highest round-trip time that is tested with the default timeouts. etcd's tuning guide recommends longer ones above
+/// 100 ms, but many clusters keep the defaults.
 const DEFAULT_FLAGS_MS: u64 = 300;
-/// Number of machines that a drill may use.
+/// Number of machines that a script may use.
 const MACHINES: Id = 8;
 const FAULTS: usize = 3;
 
@@ -29,7 +29,8 @@ pub(super) fn choose_distance(cluster: &mut Cluster, random: &mut Random) {
         cluster.network.set_latency(other, one, round_trip - there);
     }
     if longest_ms > DEFAULT_FLAGS_MS || random.chance(60) {
-        // The guide: a heartbeat interval of 0.5 to 1.5 round trips, and an election timeout of at least ten.
+        // As in etcd's tuning guide: a heartbeat interval of 0.5 to 1.5 round trips, and an election timeout of at
+        // least ten.
         cluster.flags.heartbeat = random.time(longest / 2, longest * 3 / 2).max(HEARTBEAT / 2);
         cluster.flags.election = (10 * longest).max(ELECTION);
     }
@@ -37,7 +38,8 @@ pub(super) fn choose_distance(cluster: &mut Cluster, random: &mut Random) {
     cluster.log_fault(format_args!("round trips take up to {longest:?}; {flags:?}"));
 }
 
-/// Without faults, no election happens and every request succeeds. A new member gets its vote, and the cluster survives the loss of any member.
+/// Checks that latency alone causes no election or failed request, that a new member is promoted to voter, and that the
+/// cluster survives the loss of any one member.
 pub fn survive_faults(world: &mut World) -> Result<(), String> {
     // The members that have lost the first election may still be campaigning.
     world.run_for(world.elections(2))?;
@@ -53,7 +55,7 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
     }
     let new = world.add_voter()?;
     world.cluster.add_member(new, &[])?;
-    world.demand("a new member doesn't get its vote", |world| world.cluster.voters().machines().contains(&new))?;
+    world.demand("a new member was not promoted to voter", |world| world.cluster.voters().machines().contains(&new))?;
     for _ in 0..FAULTS {
         let (leader, followers) = world.cast()?;
         let host = if world.fate.random.chance(50) { leader } else { followers.first().copied().unwrap_or(leader) };
@@ -66,7 +68,7 @@ pub fn survive_faults(world: &mut World) -> Result<(), String> {
                 world.cluster.end_process(host, death);
             }
         }
-        others.iter().try_for_each(|other| world.demand_service_at(*other, "while one member is away"))?;
+        others.iter().try_for_each(|other| world.demand_service_at(*other, "while one member is unavailable"))?;
         world.cluster.network.heal();
         world.cluster.restart(host)?;
         world.demand_service("after a member has returned")?;

@@ -1,4 +1,4 @@
-//! An administrator forces a new cluster on a member that is only cut off. The others continue until the links return.
+//! Split brain: `--force-new-cluster` is used on a member that is merely partitioned, while the others keep running.
 
 use bytes::Bytes;
 
@@ -8,7 +8,8 @@ use crate::member::process::Parts;
 use crate::workload::operation::{Operation, Outcome};
 use crate::world::World;
 
-/// The recovered member must keep its own history and serve, and the members that it has removed must end.
+/// Checks that after the partition heals, the forced member keeps its own history and serves, and the members that it
+/// removed exit.
 pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
     let (leader, mut others) = world.cast()?;
     others.push(leader);
@@ -17,7 +18,7 @@ pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
     world.cluster.end_process(forced, Death::Killed);
     // Each election gives the other side a term that the forced member doesn't know.
     for _ in 0..world.fate.random.below(4) {
-        others.iter().try_for_each(|host| world.demand_service_at(*host, "beside a member that is cut off"))?;
+        others.iter().try_for_each(|host| world.demand_service_at(*host, "while another member is partitioned"))?;
         let leader = world.cluster.known_leader().unwrap_or(leader);
         world.cluster.end_process(leader, Death::Killed);
         world.cluster.restart(leader)?;
@@ -27,21 +28,21 @@ pub fn recover_in_partition(world: &mut World) -> Result<(), String> {
     (member.flags.forces_new_cluster, member.is_apart) = (true, true);
     world.cluster.restart(forced)?;
     world.demand("the forced member doesn't start", |world| world.cluster.own_parts(forced).is_some())?;
-    // The links may return before the member has elected itself.
+    // The partition may heal before the member has elected itself.
     if world.fate.random.chance(50) {
         world.demand_service_at(forced, "after --force-new-cluster")?;
     }
     let before = values(world, forced)?;
-    world.cluster.log_fault(format_args!("the links return"));
+    world.cluster.log_fault(format_args!("the partition heals"));
     world.cluster.network.heal();
     let have_ended = |world: &World| {
         others.iter().all(|host| world.cluster.members.get(host).is_some_and(|member| member.is_removed))
     };
     world.demand("a removed member still runs", have_ended)?;
     if values(world, forced)? != before {
-        return Err(format!("member {forced} has taken writes from the members that it has removed"));
+        return Err(format!("member {forced} has accepted writes from the members that it has removed"));
     }
-    world.demand_service_at(forced, "after the links have returned")
+    world.demand_service_at(forced, "after the partition has healed")
 }
 
 /// Returns the values of all keys in the store of a member.

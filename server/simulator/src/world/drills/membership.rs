@@ -1,4 +1,4 @@
-//! An administrator changes the members while a new voter still waits for its data, and as many old voters are down as the cluster can spare.
+//! A membership change while a new member still waits for its snapshot, and as many voters are down as quorum allows.
 
 use std::time::Duration;
 
@@ -9,13 +9,14 @@ use crate::faults::fate::{MS, SECOND};
 use crate::member::Death;
 use crate::world::World;
 
-/// Each change may be refused. But when the new member has its data, the cluster must work without the members that are down.
+/// The change may be rejected. Either way, once the new member has caught up, the cluster must be available without the
+/// stopped members.
 pub fn change_beside_waiting_voter(world: &mut World) -> Result<(), String> {
     let new = world.add_voter()?;
     world.cluster.add_member(new, &[])?;
     // The member has opened its store by then, and has no snapshot yet.
     world.run_for(6 * MS)?;
-    // The member answers heartbeats for long enough to count as healthy, but can't install its snapshot.
+    // The member responds to heartbeats for long enough to count as healthy, but can't install its snapshot.
     let (steady, stalled) = (6 * SECOND + world.elections(2), 6 * SECOND + world.elections(8));
     let installs = world.cluster.now + stalled;
     world.machine(new)?.hardware.stalled_until = installs;
@@ -32,7 +33,7 @@ pub fn change_beside_waiting_voter(world: &mut World) -> Result<(), String> {
     let id = world.machine(unwanted)?.id;
     world.change(leader, Change::Remove(id))?;
     world.run_until(installs)?;
-    world.demand_service_at(new, "after a change beside a member that was catching up")?;
+    world.demand_service_at(new, "after a membership change during its catch-up")?;
     down.iter().try_for_each(|host| world.cluster.restart(*host))?;
     world.run_for(world.elections(4))?;
     world.finish_drill()

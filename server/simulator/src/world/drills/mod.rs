@@ -1,6 +1,7 @@
-//! Simulations that follow one script from their beginning to their end, instead of storms and calms. Each one is about a kind of fault that
-//! lasts longer than a storm, or that an administrator causes. Most run on a network that is always slow ([`distance`]), with the timing flags
-//! for it. So a script measures its time in election timeouts.
+//! Scripted runs, which follow one script from start to end instead of random fault phases.
+//!
+//! Each covers an administrator's mistake, or a fault that outlasts a fault phase. Most run with WAN latencies
+//! ([`distance`]) and matching timing flags, so scripts measure time in election timeouts.
 
 mod copies;
 mod distance;
@@ -22,17 +23,17 @@ use crate::member::{Member, machine_of};
 use crate::workload::operation::{KEYS, Operation};
 use crate::world::World;
 
-/// Time between two looks at a condition.
 const LOOK: Duration = Duration::from_millis(20);
-/// Number of election timeouts in which a cluster with a quorum must work again. Elections may fail several times, because the votes are split.
+/// Number of election timeouts within which a cluster with a quorum must be available again. Allows for several split
+/// votes.
 const RECOVERY: u32 = 12;
 
 type Script = fn(&mut World) -> Result<(), String>;
 
 /// Each script with its name in reports.
 const SCRIPTS: [(&str, Script); 7] = [
-    ("faults at a distance", distance::survive_faults),
-    ("faults at a distance", distance::survive_faults),
+    ("faults over a WAN", distance::survive_faults),
+    ("faults over a WAN", distance::survive_faults),
     ("storage faults of all members", storage::strike_all_members),
     ("storage faults that last", storage::strike_one_member_for_good),
     ("forced recoveries in partitions", forced::recover_in_partition),
@@ -41,29 +42,29 @@ const SCRIPTS: [(&str, Script); 7] = [
 ];
 
 impl World {
-    /// Starts a cluster, and takes it through one of the scripts.
+    /// Bootstraps a cluster and runs a random script on it.
     pub(super) fn drill(&mut self) -> Result<(), String> {
         distance::choose_distance(&mut self.cluster, &mut self.fate.random);
         self.cluster.found()?;
         self.begin_requests();
         self.demand_service("at the start")?;
         let Some((name, script)) = self.fate.random.pick(&SCRIPTS) else { return Ok(()) };
-        self.cluster.log_fault(format_args!("a drill begins: {name}"));
+        self.cluster.log_fault(format_args!("a script starts: {name}"));
         script(self)?;
         self.cluster.count_fault(name);
         Ok(())
     }
 
-    /// Ends a script whose cluster has one history: all members must become equal.
+    /// Stops the workload and checks that all members converge. Not for scripts that fork the cluster.
     fn finish_drill(&mut self) -> Result<(), String> {
         self.demand_service("at the end")?;
         self.workload.clients.silence(&mut self.cluster);
-        // Requests that have no response end after five seconds and two election timeouts.
+        // Pending requests time out after five seconds plus two election timeouts.
         self.run_for(Duration::from_secs(5) + self.elections(4))?;
         self.check_end()
     }
 
-    /// Returns the length of some election timeouts.
+    /// Returns `count` election timeouts.
     fn elections(&self, count: u32) -> Duration {
         self.cluster.flags.election * count
     }
@@ -84,7 +85,7 @@ impl World {
         Ok(true)
     }
 
-    /// Runs until a condition holds. Returns `failure` as a finding if it doesn't within the time for a recovery.
+    /// Runs until a condition holds. Fails with `failure` after [`RECOVERY`] election timeouts.
     fn demand(&mut self, failure: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         if self.run_while_not(self.elections(RECOVERY), holds)? { Ok(()) } else { Err(failure.to_owned()) }
     }
@@ -116,19 +117,20 @@ impl World {
         Ok(self.call(host, self.elections(3), both)? == Some(true))
     }
 
-    /// Demands that a member serves within the time for a recovery. `when` is for the finding.
+    /// Checks that a member serves requests within [`RECOVERY`] election timeouts. `when` completes the failure
+    /// message.
     fn demand_service_at(&mut self, host: Id, when: &str) -> Result<(), String> {
         let end = self.cluster.now + self.elections(RECOVERY);
         while !self.serves(host)? {
             if self.cluster.now >= end {
-                return Err(format!("member {host} serves no write and read {when}"));
+                return Err(format!("member {host} is unavailable {when}"));
             }
             self.run_for(self.cluster.flags.heartbeat)?;
         }
         Ok(())
     }
 
-    /// Demands that each member serves whose process runs.
+    /// Checks that every running member serves requests.
     fn demand_service(&mut self, when: &str) -> Result<(), String> {
         let runs = |host: &Id| self.cluster.members.get(host).is_some_and(|member| member.runs() && !member.is_apart);
         let hosts: Vec<Id> = self.cluster.used_machines().into_iter().filter(runs).collect();
@@ -145,9 +147,9 @@ impl World {
         Ok((leader, followers))
     }
 
-    /// Asks the member on a machine for a change of the members. Returns whether it was made in time.
+    /// Sends a membership change to the member on `host`. Returns whether it succeeded in time.
     fn change(&mut self, host: Id, change: Change) -> Result<bool, String> {
-        self.cluster.log_fault(format_args!("member {host} is asked: {change:?}"));
+        self.cluster.log_fault(format_args!("member {host} receives a membership change: {change:?}"));
         let work = async move |parts: Parts| parts.raft.change_members(change).await.is_ok();
         Ok(self.call(host, self.elections(RECOVERY), work)? == Some(true))
     }
@@ -155,7 +157,7 @@ impl World {
     /// Adds a voter to the cluster, and returns the number of its machine, which has no member yet.
     fn add_voter(&mut self) -> Result<Id, String> {
         let id = self.cluster.next_id();
-        // The strict check wants the members to be connected for five seconds.
+        // Retry, because `--strict-reconfig-check` requires members to have been connected for five seconds.
         for _ in 0..RECOVERY {
             let (leader, _) = self.cast()?;
             self.change(leader, Change::Add { id, peer_urls: vec![url(id)], learner: false })?;
@@ -164,7 +166,7 @@ impl World {
             }
             self.run_for(self.elections(1))?;
         }
-        Err("a healthy cluster takes no new member".to_owned())
+        Err("a healthy cluster rejected a new member".to_owned())
     }
 
     fn machine(&mut self, host: Id) -> Result<&mut Member, String> {

@@ -1,4 +1,4 @@
-//! Storage faults that can pass.
+//! Storage outages that may be transient: I/O errors and unmounted volumes.
 
 use std::time::Duration;
 
@@ -6,18 +6,19 @@ use crate::environment::disk::Outage;
 use crate::member::Death;
 use crate::world::World;
 
-/// Time within which no member may give up its data for a fault that can pass. The server waits a little longer, by a clock that may be fast.
+/// Grace period in which no member may discard its data over a possibly transient fault. Shorter than the server's own,
+/// whose clock may run fast.
 const GRACE: Duration = Duration::from_secs(50);
 
-/// A fault of one member doesn't pass, so the others must replace it in the end.
+/// Checks that a member is eventually replaced if its storage outage is permanent.
 pub fn strike_one_member_for_good(world: &mut World) -> Result<(), String> {
     let (host, _) = world.cast()?;
     let outage = if world.fate.random.chance(50) { Outage::LogUnreadable } else { Outage::LogUnmounted };
-    world.cluster.log_fault(format_args!("member {host} restarts, and meets {outage:?} for good"));
+    world.cluster.log_fault(format_args!("member {host} restarts with a permanent outage: {outage:?}"));
     world.cluster.end_process(host, Death::Killed);
     world.machine(host)?.disk.begin_outage(outage).map_err(|error| error.to_string())?;
     world.cluster.restart(host)?;
-    // Requests would only make the wait expensive.
+    // Stop the workload, which would only make the long wait slow to simulate.
     world.workload.clients.silence(&mut world.cluster);
     world.run_for(GRACE)?;
     world.machine(host)?.note_damage();
@@ -26,7 +27,7 @@ pub fn strike_one_member_for_good(world: &mut World) -> Result<(), String> {
     world.finish_drill()
 }
 
-/// One fault strikes all members at once, as on shared storage, and passes. Afterwards every byte is intact.
+/// Checks recovery from a transient outage of all members at once, as on shared storage. All data is intact afterwards.
 pub fn strike_all_members(world: &mut World) -> Result<(), String> {
     let (hosts, random) = (world.cluster.used_machines(), &mut world.fate.random);
     let outage = random
@@ -34,9 +35,9 @@ pub fn strike_all_members(world: &mut World) -> Result<(), String> {
         .unwrap_or(Outage::LogUnreadable);
     let is_long = random.chance(40);
     let length = if is_long { random.time(GRACE, 2 * GRACE) } else { random.time(Duration::from_secs(1), GRACE / 2) };
-    // After a short fault, the members that return first have time to replace the others.
+    // Stagger the end of a short outage, so that the first members back would have time to wrongly replace the others.
     let pause = if is_long { Duration::ZERO } else { random.time(Duration::ZERO, GRACE / 2 / hosts.len() as u32) };
-    world.cluster.log_fault(format_args!("all members restart, and meet {outage:?} for {length:?}"));
+    world.cluster.log_fault(format_args!("all members restart with {outage:?} for {length:?}"));
     for host in &hosts {
         world.cluster.end_process(*host, Death::Killed);
         let member = world.machine(*host)?;
