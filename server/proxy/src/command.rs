@@ -18,7 +18,7 @@ pub struct Gateway {
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:23790", value_parser = listening, value_name = "HOST:PORT")]
     pub listen_addr: String,
-    /// Client addresses of the members, separated by commas
+    /// Comma-separated client endpoints of the members
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379", value_name = "LIST")]
     pub endpoints: Vec<String>,
     /// DNS domain whose SRV records list the members; replaces --endpoints
@@ -30,10 +30,10 @@ pub struct Gateway {
     /// Also use members that the SRV records list without TLS
     #[arg(long)]
     pub insecure_discovery: bool,
-    /// CA certificates that verify the members found by SRV records
+    /// CA bundle for verifying the members found through SRV records
     #[arg(long, value_name = "FILE")]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Time after which a member that refused a connection is tried again
+    /// Delay before retrying a member after a failed connection
     #[arg(long, default_value = "1m0s", value_name = "DURATION", value_parser = duration)]
     pub retry_delay: Duration,
 }
@@ -61,22 +61,22 @@ pub struct GrpcProxy {
     /// Additional addresses that serve health and metrics, such as http://127.0.0.1:23791
     #[arg(long, value_delimiter = ',', value_name = "URLS")]
     pub metrics_addr: Vec<String>,
-    /// Client addresses of the members, separated by commas
+    /// Comma-separated client endpoints of the members
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379", value_name = "LIST")]
     pub endpoints: Vec<String>,
     /// Interval for updating the endpoints from the cluster's member list; 0 means never
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = duration)]
     pub endpoints_auto_sync_interval: Duration,
-    /// Address of this proxy in the member lists that clients get; if empty, they get the cluster's members
+    /// Address that this proxy advertises in member lists; if empty, clients see the cluster's members
     #[arg(long, default_value = "127.0.0.1:23790", value_name = "HOST:PORT")]
     pub advertise_client_url: String,
     /// Key prefix under which the proxies of a cluster register
     #[arg(long, default_value = "", value_name = "PREFIX")]
     pub resolver_prefix: String,
-    /// Seconds after which the registration of a stopped proxy expires
+    /// TTL of this proxy's registration, in seconds
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub resolver_ttl: i64,
-    /// Prefix that is added to all keys of clients
+    /// Prefix to add to every key in client requests
     #[arg(long, default_value = "", value_name = "PREFIX")]
     pub namespace: String,
     /// Has no effect
@@ -91,23 +91,23 @@ pub struct GrpcProxy {
     /// Maximum size of a member's response, in bytes
     #[arg(long, default_value_t = i32::MAX as usize, value_name = "BYTES")]
     pub max_recv_bytes: usize,
-    /// Idle time after which the proxy pings a member; 0 means never
+    /// Idle time before a keepalive ping to a member; 0 disables pings
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = duration)]
     pub dial_keepalive_time: Duration,
-    /// Time to wait for a member's response to a ping
+    /// Timeout for a keepalive ping to a member
     #[arg(long, default_value = "20s", value_name = "DURATION", value_parser = duration)]
     pub dial_keepalive_timeout: Duration,
-    /// Also ping members while no call is in progress
+    /// Send keepalive pings to members even without active RPCs
     #[arg(long)]
     pub permit_without_stream: bool,
 
-    /// Client certificate for the members; must not have a common name
+    /// Client certificate for connecting to members; must not have a common name (CN)
     #[arg(long, value_name = "FILE")]
     pub cert: Option<PathBuf>,
     /// Private key of --cert
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// CA certificates that verify the members
+    /// CA bundle for verifying the members
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
     /// Don't verify the members' certificates (for tests only)
@@ -120,19 +120,19 @@ pub struct GrpcProxy {
     /// Private key of --cert-file
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// CA certificates that verify clients, which then need a certificate
+    /// CA bundle for verifying clients; makes client certificates mandatory (mTLS)
     #[arg(long, value_name = "FILE")]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Generate a server certificate if --cert-file isn't given
+    /// Generate a self-signed server certificate if --cert-file isn't given
     #[arg(long)]
     pub auto_tls: bool,
-    /// List of revoked client certificates
+    /// Certificate revocation list (CRL) for client certificates
     #[arg(long, value_name = "FILE")]
     pub client_crl_file: Option<PathBuf>,
-    /// Years that a generated certificate is valid
+    /// Validity of a self-signed certificate, in years
     #[arg(long, default_value_t = 1, value_name = "YEARS")]
     pub self_signed_cert_validity: u32,
-    /// Cipher suites for connections of clients, by IANA name
+    /// Cipher suites for client connections, by IANA name
     #[arg(long, value_delimiter = ',', value_name = "LIST")]
     pub listen_cipher_suites: Vec<String>,
     /// Lowest TLS version for clients: TLS1.2 or TLS1.3
@@ -148,7 +148,7 @@ pub struct GrpcProxy {
     /// Has no effect, because this proxy has no cache
     #[arg(long, value_name = "PREFIX")]
     pub experimental_leasing_prefix: Option<String>,
-    /// Log every call
+    /// Log every RPC
     #[arg(long)]
     pub experimental_enable_grpc_logging: bool,
     /// Also log debug messages
@@ -160,15 +160,15 @@ pub struct GrpcProxy {
     /// Has no effect; clients may ping as often as they like
     #[arg(long, default_value = "5s", value_name = "DURATION", value_parser = duration)]
     pub grpc_keepalive_min_time: Duration,
-    /// Idle time after which the proxy pings a client; 0 means never
+    /// Idle time before a keepalive ping to a client; 0 disables pings
     #[arg(long, default_value = "2h0m0s", value_name = "DURATION", value_parser = duration)]
     pub grpc_keepalive_interval: Duration,
-    /// Time to wait for a client's response to a ping
+    /// Timeout for a keepalive ping to a client
     #[arg(long, default_value = "20s", value_name = "DURATION", value_parser = duration)]
     pub grpc_keepalive_timeout: Duration,
 }
 
-/// Returns an address to listen on. As in Go, a port alone stands for all addresses of this machine.
+/// Parses a listen address. As in Go, `:PORT` means all interfaces.
 fn listening(text: &str) -> Result<String, Infallible> {
     Ok(if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() })
 }

@@ -1,4 +1,4 @@
-//! `etcd gateway start`: forwards TCP connections to the members of a cluster. The gateway doesn't decrypt TLS: clients
+//! `etcd gateway start`: forwards TCP connections to the members of a cluster. The gateway doesn't terminate TLS: clients
 //! and members see each other's certificates.
 
 use std::io;
@@ -20,9 +20,9 @@ use tokio::time::Instant;
 
 use super::command::Gateway;
 
-/// Time limit for connecting to a member. Exceeding it counts as a refusal.
+/// Timeout for connecting to a member. It deactivates the endpoint, like a refused connection.
 const CONNECT: Duration = Duration::from_secs(5);
-/// Number of file descriptors that aren't available for connections. Each connection needs two.
+/// File descriptors reserved for other uses. Each forwarded connection needs two of the rest.
 const RESERVED_FILES: u64 = 50;
 
 #[derive(Debug, thiserror::Error)]
@@ -31,9 +31,9 @@ pub enum Error {
     Listen { address: String, source: io::Error },
     #[error("--endpoints has {0:?}, which is not HOST:PORT")]
     Endpoint(String),
-    #[error("--endpoints has {0}, the address that the gateway itself listens on: it would call itself without end")]
+    #[error("--endpoints has {0}, the address that the gateway itself listens on: it would forward connections to itself")]
     Loop(String),
-    #[error("no member is left to forward to: {0}")]
+    #[error("no usable member was discovered: {0}")]
     NoMember(String),
     #[error("--trusted-ca-file can't be used")]
     Authorities(#[from] quorate_tls::Error),
@@ -42,14 +42,14 @@ pub enum Error {
 #[derive(Debug)]
 struct Remote {
     address: String,
-    /// Priority as in SRV records: members with a higher number are used only while all those with lower numbers are unavailable.
+    /// SRV priority: a member is used only while all members with lower values are unavailable.
     priority: u16,
     weight: u16,
-    /// Time of the last connection, if the member refused it.
+    /// Time of the last connection attempt, if it failed.
     refused: Mutex<Option<Instant>>,
 }
 
-/// Serves until the process ends.
+/// Serves until the process exits.
 pub async fn run(arguments: Gateway) -> Result<(), Error> {
     let remotes = remotes(&arguments).await?;
     let failed = |source| Error::Listen { address: arguments.listen_addr.clone(), source };
@@ -85,7 +85,7 @@ pub async fn run(arguments: Gateway) -> Result<(), Error> {
     Ok(())
 }
 
-/// Listens on the first address of the host on which that is possible.
+/// Resolves `address`, and listens on the first result that can be bound.
 async fn bind(address: &str) -> io::Result<TcpListener> {
     let mut refusal = io::Error::from(io::ErrorKind::NotFound);
     for address in tokio::net::lookup_host(address).await? {
@@ -112,13 +112,13 @@ async fn forward(mut client: TcpStream, from: SocketAddr, gateway: &Members) {
 
 struct Members {
     remotes: Vec<Remote>,
-    /// Time after which a member that refused a connection is available again.
+    /// How long a member stays deactivated after a failed connection.
     retry_delay: Duration,
     turn: AtomicUsize,
 }
 
 impl Members {
-    /// Connects to a member. Returns `None` if all members refuse.
+    /// Connects to a member. Returns `None` if all attempts fail.
     async fn connect(&self) -> Option<Stream> {
         let (begun, dial) = (Instant::now(), Dial::default());
         while let Some(remote) = self.pick(begun) {
@@ -136,9 +136,9 @@ impl Members {
         None
     }
 
-    /// Picks one of the available members that have the lowest priority number: at random by weight, or in turn if all
-    /// weights are 0. If no member is available, picks the one whose refusal is the oldest, because it may have restarted. Leaves
-    /// out members that have refused since `begun`.
+    /// Picks an active member with the lowest priority value: at random by weight, or round-robin if all weights are 0.
+    /// If none is active, picks the one that failed longest ago, because it may have restarted. Skips members that have
+    /// failed since `begun`.
     fn pick(&self, begun: Instant) -> Option<&Remote> {
         let refused = |remote: &Remote| *remote.refused.lock();
         let is_there = |remote: &&Remote| {
@@ -170,7 +170,7 @@ async fn remotes(arguments: &Gateway) -> Result<Vec<Remote>, Error> {
     }
     let remote = |endpoint: &String| {
         let address = endpoint.split_once("://").map_or(endpoint.as_str(), |(_, address)| address);
-        // A URL may have a user, which isn't needed to connect.
+        // Strip the URL's userinfo, which isn't needed to connect.
         let address = address.rsplit_once('@').map_or(address, |(_, address)| address);
         match address.rsplit_once(':') {
             Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
@@ -182,7 +182,8 @@ async fn remotes(arguments: &Gateway) -> Result<Vec<Remote>, Error> {
     arguments.endpoints.iter().map(remote).collect()
 }
 
-/// Finds the members by the SRV records of a domain. If CA certificates are given, omits members that they don't verify.
+/// Discovers the members through DNS SRV records. With `--trusted-ca-file`, skips members whose certificates fail
+/// verification.
 async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Error> {
     let name = arguments.discovery_srv_name.as_deref().unwrap_or_default();
     let services = quorate_dns::services("etcd-client", name, domain).await;
@@ -191,7 +192,7 @@ async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Erro
     for (is_secured, (_, found)) in [(true, services.secured), (false, services.plain)] {
         match found {
             Ok(_) if !is_secured && !arguments.insecure_discovery => {
-                reasons.push("members without TLS are left out, see --insecure-discovery".to_owned());
+                reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());
             }
             Ok(found) => targets.extend(found),
             Err(error) => reasons.push(error.to_string()),
@@ -210,7 +211,7 @@ async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Erro
             match opened.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut))) {
                 Ok(_) => verified.push(target),
                 Err(error) => {
-                    tracing::warn!(host = target.host, %error, "left out a member that could not be verified");
+                    tracing::warn!(host = target.host, %error, "skipped a member that failed TLS verification");
                     reasons.push(format!("{}: {error}", target.host));
                 }
             }
@@ -252,7 +253,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_addresses_are_those_of_ipv6_too() {
+    async fn wildcard_address_listens_dual_stack() {
         let has_ipv6 = TcpListener::bind("[::1]:0").await.is_ok();
         let own = bind("0.0.0.0:0").await.unwrap().local_addr().unwrap();
         assert!(own.is_ipv6() || !has_ipv6);
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endpoints_are_named_without_their_users() {
+    async fn credentials_are_stripped_from_endpoints_and_errors() {
         let of = async |endpoint: &str| {
             let arguments = Gateway {
                 listen_addr: String::new(),
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_are_taken_in_turn_and_later_priorities_when_the_first_is_away() {
+    async fn pick_is_round_robin_and_falls_back_to_next_priority() {
         let members = members(&[(1, 0), (0, 0), (0, 0)]);
         let pick = || members.pick(Instant::now()).unwrap().address.as_str();
         assert_eq!([pick(), pick(), pick(), pick()], ["1", "2", "1", "2"]);
@@ -299,9 +300,9 @@ mod tests {
         assert_eq!(pick(), "0");
     }
 
-    /// Members that restart one after another have all refused a connection within a short time.
+    /// In a rolling restart, every member refuses a connection within a short time.
     #[tokio::test]
-    async fn members_that_have_all_refused_are_tried_again_once_and_the_first_of_them_first() {
+    async fn pick_retries_each_member_once_oldest_failure_first() {
         let members = members(&[(0, 0), (0, 0), (0, 0)]);
         let begun = Instant::now();
         for (number, seconds) in [(1, 30), (0, 20), (2, 10)] {
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn weights_decide_where_there_are_any() {
+    async fn pick_honours_srv_weights() {
         let members = members(&[(0, 0), (0, 5)]);
         assert!((0..20).all(|_| members.pick(Instant::now()).unwrap().address == "1"));
     }

@@ -1,4 +1,5 @@
-//! Services beside a cluster: the TCP [`gateway`], the [`grpc`] proxy and [`discovery`]. This crate is internal to Quorate's binaries.
+//! Services that run alongside a cluster: the TCP [`gateway`], the [`grpc`] proxy and [`discovery`]. This crate is
+//! internal to Quorate's binaries.
 
 pub mod command;
 pub mod discovery;

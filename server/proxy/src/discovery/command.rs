@@ -17,7 +17,7 @@ pub struct Serve {
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:8087", value_name = "HOST:PORT")]
     pub listen_addr: String,
-    /// Base URL of new tokens; by default, the address that the client called
+    /// Base URL of new tokens; defaults to the request's Host header
     #[arg(long, value_name = "URL")]
     pub public_url: Option<String>,
     /// Endpoints of the etcd cluster that stores the registrations; by default, this process stores them in --data-dir
@@ -29,7 +29,7 @@ pub struct Serve {
     /// Private key of --cert
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// CA certificates that verify the cluster of --endpoints
+    /// CA bundle for verifying the cluster of --endpoints
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
     /// Directory for the registrations, unless --endpoints is given
@@ -42,7 +42,7 @@ pub struct Serve {
     /// Private key of --cert-file
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// CA certificates that verify clients, which then need a certificate
+    /// CA bundle for verifying clients; makes client certificates mandatory (mTLS)
     #[arg(long, value_name = "FILE")]
     pub trusted_ca_file: Option<PathBuf>,
 

@@ -58,12 +58,12 @@ impl Kv for Service {
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         let put = request.into_inner();
         let value =
-            std::str::from_utf8(&put.value).map_err(|_| Status::invalid_argument("the value must be text in UTF-8"))?;
+            std::str::from_utf8(&put.value).map_err(|_| Status::invalid_argument("the value must be valid UTF-8"))?;
         let Some((token, id)) = member(&put.key) else {
             return Err(Status::permission_denied(format!("only {PREFIX}TOKEN/members/ID can be written here")));
         };
         let registered = match self.0.register(token, id, value).await {
-            // The same member may register again with the same value.
+            // Registering again with the same value is idempotent.
             Err(Error::Exists { key, revision }) => match self.0.member(token, id).await.map_err(refused)? {
                 (pair, _) if pair.value == value => Ok(revision),
                 _ => Err(Error::Exists { key, revision }),
@@ -107,7 +107,7 @@ impl Watch for Service {
 
     async fn watch(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<Answers>, Status> {
         let (metadata, extensions, mut requests) = request.into_parts();
-        // Checks the first request before calling a member. If a later request isn't allowed, the stream of requests ends there.
+        // Check the first request before contacting a member. A later forbidden request closes the request stream.
         let Some(first) = requests.message().await? else {
             return Err(Status::invalid_argument("the watch call has no request"));
         };
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_registrations_are_served() {
+    fn keys_outside_single_token_are_denied() {
         assert!(check(b"/_etcd/registry/t/_config/size", b"").is_ok());
         assert!(check(b"/_etcd/registry/t/members/", b"/_etcd/registry/t/members0").is_ok());
         for (key, end) in [

@@ -15,17 +15,17 @@ use serde_json::{Value, json};
 
 use super::registry::{Error, News, PREFIX, Registry};
 
-/// Time after which a waiting client gets an empty response and has to ask again.
+/// Long-poll timeout. The client then gets an empty response and must poll again.
 const LONGEST_WAIT: Duration = Duration::from_secs(600);
 const BODY_BYTES: usize = 16 << 10;
 const DEFAULT_SIZE: &str = "3";
-/// Paths of the tokens in etcd's own keys API, and in etcd's documentation.
+/// Token path prefixes of etcd's v2 keys API and of the examples in etcd's documentation.
 const OLD_PATHS: [&str; 2] = ["/v2/keys/_etcd/registry", "/v2/keys/discovery"];
 
 #[derive(Clone)]
 pub struct Service {
     pub registry: Registry,
-    /// Base URL of new tokens. By default, the host that the client called.
+    /// Base URL of new tokens. Defaults to the request's host.
     pub public_url: Option<String>,
     pub is_secured: bool,
 }
@@ -49,7 +49,7 @@ async fn health(State(service): State<Service>) -> Response {
     }
 }
 
-/// Creates a token and responds with its URL as text.
+/// Creates a token and responds with its URL as plain text.
 async fn create(State(service): State<Service>, method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
     if !matches!(method, Method::GET | Method::PUT | Method::POST) {
         return StatusCode::METHOD_NOT_ALLOWED.into_response();
@@ -75,7 +75,7 @@ async fn create(State(service): State<Service>, method: Method, uri: Uri, header
     }
 }
 
-/// Key that a path of the protocol names.
+/// The key that a request path addresses.
 #[derive(Debug, PartialEq, Eq)]
 enum Key<'a> {
     Token(&'a str),
@@ -153,7 +153,7 @@ async fn wait(registry: &Registry, token: &str, id: Option<&str>, uri: &Uri) -> 
     Ok(json_answer(StatusCode::OK, &json!({ "action": action, "node": node(token, &pair) }), Some(revision)))
 }
 
-/// Returns a key in the protocol's JSON. The path omits `members/`, which only the key in the cluster has.
+/// Converts a key-value pair to a v2 node. v2 paths omit the `members/` segment of the stored key.
 fn node(token: &str, pair: &KeyValue) -> Value {
     let key = String::from_utf8_lossy(&pair.key);
     let name = key.strip_prefix(&format!("{PREFIX}{token}/")).unwrap_or(&key);
@@ -197,7 +197,7 @@ fn json_answer(status: StatusCode, body: &Value, revision: Option<i64>) -> Respo
     response
 }
 
-/// Returns a parameter of the form in the body or, if it isn't there, of the query.
+/// Returns a parameter from the form body, or else from the query string.
 fn parameter(uri: &Uri, body: &[u8], name: &str) -> Option<String> {
     let query = uri.query().unwrap_or_default().as_bytes();
     let mut pairs = form_urlencoded::parse(body).chain(form_urlencoded::parse(query));
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_keys() {
+    fn request_paths_parse_to_token_size_or_member() {
         assert_eq!(Key::of("/abc"), Some(Key::Token("abc")));
         assert_eq!(Key::of("/abc/_config/size"), Some(Key::Size("abc")));
         assert_eq!(Key::of("/v2/keys/_etcd/registry/abc/12ef"), Some(Key::Member("abc", "12ef")));

@@ -1,7 +1,7 @@
-//! Tokens and registrations, stored as keys of a cluster.
+//! Discovery tokens and member registrations, stored as keys in a cluster.
 //!
-//! All keys of a token have the same lease, so they expire together. Each token has another key with the prefix
-//! `TOKENS`, by which the tokens are counted.
+//! All keys of a token share a lease, so they expire together. Each token also has an index key under `TOKENS`, for
+//! counting tokens.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ impl From<Status> for Error {
     }
 }
 
-/// A change of a token's registrations.
+/// A watch event on a token's registrations.
 pub struct News {
     pub is_removal: bool,
     pub pair: KeyValue,
@@ -149,11 +149,11 @@ impl Registry {
         let puts = [put(&key, size, lease), put(&format!("{TOKENS}{token}"), "", lease)];
         let made = self.txn(absent(&key), puts.to_vec()).await;
         if !matches!(made, Ok((true, _))) {
-            // The lease would expire by itself, but only after the lifetime of a token.
+            // Revoke the unused lease, which would otherwise linger for the whole token TTL.
             let revoke = Request::new(pb::LeaseRevokeRequest { id: lease });
             let path = "/etcdserverpb.Lease/LeaseRevoke";
             if let Err(status) = self.upstream.unary::<_, pb::LeaseRevokeResponse>(path, revoke).await {
-                tracing::debug!(%status, "failed to revoke the lease of a token that was not made");
+                tracing::debug!(%status, "failed to revoke the lease of a token that was not created");
             }
         }
         match made? {
@@ -162,7 +162,7 @@ impl Registry {
         }
     }
 
-    /// Returns the key that has the size of a token's cluster, and the current revision.
+    /// Returns the key-value pair that holds a token's cluster size, and the current revision.
     pub async fn size(&self, token: &str) -> Result<(KeyValue, i64), Error> {
         check_token(token)?;
         self.get(size_key(token)).await
@@ -213,8 +213,8 @@ impl Registry {
         Ok((pair, deleted.header.map(|header| header.revision).unwrap_or_default()))
     }
 
-    /// Waits for the first change at revision `from` or later: of the registration `id` or, without an id, of any
-    /// registration of the token. If `from` is 0, waits for the next change.
+    /// Waits for the first change at or after revision `from` to registration `id`, or to any of the token's
+    /// registrations if `id` is `None`. If `from` is 0, waits for the next change.
     pub async fn next(&self, token: &str, id: Option<&str>, from: i64) -> Result<News, Error> {
         check_token(token)?;
         let (key, range_end) = match id {
@@ -231,7 +231,7 @@ impl Registry {
             ..Default::default()
         };
         let create = pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-        // The server ends the watch when the requests end, so this stream of requests never ends.
+        // Keep the request stream open, because closing it would end the watch.
         let requests = stream::StreamExt::chain(stream::iter([create]), stream::pending());
         let mut messages =
             self.upstream.stream::<_, pb::WatchResponse>("/etcdserverpb.Watch/Watch", Request::new(requests)).await?;
@@ -251,7 +251,7 @@ impl Registry {
         Err(Status::unavailable("the watch of the registrations ended").into())
     }
 
-    /// Checks that the cluster answers.
+    /// Checks that the cluster serves reads.
     pub async fn ping(&self) -> Result<(), Error> {
         self.range(pb::RangeRequest { key: TOKENS.into(), count_only: true, ..Default::default() }).await.map(drop)
     }
@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_and_ids_are_plain() {
+    fn invalid_tokens_and_member_ids_are_rejected() {
         for token in ["a", "6c007a14875d53d9bf0ef5a6fc0257c817f0fb83", "my-cluster_1.0"] {
             assert!(check_token(token).is_ok(), "{token}");
         }

@@ -1,4 +1,4 @@
-//! Starts the discovery service from its command line, and serves.
+//! Configures and runs the discovery service.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use super::registry::{Limits, Registry};
 use super::{grpc, http as by_url};
 use crate::grpc::{BadEndpoint, Settings, Upstream};
 
-/// Maximum number of client connections. Most clients only wait.
+/// Maximum number of client connections. Most are idle, waiting for other members to register.
 const CONNECTIONS: usize = 10_000;
 const CONNECT: Duration = Duration::from_secs(2);
-/// Time limit for a member to accept a stream.
+/// Timeout for a member to accept a stream.
 const ANSWER: Duration = Duration::from_secs(5);
 const MESSAGE_BYTES: usize = 4 << 20;
-/// Interval between two checks whether the cluster answers, during the start.
+/// Interval between readiness checks of the backing cluster at startup.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +52,8 @@ pub enum Error {
     Listen(#[from] listener::Error),
 }
 
-/// Serves until `stop` is cancelled. `own` is the socket of the member in this process, which is used if no endpoints are given.
+/// Serves until `stop` is cancelled. `own` is the Unix socket of the embedded member, which is used if no endpoints are
+/// given.
 pub async fn serve(arguments: Serve, own: &Path, stop: CancellationToken) -> Result<(), Error> {
     if let Some(url) = &arguments.public_url {
         let is_http = url.parse::<::http::Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")));

@@ -1,4 +1,4 @@
-//! Health and metrics over HTTP: those of the cluster at etcd's paths, and the proxy's own under `/proxy`.
+//! HTTP health and metrics endpoints: the cluster's at etcd's paths, and the proxy's own under `/proxy`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,8 +58,8 @@ fn health(reason: Option<String>) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-/// Checks the cluster by a linearizable read, which needs a quorum. A read that fails only for lack of permission has
-/// reached a quorum too.
+/// Checks the cluster with a linearizable read, which needs a quorum. `PermissionDenied` counts as healthy, because
+/// that read has reached a quorum too.
 async fn cluster_health(State(shared): State<Shared>) -> Response {
     let range = pb::RangeRequest { key: Bytes::from_static(b"a"), count_only: true, ..Default::default() };
     let read = shared.upstream.unary::<_, pb::RangeResponse>("/etcdserverpb.KV/Range", Request::new(range));
@@ -75,7 +75,7 @@ async fn own_health(State(shared): State<Shared>) -> Response {
     health(shared.stop.is_cancelled().then(|| "the proxy is stopping".to_owned()))
 }
 
-/// Returns the metrics of the first member that answers.
+/// Returns the metrics of the first member that responds.
 async fn cluster_metrics(State(shared): State<Shared>) -> Response {
     let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(shared.upstream.dial().clone());
     let mut reason = "there are no endpoints".to_owned();
@@ -86,7 +86,7 @@ async fn cluster_metrics(State(shared): State<Shared>) -> Response {
         let fetched = async {
             let answer = client.get(uri).await.map_err(|error| error.to_string())?;
             if answer.status() != StatusCode::OK {
-                return Err(format!("it answered {}", answer.status()));
+                return Err(format!("it responded with {}", answer.status()));
             }
             let body = Limited::new(answer.into_body(), METRICS_BYTES).collect().await;
             body.map(http_body_util::Collected::to_bytes).map_err(|error| error.to_string())
@@ -94,7 +94,7 @@ async fn cluster_metrics(State(shared): State<Shared>) -> Response {
         match tokio::time::timeout(METRICS, fetched).await {
             Ok(Ok(body)) => return ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], body).into_response(),
             Ok(Err(error)) => reason = format!("{member}: {error}"),
-            Err(_) => reason = format!("{member}: it did not answer in time"),
+            Err(_) => reason = format!("{member}: the request timed out"),
         }
     }
     (StatusCode::SERVICE_UNAVAILABLE, format!("cannot read the metrics of any member; the last error: {reason}\n"))

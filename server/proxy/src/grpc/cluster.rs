@@ -1,5 +1,5 @@
-//! The `Cluster` service of the proxy. Member lists have the proxies instead of the members, so clients that update
-//! their endpoints from such a list keep using the proxies. All other calls go to the cluster.
+//! The proxy's `Cluster` service. `MemberList` returns the proxies instead of the members, so that clients with
+//! endpoint auto-sync keep using the proxies. All other RPCs are forwarded.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use super::upstream::Upstream;
 
 const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
-/// Pauses between two attempts to register.
+/// Backoff between registration attempts.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 
 /// Address of this proxy, and the key prefix under which all proxies of the cluster register.
@@ -23,7 +23,7 @@ pub struct Advertised {
     pub address: String,
     /// `--resolver-prefix`. If empty, this proxy doesn't register, and lists only itself.
     pub prefix: String,
-    /// Seconds after which the registration of a stopped proxy expires.
+    /// TTL of the registration's lease, in seconds.
     pub ttl: i64,
 }
 
@@ -155,7 +155,7 @@ async fn register_once(upstream: &Upstream, own: &Advertised) -> Result<(), Stat
     }
 }
 
-/// Uses the cluster's members as endpoints. Reads the member list at once, and again after each `interval`.
+/// Syncs the endpoints with the cluster's member list, immediately and then every `interval`.
 pub async fn follow_members(upstream: Upstream, interval: Duration, stop: CancellationToken) {
     let mut known = Vec::new();
     loop {

@@ -1,4 +1,5 @@
-//! Body of a member's response. If the connection breaks, the client gets a gRPC status instead of a stream reset.
+//! The body of a forwarded response. If the upstream connection breaks, the client gets a gRPC status instead of a
+//! stream reset.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

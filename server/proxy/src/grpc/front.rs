@@ -1,4 +1,4 @@
-//! Dispatches clients' calls by their path: to one of the proxy's own services, or unchanged to the cluster.
+//! Dispatches client RPCs by path: to one of the proxy's own services, or unchanged to the cluster.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -19,7 +19,7 @@ use tower::Service;
 use super::upstream::Upstream;
 use super::{cluster, kv, lease, watch};
 
-/// Entry point for clients' calls. Cheap to clone.
+/// Entry point for client requests. Cheap to clone.
 #[derive(Clone)]
 pub struct Front {
     pub upstream: Upstream,
@@ -41,7 +41,7 @@ impl Front {
         }
         let path = request.uri().path();
         if self.log_calls {
-            tracing::info!(method = path, "a client called");
+            tracing::info!(method = path, "received an RPC");
         }
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/')).map(|(service, _)| service);
         match (service, &self.kv) {

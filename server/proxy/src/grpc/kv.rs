@@ -1,4 +1,5 @@
-//! The `KV` service, for proxies that change the calls: they add a namespace to all keys, or make all reads linearizable.
+//! The proxy's `KV` service. It is used only when requests must be rewritten: to add a namespace, or to make reads
+//! linearizable.
 
 use std::pin::Pin;
 
@@ -16,8 +17,8 @@ use super::upstream::Upstream;
 pub struct Service {
     pub upstream: Upstream,
     pub namespace: Namespace,
-    /// Makes all reads linearizable. Otherwise a client could read older data after newer data, because its calls go to
-    /// different members.
+    /// Makes all reads linearizable. Serializable reads aren't monotonic, because a client's RPCs go to different
+    /// members.
     pub linearizable: bool,
 }
 
@@ -49,7 +50,7 @@ impl Service {
     }
 }
 
-/// Refuses an empty key, as members do. With the namespace's prefix, the key wouldn't be empty, and members would accept it.
+/// Rejects an empty key, as members do. They can't detect it once the namespace prefix is added.
 fn check(key: &Bytes) -> Result<(), Status> {
     match key.is_empty() {
         true => Err(Status::invalid_argument("etcdserver: key is not provided")),
@@ -58,7 +59,7 @@ fn check(key: &Bytes) -> Result<(), Status> {
 }
 
 pub(super) fn damaged(error: prost::DecodeError) -> Status {
-    Status::internal(format!("the member's answer can't be read: {error}"))
+    Status::internal(format!("the member's response can't be decoded: {error}"))
 }
 
 #[tonic::async_trait]

@@ -1,5 +1,5 @@
-//! The `Lease` service of the proxy. Keep-alives of all clients with the same token share one stream to a member. If
-//! several clients renew one lease at the same time, the proxy sends only one keep-alive.
+//! The proxy's `Lease` service. Keepalives of all clients with the same auth token share one upstream stream.
+//! Concurrent keepalives for the same lease are coalesced.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -21,16 +21,16 @@ use super::namespace::Namespace;
 use super::upstream::Upstream;
 
 const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-/// Time after which a stream to a member ends if there are no keep-alives.
+/// An upstream stream is closed after this long without keepalives.
 const IDLE: Duration = Duration::from_secs(60);
-/// Time limit for the response to a keep-alive. After it the client gets an error, and has to try again.
+/// Timeout for a keepalive, including failovers. The client then gets an error and must retry.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Time after which a silent member counts as hanging, and another one gets its keep-alives. It is half of the shortest lease. It grows
-/// while all members are slower.
+/// Initial time to wait for an unresponsive member before failing over: half of the minimum lease TTL. The timeout
+/// grows while all members are slower.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Pauses before another member gets the keep-alives.
+/// Backoff before failing over to another member.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
-/// Maximum number of keep-alives in the queue of a stream to a member. `QUEUED_OF_A_CLIENT` is the limit for each client.
+/// Maximum number of queued keepalives per upstream stream, and per client.
 const QUEUED: usize = 1024;
 const QUEUED_OF_A_CLIENT: usize = 256;
 
@@ -39,7 +39,7 @@ const QUEUED_OF_A_CLIENT: usize = 256;
 pub struct Service {
     upstream: Upstream,
     namespace: Namespace,
-    /// Queues of the streams to members, by the user's token.
+    /// Queues of the upstream streams, by auth token.
     lines: Arc<Mutex<HashMap<Option<String>, mpsc::Sender<Question>>>>,
     stop: CancellationToken,
 }
@@ -62,7 +62,7 @@ impl Service {
                 let line = self.line(token);
                 match line.send(question).await {
                     Ok(()) => break,
-                    // The stream ended after `line` had returned its queue. The next call of `line` opens another one.
+                    // The stream closed after `line` returned its queue. The next iteration opens a new one.
                     Err(mpsc::error::SendError(back)) => question = back,
                 }
                 tokio::task::yield_now().await;
@@ -71,7 +71,7 @@ impl Service {
         };
         tokio::time::timeout(ANSWER, asked)
             .await
-            .unwrap_or_else(|_| Err(Status::unavailable("no member answered a keep-alive in time")))
+            .unwrap_or_else(|_| Err(Status::unavailable("no member responded to a keep-alive in time")))
     }
 
     fn line(&self, token: &Option<String>) -> mpsc::Sender<Question> {
@@ -89,8 +89,8 @@ impl Service {
 
 type Waiting = HashMap<i64, Vec<oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>>>;
 
-/// Sends queued keep-alives over a stream to a member. If that member fails, sends those without a response to another one.
-/// Returns if no keep-alive arrives for [`IDLE`].
+/// Forwards queued keepalives to a member. If it fails, resends the pending ones to another member. Returns after
+/// [`IDLE`] without keepalives.
 async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::Receiver<Question>) {
     let mut patience = SILENCE;
     loop {
@@ -117,8 +117,8 @@ async fn serve(upstream: Upstream, token: Option<String>, mut questions: mpsc::R
     }
 }
 
-/// Uses one stream to a member. Returns `Ok` if no response is missing and no keep-alive arrives for [`IDLE`], or if the
-/// queue is closed. Fails if the member is silent for longer than `patience`, and then extends that.
+/// Runs one upstream stream. Returns `Ok` when the queue is closed, or after [`IDLE`] with nothing pending. If the
+/// member doesn't respond within `patience`, increases that timeout and fails.
 async fn exchange(
     upstream: &Upstream,
     token: Option<&str>,
@@ -136,12 +136,12 @@ async fn exchange(
     }
     let opened = upstream.stream::<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>(PATH, request);
     let mut answers = tokio::time::timeout(*patience, opened).await.map_err(|_| hangs(patience))??;
-    // Time of the last response, or of the first unanswered keep-alive if that came later.
+    // Time of the last response, or of the oldest pending keepalive if that is later.
     let mut progress = Instant::now();
     loop {
         let is_idle = waiting.is_empty();
         tokio::select! {
-            // A member that hangs stops reading. Then this must not wait for room, but notice it.
+            // A hung member stops reading. Never block on its full queue, or the failover timeout couldn't fire.
             question = questions.recv(), if send.capacity() > 0 => {
                 let Some(Question { lease, answer }) = question else { return Ok(()) };
                 if is_idle {
@@ -169,10 +169,10 @@ async fn exchange(
     }
 }
 
-/// Returns the error for a member that was silent for too long. The next one gets half as much time again, in case all are slow.
+/// Returns the error for an unresponsive member, and increases the timeout by half in case all members are slow.
 fn hangs(patience: &mut Duration) -> Status {
     *patience = (*patience * 3 / 2).min(ANSWER);
-    Status::unavailable("the member doesn't answer keep-alives")
+    Status::unavailable("the member doesn't respond to keep-alives")
 }
 
 type Answers = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
@@ -244,9 +244,9 @@ mod tests {
 
     const TTL_S: i64 = 2;
 
-    /// A member that renews all leases.
+    /// A fake member that renews every lease.
     struct Member {
-        /// Time for each answer.
+        /// Delay before each response.
         takes: Duration,
     }
 
@@ -325,17 +325,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_hangs_ends_no_lease_while_another_one_answers() {
+    async fn keepalive_fails_over_when_member_hangs() {
         let folder = tempfile::tempdir().unwrap();
         let sockets = ["paused", "running"].map(|name| folder.path().join(name));
-        // The kernel accepts the connection, but no program reads from it. This is what a paused member looks like.
+        // Simulates a paused member: the kernel accepts the connection, but nothing reads from it.
         let _paused = UnixListener::bind(&sockets[0]).unwrap();
         start(&sockets[1], Member { takes: Duration::ZERO });
         assert_eq!(proxy_to(&sockets).renew(&None, 7).await.unwrap().ttl, TTL_S);
     }
 
     #[tokio::test]
-    async fn slow_members_still_renew_leases() {
+    async fn keepalive_succeeds_when_all_members_are_slow() {
         let folder = tempfile::tempdir().unwrap();
         let sockets = [folder.path().join("slow")];
         start(&sockets[0], Member { takes: SILENCE * 6 / 5 });

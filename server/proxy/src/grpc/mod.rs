@@ -1,9 +1,9 @@
-//! `etcd grpc-proxy start`: forwards clients' gRPC calls to the members in turn. Equal watches and keep-alives of
-//! several clients are sent to a member only once.
+//! `etcd grpc-proxy start`: balances client RPCs over the members round-robin, and coalesces identical watches and
+//! keepalives.
 //!
-//! [`front`] receives the calls, and [`upstream`] sends them to a member. [`watch`] and [`lease`] share streams between
-//! clients, [`kv`] adds the namespace to keys, and [`cluster`] lists the proxies instead of the members. The proxy has no
-//! cache: a read through it is as fresh as a direct one.
+//! [`front`] routes incoming RPCs, and [`upstream`] sends them to a member. [`watch`] and [`lease`] share streams
+//! between clients, [`kv`] adds the namespace to keys, and [`cluster`] lists the proxies instead of the members. The
+//! proxy has no cache: a read through it is as fresh as a direct one.
 
 mod admin;
 mod cluster;

@@ -1,4 +1,4 @@
-//! `--namespace`: a prefix that all keys of the proxy's clients have in the cluster. Clients don't see it.
+//! `--namespace`: a key prefix that the proxy adds to requests and strips from responses.
 
 use bytes::{Bytes, BytesMut};
 use prost::DecodeError;
@@ -8,7 +8,7 @@ use quorate_proto::served::etcdserverpb as pb;
 use quorate_proto::served::etcdserverpb::{request_op::Request, response_op::Response};
 use quorate_proto::served::mvccpb::Event;
 
-/// End of a range that includes all keys from its start, in etcd's protocol.
+/// etcd's `range_end` for all keys from the start key on.
 const TO_THE_LAST: &[u8] = &[0];
 
 /// The prefix. If it's empty, keys aren't changed.
@@ -31,7 +31,7 @@ impl Namespace {
         *key = inside.freeze();
     }
 
-    /// Adds the prefix to a range. A range to the last key is limited to the namespace.
+    /// Adds the prefix to a range. An open-ended range is limited to the namespace.
     pub fn enter(&self, key: &mut Bytes, range_end: &mut Bytes) {
         if self.is_everything() {
             return;
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_stay_inside_the_namespace() {
+    fn prefixed_ranges_stay_inside_namespace() {
         assert_eq!(entered(b"a/", b"k", b""), (b"a/k".to_vec(), Vec::new()));
         assert_eq!(entered(b"a/", b"k", b"l"), (b"a/k".to_vec(), b"a/l".to_vec()));
         assert_eq!(entered(b"a/", b"k", b"\0"), (b"a/k".to_vec(), b"a0".to_vec()));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_in_replies_lose_the_prefix_of_the_namespace() {
+    fn response_keys_are_filtered_and_stripped_of_prefix() {
         let namespace = Namespace::new("a/");
         let mut keys = vec![Bytes::from_static(b"a/k"), Bytes::from_static(b"b/k")];
         namespace.names(&mut keys);

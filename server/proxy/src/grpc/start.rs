@@ -1,4 +1,4 @@
-//! Starts the gRPC proxy from its command line, and serves.
+//! Configures and runs the gRPC proxy.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ use super::upstream::{BadEndpoint, Settings, Upstream};
 use super::{Namespace, admin, kv, lease, watch};
 use crate::command::GrpcProxy;
 
-/// Time limit for connecting to a member.
+/// Timeout for connecting to a member.
 const CONNECT: Duration = Duration::from_secs(2);
-/// Time limit for a member to accept a stream.
+/// Timeout for a member to accept a stream.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Bytes that a message may have beyond the limit for requests, as in etcd.
+/// Allowance for gRPC overhead on top of the request size limit, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;
-/// Maximum time to wait for running calls when the proxy stops.
+/// Maximum time that a graceful shutdown waits for RPCs in flight.
 const DRAIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
@@ -204,7 +204,7 @@ async fn endpoints(arguments: &GrpcProxy) -> Result<Vec<String>, Error> {
     for (scheme, (_, targets)) in [("https", services.secured), ("http", services.plain)] {
         match targets {
             Ok(_) if scheme == "http" && !arguments.insecure_discovery => {
-                reasons.push("members without TLS are left out, see --insecure-discovery".to_owned());
+                reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());
             }
             Ok(targets) => {
                 found.extend(targets.iter().map(|target| format!("{scheme}://{}:{}", target.host, target.port)));

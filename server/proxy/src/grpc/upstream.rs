@@ -1,7 +1,7 @@
-//! Connections from the proxy to the members of the cluster.
+//! The proxy's connections to the members, with round-robin load balancing.
 //!
-//! Calls go to the members in turn. A member that refused a connection is tried last for a short time. The proxy sends a
-//! call only over an open connection, and never repeats it, because only the client knows whether its call may be repeated.
+//! After a failed connection, a member is briefly tried last. An RPC is sent only over an established connection and is
+//! never retried, because only the client knows whether it is idempotent.
 
 use std::io;
 use std::sync::Arc;
@@ -27,20 +27,20 @@ use tonic_prost::ProstCodec;
 
 use super::cut::Cut;
 
-/// Time for which a member that refused a connection is tried last.
+/// How long a member is tried last after a failed connection.
 const AWAY: Duration = Duration::from_secs(1);
 const DEFAULT_PORT: u16 = 2379;
-/// Bytes of a response that the proxy buffers while the client doesn't read it.
+/// HTTP/2 stream window: how much of a response is buffered while its client isn't reading.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// Buffered bytes of all responses from a member; HTTP/2's maximum. All clients share the connection. With a lower limit, a few
-/// clients that don't read would stop the responses, watches and lease renewals of all others.
+/// HTTP/2 connection window, set to the maximum. All clients share the connection, so with a smaller window a few
+/// stalled clients would block everyone's responses, watches and keepalives.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Time limit for connecting to a member.
+    /// Timeout for connecting to a member.
     pub connect: Duration,
-    /// Time limit for the start of a stream, and for calls that the proxy makes by itself. Both must end if a member hangs.
+    /// Timeout for opening a stream and for the proxy's own RPCs, so that a hung member can't block them.
     pub answer: Duration,
     /// Idle time after which the proxy pings a member, at least [`PING`]. `None` means never.
     pub keepalive: Option<Duration>,
@@ -87,7 +87,7 @@ impl Upstream {
         Ok(upstream)
     }
 
-    /// Replaces the members. Members in both lists keep their connections. Running calls to removed members continue.
+    /// Replaces the endpoints. Unchanged ones keep their connections, and RPCs in flight to removed ones continue.
     pub fn set_endpoints(&self, endpoints: &[String]) -> Result<(), BadEndpoint> {
         let parse = |endpoint: &String| match Address::parse(endpoint, self.shared.is_secured) {
             Ok(address) => Ok(address.or_port(DEFAULT_PORT)),
@@ -117,7 +117,7 @@ impl Upstream {
         &self.shared.dial
     }
 
-    /// Sends a call to the next member in turn.
+    /// Forwards a request to the next member in round-robin order.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let (member, mut sender) = self.connected().await?;
         let (mut parts, body) = request.into_parts();
@@ -130,7 +130,7 @@ impl Upstream {
         }
     }
 
-    /// Makes a typed call with one request and one response.
+    /// Sends a unary RPC.
     pub async fn unary<Q, A>(
         &self,
         path: &'static str,
@@ -143,7 +143,7 @@ impl Upstream {
         self.grpc().unary(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await
     }
 
-    /// Makes a typed call with one request and a stream of responses.
+    /// Starts a server-streaming RPC.
     pub async fn answers<Q, A>(
         &self,
         path: &'static str,
@@ -156,7 +156,7 @@ impl Upstream {
         self.grpc().server_streaming(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await
     }
 
-    /// Makes a typed call with a stream of requests and a stream of responses. Fails if the member doesn't accept the call in time.
+    /// Starts a bidirectional streaming RPC. Fails if the member doesn't accept it in time.
     pub async fn stream<Q, A>(
         &self,
         path: &'static str,
@@ -171,9 +171,9 @@ impl Upstream {
         Ok(answers.into_inner())
     }
 
-    /// Waits for a call that no client limits. Fails after [`Settings::answer`]. The next call then goes to another member.
+    /// Applies [`Settings::answer`] to an RPC that has no client deadline. The next RPC goes to another member.
     pub async fn in_time<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        let late = |_| Err(Status::unavailable("the member did not answer in time"));
+        let late = |_| Err(Status::unavailable("the member did not respond in time"));
         tokio::time::timeout(self.shared.settings.answer, call).await.unwrap_or_else(late)
     }
 
@@ -184,7 +184,7 @@ impl Upstream {
 
     async fn connected(&self) -> Result<(Arc<Member>, SendRequest<Body>), Status> {
         let members = self.in_turn();
-        // First tries members without waiting for connections that other calls are opening.
+        // The first pass skips members to which another RPC is still connecting.
         for member in members.iter().filter(|member| !member.is_away()) {
             if let Ok(mut connection) = member.connection.try_lock()
                 && let Ok(sender) = member.connect(&mut connection, &self.shared).await
@@ -228,7 +228,7 @@ impl Member {
         }
         let opened = match tokio::time::timeout(shared.settings.connect, self.open(shared)).await {
             Ok(opened) => opened,
-            Err(_) => Err("it did not answer in time".to_owned()),
+            Err(_) => Err("the connection attempt timed out".to_owned()),
         };
         *self.away_until.lock() = opened.is_err().then(|| Instant::now() + AWAY);
         let sender = opened?;
@@ -249,7 +249,7 @@ impl Member {
         Ok(sender)
     }
 
-    /// Returns the URL of a call at this member.
+    /// Rewrites a request URI to point at this member.
     fn url(&self, called: &Uri) -> Result<Uri, Status> {
         let mut parts = self.address.uri().clone().into_parts();
         parts.path_and_query = called.path_and_query().cloned();
@@ -265,7 +265,8 @@ pub fn client(settings: &Settings) -> http2::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        // hyper counts the responses to cancelled calls over the whole life of a connection, and would close it at the limit.
+        // hyper counts late responses to cancelled RPCs over the connection's lifetime, and would close it at the
+        // limit.
         .max_local_error_reset_streams(None::<usize>)
         .keep_alive_interval(keepalive.map(|interval| interval.max(PING)))
         .keep_alive_timeout(*keepalive_timeout)
@@ -319,12 +320,12 @@ mod tests {
         }
     }
 
-    /// If the stream waited for ever, so would all keep-alives of the clients that share it.
+    /// A stream that hung forever would block the keepalives of all clients that share it.
     #[tokio::test]
-    async fn a_member_that_hangs_accepts_no_stream_and_the_call_fails_in_time() {
+    async fn opening_stream_times_out_when_member_hangs() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("socket");
-        // The kernel accepts the connection, but no program reads from it. This is what a paused member looks like.
+        // Simulates a paused member: the kernel accepts the connection, but nothing reads from it.
         let _member = UnixListener::bind(&socket).unwrap();
         let settings = Settings { answer: Duration::from_millis(100), ..settings() };
         let endpoint = format!("unix://{}", socket.display());
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_that_read_nothing_hold_up_no_others() {
+    async fn stalled_clients_do_not_block_other_streams() {
         const CLIENTS: usize = 5;
         const UNREAD_BYTES: usize = 1 << 20;
         let folder = tempfile::tempdir().unwrap();
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_continues_when_cancelled_calls_get_late_answers() {
+    async fn watch_survives_late_responses_to_cancelled_rpcs() {
         const CALLS: usize = 3000;
         let folder = tempfile::tempdir().unwrap();
         let (mut from_member, to_member) = connect(folder.path()).await.into_split();
@@ -381,7 +382,7 @@ mod tests {
         let mut watched = watching.await.unwrap().unwrap().into_body();
         assert_eq!(watched.frame().await.unwrap().unwrap().into_data().unwrap(), "before");
 
-        // The member has answered these calls, but they are cancelled before the proxy reads any of the responses.
+        // The member has responded to these RPCs, but they are cancelled before the proxy reads the responses.
         let calls: Vec<_> = (0..CALLS).map(|_| sender.send_request(request(QUICK).1)).collect();
         let answers = frames(&mut from_member, HEADERS, CALLS).await;
         drop(calls);

@@ -1,4 +1,4 @@
-//! One watch on a member, and the subscribers that share it.
+//! A broadcast: one upstream watch on a member, fanned out to the client watchers that subscribe to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::hub::Hub;
 use super::seat::{Delivery, Interest, Subscriber, What};
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
-/// First pause before a failed watch is resumed. Each further failure doubles the pause, up to `LONGEST_PAUSE`.
+/// Bounds of the exponential backoff before a failed watch is resumed.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Number of revisions that a broadcast may lag and still count as caught up.
@@ -30,7 +30,7 @@ const QUEUED_REQUESTS: usize = 4;
 pub(super) struct Broadcast {
     pub interest: Interest,
     state: Mutex<State>,
-    /// Notified when a subscriber joins, leaves, or asks for progress.
+    /// Notified when a subscriber joins, leaves, or requests progress.
     changed: Notify,
 }
 
@@ -46,8 +46,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Returns true if the next event to deliver isn't in the future, and is at most [`NEAR`] revisions old. New
-    /// subscribers then miss nothing and get their events soon.
+    /// Returns whether the next revision to deliver is neither in the future nor more than [`NEAR`] revisions old. New
+    /// subscribers then miss nothing and get their events promptly.
     pub fn is_near(&self) -> bool {
         self.header.as_ref().is_some_and(|header| {
             let coming = header.revision + 1;
@@ -206,8 +206,8 @@ impl Broadcast {
         Ok(())
     }
 
-    /// Sends a message to all subscribers. If a subscriber's queue is full, it moves to a broadcast of its own. If it's
-    /// the only subscriber, the broadcast waits for it instead.
+    /// Fans a message out. A subscriber with a full queue is moved to its own broadcast, so that it can't stall the
+    /// others. A sole subscriber applies backpressure instead.
     async fn deliver(self: &Arc<Self>, round: &Round, hub: &Hub) {
         let mut waiting = None;
         let mut behind = Vec::new();
@@ -277,11 +277,11 @@ impl Broadcast {
         self.wake();
     }
 
-    /// Handles a cancellation by the member. If the reason is a compaction, subscribers whose start revision still
-    /// exists get broadcasts of their own. All others receive the cancellation.
+    /// Handles an upstream cancellation. After a compaction, subscribers whose start revision still exists get their
+    /// own broadcasts. All others receive the cancellation.
     ///
-    /// The member may also refuse to continue a watch that has run elsewhere, because it doesn't know the user's token.
-    /// Clients ignore a refusal of watchers that were already created. So their streams end, and they can log in again.
+    /// A member may also reject a resumed watch because it doesn't know the auth token. Clients ignore a rejection for
+    /// a watcher that was already created, so their streams are failed instead, and they can authenticate again.
     fn cancel(self: &Arc<Self>, message: pb::WatchResponse, hub: &Hub) {
         let subscribers = {
             let mut state = self.state();
@@ -313,7 +313,7 @@ impl Broadcast {
         }
     }
 
-    /// Asks the member for progress if a subscriber wants it. If the queue is full, an earlier request is still in it.
+    /// Sends a progress request upstream if a subscriber wants one. A full queue already holds such a request.
     fn ask_for_progress(&self, requests: &mpsc::Sender<pb::WatchRequest>) {
         let state = self.state();
         // A watch has no progress to report before its creation.
@@ -380,19 +380,19 @@ impl Subscriber {
         }
     }
 
-    /// Sends a subscriber its last message. If the queue is full, waits for room in the background.
+    /// Sends a subscriber its final message. If the queue is full, a background task waits for capacity.
     fn hear_last(self, what: What) {
         let delivery = Delivery { seat: self.seat.number, what };
         if let Err(TrySendError::Full(delivery)) = self.deliveries.try_send(delivery) {
             tokio::spawn(async move {
-                // The client's stream may end before there is room.
+                // The client may close its stream first.
                 let _ = self.deliveries.send(delivery).await;
             });
         }
     }
 }
 
-/// Returns whether all other members would return the same error.
+/// Returns whether a retry is pointless, because every member would return the same error.
 fn is_final(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -405,9 +405,9 @@ mod tests {
     use super::*;
     use crate::grpc::watch::seat::Seat;
 
-    /// After a restart, a member doesn't know the tokens from before.
+    /// A restarted member rejects auth tokens that were issued before the restart.
     #[tokio::test]
-    async fn a_client_gets_an_error_if_its_watch_can_not_continue() {
+    async fn client_stream_fails_when_resumed_watch_is_rejected() {
         let interest = Interest {
             key: "key".into(),
             range_end: Default::default(),
@@ -426,7 +426,7 @@ mod tests {
         let refused =
             pb::WatchResponse { watch_id: -1, created: true, canceled: true, cancel_reason, ..Default::default() };
         broadcast.cancel(refused, &Hub::without_members());
-        let What::Failed(status) = queue.try_recv().unwrap().what else { panic!("the client waits without end") };
+        let What::Failed(status) = queue.try_recv().unwrap().what else { panic!("the client would wait forever") };
         assert_eq!(status.code(), Code::Unavailable);
         assert!(matches!(queue.try_recv().unwrap().what, What::Message { message, .. } if message.created));
     }

@@ -1,4 +1,4 @@
-//! Assigns watchers to broadcasts, so that equal watches are shared.
+//! Watch coalescing: assigns watchers with identical parameters to one shared broadcast.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,12 +30,12 @@ struct Shared {
     coalesced_events: AtomicU64,
 }
 
-/// Amount of work that sharing has saved.
+/// Values of the coalescing metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Total number of events that clients got from a shared watch, without another message from a member.
+    /// Total number of events that were delivered without an upstream message of their own.
     pub events: u64,
-    /// Current number of watchers that don't need a watch on a member.
+    /// Current number of watchers that share another watcher's upstream watch.
     pub watchers: usize,
 }
 
@@ -70,12 +70,12 @@ impl Hub {
 
     /// Adds a new watcher. `subscriber.from` is its start revision.
     pub(super) async fn admit(&self, interest: Interest, subscriber: Subscriber) {
-        // The member checked the user's permissions when the shared watch began. They may have been revoked since then.
+        // Check permissions again: they may have been revoked since the shared watch was created.
         let would_share = self.shared.listed.lock().contains_key(&interest);
         let newest = match would_share {
             true => match self.count(&interest.key, &interest.range_end, &interest.headers).await {
                 Ok(counted) => counted.header,
-                // Opens a separate watch, so that the member returns its reason for the refusal.
+                // Open a separate watch, so that the client gets the member's own error.
                 Err(_) => return self.separate(&interest, subscriber),
             },
             false => None,
@@ -83,7 +83,8 @@ impl Hub {
         self.join(interest, subscriber, newest);
     }
 
-    /// Adds a watcher to the shared broadcast, or opens one. `newest` is the header of a member's response, if it was asked.
+    /// Adds a watcher to the shared broadcast, or opens one. `newest` is the response header of the permission check,
+    /// if there was one.
     fn join(&self, interest: Interest, mut subscriber: Subscriber, newest: Option<pb::ResponseHeader>) {
         let mut listed = self.shared.listed.lock();
         if let Some(broadcast) = listed.get(&interest) {
@@ -96,7 +97,7 @@ impl Hub {
                 return;
             }
         }
-        // Members refuse a negative start revision, which would end the watch for all subscribers.
+        // Members reject a negative start revision, which would end the watch for all subscribers.
         let may_be_joined = subscriber.from >= 0;
         let broadcast = self.open(&interest, subscriber);
         if may_be_joined {
@@ -118,9 +119,8 @@ impl Hub {
         broadcast
     }
 
-    /// Merges a broadcast with the shared one for the same interest, if possible. Call this after each message. Either
-    /// its subscribers move to the shared one, or it replaces a shared one that has ended or lags. Returns false if the
-    /// subscribers have moved.
+    /// Merges a broadcast into the shared one with the same parameters, if it has caught up, or makes it the shared one
+    /// if that has closed or lags. Call this after each message. Returns false if its subscribers have moved.
     pub(super) fn settle(&self, broadcast: &Arc<Broadcast>) -> bool {
         let mut listed = self.shared.listed.lock();
         let Some(other) = listed.get(&broadcast.interest).cloned() else {
@@ -137,7 +137,7 @@ impl Hub {
             listed.insert(broadcast.interest.clone(), broadcast.clone());
             return true;
         }
-        // A subscriber must get its creation message first, so it can't move before.
+        // A subscriber can't move until it has received its `created` response.
         if !has_reached || own.subscribers.iter().any(|subscriber| !subscriber.is_announced) {
             return true;
         }
@@ -223,11 +223,11 @@ fn may_join(state: &State, from: i64) -> bool {
     }
 }
 
-/// Sends a new subscriber the creation message, if the member has already created the shared watch. Returns false if
-/// the subscriber's queue is full.
+/// Sends a new subscriber its `created` response, if the upstream watch exists already. Returns false if the
+/// subscriber's queue is full.
 ///
-/// The subscriber begins at the revision of `newest`. The last message of the shared watch may be much older. A client that
-/// reconnects would continue there: it would get events from before its watch, or find them compacted.
+/// The response carries the revision of `newest`, because the last upstream message may be much older. A client that
+/// resumed from that older revision would get events from before its watch, or a compaction error.
 fn announce(subscriber: &mut Subscriber, state: &State, newest: Option<pb::ResponseHeader>) -> bool {
     let Some(last) = state.header else { return true };
     let header = newest.filter(|newest| newest.revision > last.revision).unwrap_or(last);
@@ -250,7 +250,7 @@ mod tests {
     use crate::grpc::watch::seat::Seat;
 
     #[test]
-    fn a_watcher_that_joins_a_quiet_watch_begins_at_the_newest_revision() {
+    fn watcher_joining_idle_broadcast_starts_at_latest_revision() {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         let state = State { next: 6, header: Some(header(5)), subscribers: Vec::new(), is_over: false };
         let (deliveries, mut queue) = mpsc::channel(1);

@@ -1,4 +1,4 @@
-//! The `Watch` service of the proxy. Equal watches of several clients share one watch on a member.
+//! The `Watch` service of the proxy. Identical watches of several clients are coalesced into one watch on a member.
 //!
 //! [`session`] is a client's stream, [`broadcast`] is a watch on a member with its subscribers, and [`hub`] assigns watchers
 //! to broadcasts. A subscriber may lag the others because of its start revision or because its client reads slowly. It

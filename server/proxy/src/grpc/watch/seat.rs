@@ -21,7 +21,7 @@ pub(super) struct Interest {
     pub filters: Vec<i32>,
     pub prev_kv: bool,
     pub progress_notify: bool,
-    /// Headers of the call to the member: the user's token, and whether a leader is required.
+    /// gRPC metadata for the upstream watch: the auth token, and whether a leader is required.
     pub headers: Vec<(&'static str, String)>,
 }
 
@@ -35,7 +35,7 @@ impl Interest {
 /// State of one watcher, shared by the client's stream and the broadcast.
 #[derive(Debug)]
 pub(super) struct Seat {
-    /// Unique in the process, unlike the watcher's id, which clients may use again.
+    /// Unique within the process, unlike the watch ID, which clients may reuse.
     pub number: u64,
     has_left: AtomicBool,
     wants_progress: AtomicBool,
@@ -53,7 +53,6 @@ impl Seat {
         })
     }
 
-    /// Marks the watcher as cancelled.
     pub fn leave(&self) {
         self.has_left.store(true, Ordering::Release);
         self.wake();
@@ -63,7 +62,7 @@ impl Seat {
         self.has_left.load(Ordering::Acquire)
     }
 
-    /// Asks for a [`What::Progress`] message.
+    /// Requests a [`What::Progress`] message.
     pub fn want_progress(&self) {
         self.wants_progress.store(true, Ordering::Release);
         self.wake();
@@ -79,7 +78,7 @@ impl Seat {
 
     pub fn sit(&self, broadcast: &Arc<Broadcast>) {
         *self.at.lock() = Arc::downgrade(broadcast);
-        // The watcher may have been cancelled, or asked for progress, during its move to this broadcast.
+        // The watcher may have been cancelled, or have requested progress, while it moved to this broadcast.
         broadcast.wake();
     }
 
@@ -97,7 +96,7 @@ pub(super) struct Subscriber {
     pub seat: Arc<Seat>,
     /// First revision whose events this watcher gets. 0 means all events after its creation.
     pub from: i64,
-    /// Whether the watcher has received its creation message.
+    /// Whether the watcher was sent its `created` response.
     pub is_announced: bool,
     /// Queue of the client's stream.
     pub deliveries: mpsc::Sender<Delivery>,

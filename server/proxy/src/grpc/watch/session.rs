@@ -22,7 +22,7 @@ use super::seat::{Delivery, Interest, Seat, Subscriber, What};
 const QUEUED_MESSAGES: usize = 64;
 /// Watcher id in messages that belong to no single watcher.
 const NO_WATCHER: i64 = -1;
-/// Maximum size of a message for watchers that asked for fragments, unless it has only one event. This is etcd's default.
+/// Maximum size of a response to a watcher with `fragment` set, unless it has only one event. This is etcd's default.
 const FRAGMENT_BYTES: usize = 2 << 20;
 
 /// The `Watch` gRPC service. Cheap to clone.
@@ -80,9 +80,9 @@ struct Watcher {
 
 /// Pending request for the progress of the whole stream.
 struct Progress {
-    /// Watchers that haven't answered yet, by [`Seat::number`].
+    /// Watchers that haven't reported progress yet, by [`Seat::number`].
     left: HashSet<u64>,
-    /// Answer with the lowest revision so far.
+    /// The reported header with the lowest revision so far.
     lowest: Option<pb::ResponseHeader>,
 }
 
@@ -193,7 +193,7 @@ impl Session {
         let interest = Interest { key, range_end, filters, prev_kv, progress_notify, headers: self.headers.clone() };
         let seat = Seat::new();
         self.watchers.insert(seat.number, Watcher { id, seat: seat.clone(), fragment: create.fragment });
-        // The response is valid for all watchers of the stream, so it must wait until this one has its events too.
+        // A progress response covers all watchers of the stream, so a pending one must wait for this watcher too.
         if let Some(progress) = &mut self.progress {
             progress.left.insert(seat.number);
             seat.want_progress();
@@ -303,9 +303,9 @@ mod tests {
         Session::new(service, Vec::new(), None)
     }
 
-    /// Clients apply the response to all watchers. They would skip the events that the new one hasn't received.
+    /// Clients apply a progress response to all watchers. An early one would make the new watcher skip events.
     #[tokio::test]
-    async fn progress_waits_for_a_watcher_that_was_created_after_the_request() {
+    async fn progress_response_waits_for_watcher_created_after_request() {
         let mut session = session();
         session.create(pb::WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
         let asked = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
