@@ -1,9 +1,10 @@
-//! Names in a data directory that several programs use.
+//! File names and format version of a data directory, shared by the server and the tools.
 
-/// The member's directory. It has the store, and the log unless `--wal-dir` is set.
+/// The member directory. It holds the store and, unless `--wal-dir` is set, the WAL.
 pub const MEMBER: &str = "member";
 
-/// Name of [`MEMBER`] while a restore writes it. The log may be in its place already, so a server must not start beside it.
+/// Name of [`MEMBER`] while a restore writes it. The restored WAL may already be in place, so a server must not start
+/// while this exists.
 pub const RESTORING: &str = "member.restoring";
 
 /// File in [`MEMBER`] that has the format version of the data directory, as a decimal number. A directory without it has version 1.
@@ -12,7 +13,7 @@ pub const FORMAT: &str = "format";
 /// The newest format version that this release can open, and the one that it writes.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// Reason why a program must leave a data directory untouched.
+/// Reason why this release must not open a data directory.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     #[error(
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_known_format_version_is_accepted() {
+    fn only_known_format_versions_are_accepted() {
         for known in ["1\n", "1", "1\r\n"] {
             assert_eq!(check_format(known.as_bytes()), Ok(()), "{known:?}");
         }

@@ -5,8 +5,8 @@ pub fn error_chain(error: &dyn Error) -> String {
     join(error, true)
 }
 
-/// Returns an error and its causes as one line, but omits causes whose text is already there. Errors of other crates often
-/// contain the text of their cause.
+/// Like [`error_chain`], but skips causes whose message is already included. Errors of other crates often embed their
+/// cause.
 pub fn short_error_chain(error: &dyn Error) -> String {
     join(error, false)
 }
@@ -40,7 +40,7 @@ mod tests {
     struct Middle(#[source] io::Error);
 
     #[test]
-    fn causes_follow_in_order_without_repetition() {
+    fn short_chain_omits_repeated_causes() {
         let error = Outer(Middle(io::Error::other("refused")));
         assert_eq!(error_chain(&error), "no connection: dialing: refused: refused");
         assert_eq!(short_error_chain(&error), "no connection: dialing: refused");

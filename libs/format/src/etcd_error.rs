@@ -1,6 +1,6 @@
 //! Errors of etcd's API. Many share one gRPC code, so only their messages tell them apart.
 
-/// The names are those of etcd's package `rpctypes`.
+/// Variants are named as in etcd's `rpctypes` package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EtcdError {
@@ -20,7 +20,7 @@ pub enum EtcdError {
 }
 
 impl EtcdError {
-    /// Recognises the message of a gRPC status. Its prefix doesn't count, because it depends on the call: `etcdserver:` or `auth:`.
+    /// Classifies a gRPC status message. Ignores its prefix (`etcdserver:` or `auth:`), which depends on the RPC.
     pub fn of(message: &str) -> Option<Self> {
         let known = [
             (Self::AuthFailed, "authentication failed"),

@@ -3,7 +3,7 @@
 //!
 //! The hash is the CRC-32C of the bucket name `key`, followed by the key and value bytes of all rows up to the hashed
 //! revision, in revision order. A row at or below the compact revision counts only if a compaction at the hashed
-//! revision would keep it. Such a row is the version of a live key at that revision. A deletion exactly at the compact
+//! revision would keep it. Such a row is the version of a live key at that revision. A tombstone exactly at the compact
 //! revision never counts. The rules come from etcd 3.7, `server/storage/mvcc/hash.go` and `key_index.go`.
 
 use std::collections::{HashMap, HashSet};
@@ -20,7 +20,7 @@ pub struct Hasher {
 }
 
 impl Hasher {
-    /// Begins a hash. `compact_revision` is the last compaction that was requested, or -1 before the first one. `revision`
+    /// Starts a hash. `compact_revision` is the last compaction that was requested, or -1 before the first one. `revision`
     /// is the last one to hash.
     pub fn new(compact_revision: i64, revision: i64) -> Self {
         Self { crc: crc32c::crc32c(b"key"), compact_revision, revision }
@@ -43,8 +43,8 @@ impl Hasher {
         self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, bytes), value);
     }
 
-    /// Adds rows that are no longer stored, all of which count. `crc` is the CRC-32C of their concatenated keys and
-    /// values, `bytes` long.
+    /// Adds rows that are no longer stored, without filtering them. `crc` is the CRC-32C of their concatenated keys and
+    /// values, and `bytes` their total length.
     pub fn rows_by_checksum(&mut self, crc: u32, bytes: usize) {
         self.crc = crc32c::crc32c_combine(self.crc, crc, bytes);
     }
@@ -54,8 +54,8 @@ impl Hasher {
     }
 }
 
-/// Finder of the revisions in a database file that a compaction would keep. It takes rows in revision order, and holds
-/// every key and one revision for each in memory.
+/// Computes which revisions of a database a compaction would keep. Expects rows in revision order, and holds one
+/// revision per key in memory.
 #[derive(Debug, Default)]
 pub struct KeepSet {
     at_revision: i64,
@@ -78,7 +78,7 @@ struct Key {
 pub struct NotAKeyValue(pub Revision);
 
 impl KeepSet {
-    /// Begins with no rows. `at_revision` is the hashed revision.
+    /// Creates an empty set. `at_revision` is the hashed revision.
     pub fn new(at_revision: i64) -> Self {
         Self { at_revision, keys: HashMap::new() }
     }
@@ -87,8 +87,7 @@ impl KeepSet {
         let user_key = user_key(value).ok_or(NotAKeyValue(key.revision))?;
         // The entry API would copy the key of every row.
         if !self.keys.contains_key(user_key) {
-            // Treats the key as existing: if the versions before a deletion are compacted, the deletion still ends a
-            // generation.
+            // Assume that the key exists: a tombstone ends a generation even if the versions before it are compacted.
             self.keys.insert(user_key.to_vec(), Key { exists: true, ..Key::default() });
         }
         let Some(state) = self.keys.get_mut(user_key) else { return Ok(()) };
@@ -102,7 +101,7 @@ impl KeepSet {
             }
             return Ok(());
         }
-        // A second deletion in a row doesn't end a generation.
+        // A second consecutive tombstone doesn't end a generation.
         if !state.exists {
             return Ok(());
         }
@@ -143,7 +142,7 @@ mod tests {
         value
     }
 
-    /// Takes rows of main revision, key and whether it is a deletion. Returns the main revisions that are kept.
+    /// Returns the main revisions that a compaction keeps. Each row is (main revision, key, is tombstone).
     fn kept(rows: &[(i64, &str, bool)], at_revision: i64) -> Vec<i64> {
         let mut set = KeepSet::new(at_revision);
         for (main, key, tombstone) in rows {
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_of_each_live_key_is_kept() {
+    fn keep_set_has_current_version_of_each_live_key() {
         let rows =
             [(2, "a", false), (3, "b", false), (4, "a", false), (5, "b", true), (6, "b", false), (7, "a", false)];
         assert_eq!(kept(&rows, 2), [2]);
@@ -166,20 +165,20 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_kept_if_no_key_is_alive() {
+    fn keep_set_keeps_all_rows_when_no_key_is_live() {
         let rows = [(2, "a", false), (3, "a", true)];
         assert_eq!(kept(&rows, 3), [2, 3]);
     }
 
     #[test]
-    fn a_deletion_whose_versions_are_gone_ends_its_generation() {
+    fn tombstone_ends_generation_whose_versions_are_compacted() {
         let rows = [(5, "a", true), (6, "a", true), (7, "a", false), (8, "b", false)];
         assert_eq!(kept(&rows, 7), [7]);
         assert_eq!(kept(&rows, 8), [7, 8]);
     }
 
     #[test]
-    fn rows_count_the_same_by_their_checksum() {
+    fn rows_by_checksum_equals_hashing_each_row() {
         let rows = [2, 3, 4].map(|main| RevisionKey { revision: Revision::new(main, 0), tombstone: main == 3 });
         let (mut hasher, mut by_checksum) = (Hasher::new(-1, 5), Hasher::new(-1, 5));
         let (mut crc, mut length) = (0, 0);
@@ -195,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_beyond_the_revision_and_a_deletion_at_the_compact_revision_do_not_count() {
+    fn hash_skips_later_rows_and_tombstone_at_compact_revision() {
         let hash = |rows: &[(i64, bool)]| {
             let mut hasher = Hasher::new(3, 5);
             for (main, tombstone) in rows {

@@ -8,7 +8,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_byte_has_two_digits() {
+    fn hex_pads_each_byte_to_two_digits() {
         assert_eq!(hex(&[0, 0x0a, 0xff]), "000aff");
     }
 }

@@ -1,6 +1,6 @@
-//! Hosts in URLs. Their names are the same in upper and lower case, but the ids of members are calculated from the URLs' texts.
+//! Normalizes host names in URLs. They are case-insensitive, but member IDs are hashes of the URL strings.
 
-/// Returns the authority of a URL with its host in lower case. Keeps the case of a user, and of a network interface after a percent sign.
+/// Lowercases the host in a URL authority. Leaves the userinfo, and IPv6 addresses with a zone, unchanged.
 pub fn with_lower_case(authority: &str) -> String {
     let (user, address) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
     if address.contains('%') { authority.to_owned() } else { format!("{user}{}", address.to_ascii_lowercase()) }
@@ -11,7 +11,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_host_is_the_same_in_any_case() {
+    fn host_is_lowercased_but_userinfo_and_zone_are_not() {
         for (authority, expected) in [
             ("M1.Example.COM:2380", "m1.example.com:2380"),
             ("[FE80::A]:1", "[fe80::a]:1"),

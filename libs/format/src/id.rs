@@ -1,12 +1,12 @@
-//! Ids of members and clusters. They are computed exactly as in etcd, because tools compare them. All members compute
-//! the same ids, without communicating.
+//! Member and cluster IDs. They are computed exactly as in etcd, because tools compare them. All members compute
+//! the same IDs, without communicating.
 
 use sha1::{Digest, Sha1};
 
-/// Computes the id of a member: SHA-1 over its sorted peer addresses and the cluster token.
+/// Computes a member ID: SHA-1 over its sorted peer URLs and the cluster token.
 ///
-/// For a member that is added to a running cluster, the token is empty, and the time of the call in Unix seconds is
-/// appended. So the same addresses get a new id each time.
+/// For a member added to a running cluster, the token is empty and the Unix time of the request is appended, so the
+/// same URLs get a new ID each time.
 pub fn member_id<'a>(peer_urls: impl IntoIterator<Item = &'a str>, token: &str, added_at_seconds: Option<i64>) -> u64 {
     let mut urls: Vec<&str> = peer_urls.into_iter().collect();
     urls.sort_unstable();
@@ -18,7 +18,7 @@ pub fn member_id<'a>(peer_urls: impl IntoIterator<Item = &'a str>, token: &str, 
     first_eight(text.as_bytes())
 }
 
-/// Computes the id of a cluster: SHA-1 over the ids of its first members, in ascending order.
+/// Computes a cluster ID: SHA-1 over the sorted IDs of its initial members.
 pub fn cluster_id(member_ids: impl IntoIterator<Item = u64>) -> u64 {
     let mut ids: Vec<u64> = member_ids.into_iter().collect();
     ids.sort_unstable();
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_etcds() {
+    fn member_and_cluster_ids_match_etcd() {
         for (url, token, member, cluster) in [
             ("http://localhost:2380", "etcd-cluster", 0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32),
             ("https://localhost:20001", "new", 0x00a8_f345_8387_986d, 0x34c2_1a2d_427d_b393),
@@ -47,14 +47,14 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_addresses_and_members_does_not_matter() {
+    fn ids_do_not_depend_on_url_or_member_order() {
         let (a, b) = ("http://a:1", "http://b:2");
         assert_eq!(member_id([a, b], "t", None), member_id([b, a], "t", None));
         assert_eq!(cluster_id([1, 2]), cluster_id([2, 1]));
     }
 
     #[test]
-    fn a_member_added_later_has_another_id() {
+    fn member_id_depends_on_time_added() {
         let url = "http://localhost:2380";
         assert_ne!(member_id([url], "", Some(1)), member_id([url], "", Some(2)));
     }

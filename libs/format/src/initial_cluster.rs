@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// Reason why a list was refused. It shows the wrong item.
+/// An invalid item in `--initial-cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("{0:?} must have the form NAME=URL")]
@@ -15,7 +15,7 @@ pub enum Error {
 /// Returns the sorted URLs of each member. A name may occur several times. Ignores empty items, and spaces around names and
 /// URLs.
 ///
-/// `parse_url` parses one URL, because the server refuses some URLs that the tools accept. Duplicates are kept, so that
+/// `parse_url` parses one URL, because the server rejects some URLs that the tools accept. Duplicates are kept, so that
 /// callers can report them.
 pub fn parse<U: Ord, E: Display>(
     list: &str,
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_names_with_sorted_urls() {
+    fn urls_are_grouped_by_name_and_sorted() {
         let cluster = parse("b=http://h:2,a=https://[::1]:1,,b=HTTP://h:1,b=http://h:2", parse_url).unwrap();
         assert_eq!(cluster["a"], ["https://[::1]:1"]);
         assert_eq!(cluster["b"], ["http://h:1", "http://h:2", "http://h:2"]);
@@ -67,13 +67,13 @@ mod tests {
     }
 
     #[test]
-    fn spaces_and_line_breaks_around_items_do_not_count() {
+    fn whitespace_around_items_is_ignored() {
         let cluster = parse("m2=http://h:2,\n  m1 = http://h:1 , ", parse_url).unwrap();
         assert_eq!(print(&cluster), "m1=http://h:1,m2=http://h:2");
     }
 
     #[test]
-    fn the_wrong_item_is_shown() {
+    fn error_quotes_invalid_item() {
         for (item, message) in [
             ("http://h:1", r#""http://h:1" must have the form NAME=URL"#),
             ("b=", r#""b=" must have the form NAME=URL"#),

@@ -1,4 +1,4 @@
-//! Position of an entry in the replicated log.
+//! Position of an entry in the Raft log.
 
 use serde::{Deserialize, Serialize};
 

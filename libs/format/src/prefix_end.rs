@@ -1,7 +1,7 @@
 use bytes::Bytes;
 
-/// Returns the first key after all keys with this prefix. There is no such key if the prefix has only 0xff bytes: then it
-/// returns etcd's end of an open range.
+/// Returns the `range_end` that covers all keys with this prefix. If the prefix has only 0xff bytes, that is etcd's
+/// open range end, a zero byte.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => {
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_before_the_next_key_of_its_length() {
+    fn prefix_end_increments_last_byte_below_0xff() {
         for (prefix, end) in [(&b"a"[..], &b"b"[..]), (b"a\xff", b"b"), (b"\xff\xff", b"\0"), (b"/a/", b"/a0")] {
             assert_eq!(prefix_end(prefix), end);
         }

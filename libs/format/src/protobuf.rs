@@ -1,9 +1,9 @@
-//! The few protobuf encoding rules that the log's small messages and the store's rows need.
+//! The few protobuf encoding rules that WAL records and the store's rows need.
 //!
 //! These are written by hand for speed, because every write encodes frames and rows. Each one is built in place: its
 //! lengths are computed first, then each byte is written once.
 
-/// Most bytes that a 64-bit varint takes.
+/// Maximum number of bytes that a 64-bit varint takes.
 pub(crate) const VARINT_LEN_MAX: usize = 10;
 
 pub(crate) const VARINT: u8 = 0;
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_varint_reads_back_and_its_length_is_known_beforehand() {
+    fn varint_round_trips_and_matches_varint_len() {
         for value in [0, 1, 127, 128, 16383, 16384, u64::from(u32::MAX), u64::MAX - 1, u64::MAX] {
             let mut out = Vec::new();
             put_varint(&mut out, value);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_varint_of_more_than_64_bits_is_refused() {
+    fn overlong_or_truncated_varint_is_rejected() {
         assert_eq!(take_varint(&mut [0xff; 10].as_slice()), None);
         assert_eq!(take_varint(&mut [0x80; 3].as_slice()), None);
     }

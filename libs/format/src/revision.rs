@@ -1,6 +1,6 @@
 use std::fmt;
 
-/// etcd's revision. Revisions are ordered by time.
+/// etcd's MVCC revision. Revisions are ordered by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision {
     /// The number of the transaction. Each transaction that writes takes the next one; an empty store is at 1. Never
@@ -10,7 +10,7 @@ pub struct Revision {
     pub sub: i64,
 }
 
-/// The key of a row in etcd's `key` bucket: 8 bytes `main`, `_`, 8 bytes `sub`, and `t` if the row is a deletion.
+/// The key of a row in etcd's `key` bucket: 8 bytes `main`, `_`, 8 bytes `sub`, and `t` if the row is a tombstone.
 /// Numbers are big-endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RevisionKey {
@@ -18,7 +18,7 @@ pub struct RevisionKey {
     pub tombstone: bool,
 }
 
-/// Size of a key without the `t` of a deletion.
+/// Size of a key without the tombstone marker.
 pub const REVISION_BYTES: usize = 17;
 
 const SEPARATOR: u8 = b'_';
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revision_key_has_etcds_bytes_and_reads_back() {
+    fn revision_key_matches_etcd_encoding_and_round_trips() {
         let (bytes, len) = RevisionKey::put(Revision::new(2, 1)).to_bytes();
         assert_eq!(&bytes[..len], b"\0\0\0\0\0\0\0\x02_\0\0\0\0\0\0\0\x01");
         let (bytes, len) = RevisionKey::tombstone(Revision::new(i64::MAX, 0)).to_bytes();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_not_revisions() {
+    fn malformed_revision_keys_are_rejected() {
         assert_eq!(RevisionKey::parse(b""), Err(Error::Length(0)));
         assert_eq!(RevisionKey::parse(&[0; 19]), Err(Error::Length(19)));
         assert_eq!(RevisionKey::parse(&[0; 17]), Err(Error::Separator(0)));

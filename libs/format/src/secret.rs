@@ -1,15 +1,16 @@
-//! The rule for what is secret in settings and URLs. Logs, errors and reports are written with it.
+//! Redacts secrets in settings and URLs, for logs, errors and reports.
 //!
-//! The name of a flag or a variable decides whether its value is secret. In URLs, the user and the password are.
+//! The name of a flag or environment variable determines whether its value is secret. In URLs, the userinfo is.
 
 use std::io::{self, Write};
 
-/// Text in place of a secret.
+/// Placeholder for a redacted secret.
 pub const HIDDEN: &str = "***";
 
-/// Parts of the names of settings with secret values. Misspelt settings are printed too, so `passw` stands for `password` and `passwd`.
+/// Substrings that mark a setting's name as secret. Misspelt settings are logged too, so `passw` covers `password` and
+/// `passwd`.
 const SECRET: [&str; 5] = ["credential", "passphrase", "passw", "secret", "token"];
-/// Flags that have such a part in their names, but no secret values. etcd logs them too.
+/// Flags that match [`SECRET`] but aren't secret. etcd logs them too.
 const PUBLIC: [&str; 4] = ["auth-token", "auth-token-ttl", "discovery-token", "initial-cluster-token"];
 
 /// Returns whether the whole value of the flag, variable or field with this name is secret.
@@ -18,18 +19,18 @@ pub fn is_secret(name: &str) -> bool {
     SECRET.iter().any(|part| flag.contains(part)) && !PUBLIC.contains(&flag.as_str())
 }
 
-/// Returns whether the flag or variable with this name is a user, which may have the form `NAME:PASSWORD`.
+/// Returns whether this setting holds a user name, which may be given as `NAME:PASSWORD`.
 fn is_user(name: &str) -> bool {
     flag(name).contains("user")
 }
 
-/// Returns a name in the form of flags: `ETCD_DISCOVERY_USER` stands for `discovery-user`.
+/// Normalizes a setting's name: `ETCD_DISCOVERY_USER` becomes `discovery-user`.
 fn flag(name: &str) -> String {
     let name = name.to_ascii_lowercase().replace('_', "-");
     name.trim_start_matches('-').trim_start_matches("etcd-").to_owned()
 }
 
-/// Returns the value of a flag or variable without its secrets.
+/// Redacts the value of a flag or environment variable.
 pub fn setting(name: &str, value: &str) -> String {
     match value.split_once(':') {
         _ if value.is_empty() => String::new(),
@@ -39,7 +40,7 @@ pub fn setting(name: &str, value: &str) -> String {
     }
 }
 
-/// Returns a command line without its secrets. The value of a flag follows after `=` or as the next argument.
+/// Redacts a command line. Handles both `--flag=value` and `--flag value`.
 pub fn arguments(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let mut flag = String::new();
     let mut shown = Vec::new();
@@ -58,23 +59,23 @@ pub fn arguments(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<St
     shown
 }
 
-/// Returns an address, or a list of them, without users and passwords. Addresses may lack their schemes.
+/// Redacts the userinfo in an address or a list of addresses. Schemes are optional.
 pub fn address(value: &str) -> String {
     let first = value.split("://").next().unwrap_or(value);
     let user = user_length(first);
-    // Other values may contain an `@` too.
+    // Without a scheme, require `user:password`, because other values may contain an `@` too.
     if first[..user].contains(':') {
         return format!("{HIDDEN}{}", without_users(&value[user..], |_| false));
     }
     without_users(value, |_| false)
 }
 
-/// Returns a text without the users and passwords in its URLs.
+/// Redacts the userinfo of all URLs in a string.
 pub fn urls(text: &str) -> String {
     without_users(text, |letter| letter.is_whitespace() || letter == '"')
 }
 
-/// Hides the users and passwords in URLs, which begin before `://` and end at a letter for which `ends` is true.
+/// Redacts the userinfo after each `://`. A URL ends at a character for which `ends` is true.
 fn without_users(text: &str, ends: fn(char) -> bool) -> String {
     let mut parts = text.split("://").peekable();
     let mut shown = parts.next().unwrap_or_default().to_owned();
@@ -89,8 +90,7 @@ fn without_users(text: &str, ends: fn(char) -> bool) -> String {
     shown
 }
 
-/// Returns the address before the beginning of the next one in a list, which may be a member with an `@` in its name: `a:1` of
-/// `a:1,etcd@b=http`.
+/// Strips the start of the next list item, whose member name may contain an `@`: `a:1,etcd@b=http` becomes `a:1`.
 fn without_next(address: &str) -> &str {
     match address.rsplit_once(',') {
         Some((address, next)) if !next.contains([':', ';', '/', '?', '#']) => address,
@@ -98,8 +98,7 @@ fn without_next(address: &str) -> &str {
     }
 }
 
-/// Returns the length of the user and the password in front of a host. A password may contain letters that don't belong into a URL, such as
-/// `/` and `@`.
+/// Returns the length of the userinfo before the host. A password may contain unescaped characters such as `/` and `@`.
 fn user_length(address: &str) -> usize {
     let Some(end) = address.rfind('@') else { return 0 };
     let start = address.split(['/', '?', '#']).next().unwrap_or(address);
@@ -109,7 +108,7 @@ fn user_length(address: &str) -> usize {
     if is_host { 0 } else { end }
 }
 
-/// Writes the lines of a log without the users and passwords in their URLs. Each write must consist of whole lines.
+/// A log writer that redacts the userinfo in URLs. Each write must consist of whole lines.
 pub struct Lines<W>(pub W);
 
 impl<W: Write> Write for Lines<W> {
@@ -128,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_setting_decides_whether_its_value_is_secret() {
+    fn settings_are_redacted_by_name() {
         for (name, value, expected) in [
             ("ETCD_DISCOVERY_PASSWORD", "hunter2", "***"),
             ("ETCD_DISCOVERY_PASSWORD", "", ""),
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_shown_without_users() {
+    fn userinfo_is_redacted_in_address_lists() {
         for (value, expected) in [
             ("http://me:hunter2@proxy:3128", "http://***@proxy:3128"),
             ("http://a:1,https://me:hunter 2@b:2", "http://a:1,https://***@b:2"),
@@ -161,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_users_in_urls_are_removed_from_a_text() {
+    fn only_url_userinfo_is_redacted_in_log_lines() {
         for (text, expected) in [
             ("proxy http://me:hunter2@proxy.test:3128/x is away", "proxy http://***@proxy.test:3128/x is away"),
             ("http://me:hun/ter@2@a.test/", "http://***@a.test/"),
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_argument_may_follow_its_flag() {
+    fn secret_flag_values_are_redacted_in_command_line() {
         for (line, expected) in [
             ("etcd --name=a@b --debug", "etcd --name=a@b --debug"),
             ("etcd --discovery-password=hunter2 --debug", "etcd --discovery-password=*** --debug"),

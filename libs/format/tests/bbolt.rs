@@ -52,7 +52,7 @@ fn numbered(rows: u64, value_bytes: usize) -> Rows {
 }
 
 #[test]
-fn a_tree_of_several_levels_reads_back_and_checks_out() {
+fn multi_level_tree_round_trips_and_passes_check() {
     let buckets = BTreeMap::from([("key".to_owned(), numbered(100_000, 10)), ("lease".to_owned(), Rows::new())]);
     let reader = Reader::new(file(&write(&buckets))).unwrap();
     reader.check().unwrap();
@@ -70,7 +70,7 @@ fn a_tree_of_several_levels_reads_back_and_checks_out() {
 }
 
 #[test]
-fn keys_at_the_bound_and_values_of_many_pages_fit() {
+fn max_size_keys_and_overflow_values_round_trip() {
     let mut rows: Rows = (0..20_u8).map(|key| (vec![key + 1; 32768], vec![key; usize::from(key) * 5000])).collect();
     rows.insert(vec![0], vec![9; 3_000_000]);
     let buckets = BTreeMap::from([("key".to_owned(), rows)]);
@@ -80,14 +80,14 @@ fn keys_at_the_bound_and_values_of_many_pages_fit() {
 }
 
 #[test]
-fn a_file_without_buckets_is_a_database() {
+fn database_without_buckets_is_valid() {
     let reader = Reader::new(file(&write(&BTreeMap::new()))).unwrap();
     reader.check().unwrap();
     assert!(reader.buckets().unwrap().is_empty());
 }
 
 #[test]
-fn the_writer_refuses_what_bbolt_cannot_hold() {
+fn writer_rejects_invalid_keys_and_duplicate_buckets() {
     let mut writer = Writer::create(Cursor::new(Vec::new())).unwrap();
     assert!(matches!(writer.bucket(""), Err(Error::KeySize { key_bytes: 0, .. })));
     let mut bucket = writer.bucket("key").unwrap();
@@ -101,7 +101,7 @@ fn the_writer_refuses_what_bbolt_cannot_hold() {
 }
 
 #[test]
-fn a_file_that_was_not_finished_or_was_cut_short_is_refused() {
+fn unfinished_or_truncated_file_is_rejected() {
     let bytes = write(&BTreeMap::from([("key".to_owned(), numbered(1000, 100))]));
     assert!(matches!(Reader::new(file(&bytes[..bytes.len() - 1])), Err(Error::CutShort { .. })));
     for cut in [0, 10, 4096] {
@@ -113,7 +113,7 @@ fn a_file_that_was_not_finished_or_was_cut_short_is_refused() {
 }
 
 #[test]
-fn one_damaged_meta_page_is_not_missed() {
+fn reader_tolerates_one_corrupt_meta_page() {
     let buckets = BTreeMap::from([("key".to_owned(), numbered(10, 10))]);
     let bytes = write(&buckets);
     for meta in 0..2 {
@@ -124,7 +124,7 @@ fn one_damaged_meta_page_is_not_missed() {
 }
 
 #[test]
-fn a_tree_that_runs_in_a_circle_or_shares_pages_ends_in_an_error() {
+fn cyclic_or_shared_pages_are_reported_as_corrupt() {
     let bytes = write(&BTreeMap::from([("key".to_owned(), numbered(20_000, 100))]));
     let branches: Vec<usize> = (2..bytes.len() / PAGE_BYTES).filter(|page| bytes[page * PAGE_BYTES + 8] == 1).collect();
     assert!(branches.len() > 1);
@@ -146,7 +146,7 @@ fn a_tree_that_runs_in_a_circle_or_shares_pages_ends_in_an_error() {
 }
 
 #[test]
-fn every_flipped_bit_of_the_structure_shows_in_the_check() {
+fn bit_flip_in_page_structure_fails_check_or_stays_readable() {
     let bytes = write(&BTreeMap::from([("key".to_owned(), numbered(300, 10)), ("meta".to_owned(), numbered(1, 1))]));
     let good = read(&Reader::new(file(&bytes)).unwrap()).unwrap();
     let scratch = file(&bytes);
@@ -176,7 +176,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_buckets_read_back(buckets in proptest::collection::btree_map("[a-z]{1,9}", any_rows(), 0..6)) {
+    fn arbitrary_buckets_round_trip(buckets in proptest::collection::btree_map("[a-z]{1,9}", any_rows(), 0..6)) {
         let reader = Reader::new(file(&write(&buckets))).unwrap();
         reader.check().unwrap();
         prop_assert_eq!(read(&reader).unwrap(), buckets.clone());
@@ -190,13 +190,13 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_file_never_panics_or_hangs(
+    fn corrupt_file_never_causes_panic_or_hang(
         damage in proptest::collection::vec((0.0..1.0_f64, any::<u8>()), 1..30),
         rows in 1_u64..3000,
     ) {
         let mut bytes = write(&BTreeMap::from([("key".to_owned(), numbered(rows, 20))]));
         for (place, byte) in damage {
-            // Puts half of the damage into the first bytes of a page, where the structure is.
+            // Puts half of the corruption into the first bytes of a page, where the structure is.
             let at = (place * bytes.len() as f64) as usize;
             let at = if byte % 2 == 0 { at / PAGE_BYTES * PAGE_BYTES + at % 64 } else { at };
             bytes[at.max(2 * PAGE_BYTES)] = byte;
@@ -209,7 +209,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_not_a_database(bytes in proptest::collection::vec(any::<u8>(), 0..20_000)) {
+    fn random_bytes_are_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..20_000)) {
         prop_assert!(Reader::new(file(&bytes)).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the WAL codec: written records can be read back, and damage is always detected.
+//! Tests of the WAL codec: written records can be read back, and corruption is always detected.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "in a test, that is the report")]
 
@@ -60,7 +60,7 @@ fn is_torn(result: &Result<u32, Error>) -> bool {
 }
 
 #[test]
-fn written_records_are_read_back_with_or_without_preallocated_space_after_them() {
+fn records_round_trip_with_or_without_preallocated_space() {
     let (mut segment, crc) = encode(&sample());
     let end = segment.len() as u64;
     for padding in [0, 8, 4096] {
@@ -73,8 +73,8 @@ fn written_records_are_read_back_with_or_without_preallocated_space_after_them()
 }
 
 #[test]
-fn the_bytes_are_those_of_etcd() {
-    // The first three frames of a segment made by etcd 3.7.3: crc, metadata and an empty snapshot.
+fn encoding_matches_etcd() {
+    // The first three frames of a segment written by etcd 3.7.3: crc, metadata and an empty snapshot.
     let golden = [
         "04000000000000840804100000000000",
         "2000000000000000080110bb81c7fc051a1608cdd2918bd2b881cf8e0110b298eaf1948386fccd01",
@@ -89,7 +89,7 @@ fn the_bytes_are_those_of_etcd() {
 }
 
 #[test]
-fn a_chain_continues_over_segments_and_reveals_a_missing_one() {
+fn crc_chain_spans_segments_and_detects_missing_segment() {
     let mut encoder = Encoder::new(0);
     let (mut first, mut second) = (Vec::new(), Vec::new());
     for record in sample() {
@@ -112,14 +112,14 @@ fn a_chain_continues_over_segments_and_reveals_a_missing_one() {
 }
 
 #[test]
-fn a_file_that_ends_inside_a_record_is_torn_and_keeps_the_earlier_records() {
+fn truncated_record_is_torn_write_and_earlier_records_survive() {
     let (segment, _) = encode(&sample());
     let mut ends = vec![0];
     let mut decoder = Decoder::over(&segment, Some(0), true);
     while decoder.next().unwrap().is_some() {
         ends.push(decoder.offset() as usize);
     }
-    // Begins at 16, after the first record. That one is never torn, because a segment gets its name only once its head
+    // Skip the first record (16 bytes). It is never torn, because a segment is renamed into place only after its header
     // is written.
     for cut in 16..segment.len() {
         let whole = ends.iter().filter(|end| **end <= cut).count() - 1;
@@ -141,7 +141,7 @@ fn a_file_that_ends_inside_a_record_is_torn_and_keeps_the_earlier_records() {
 }
 
 #[test]
-fn a_sector_that_never_reached_the_disk_is_torn() {
+fn zeroed_sector_is_torn_write() {
     let mut records = sample();
     records.extend([entry(4, &[7; 3000]), entry(5, b"behind")]);
     let (segment, _) = encode(&records);
@@ -161,7 +161,7 @@ fn a_sector_that_never_reached_the_disk_is_torn() {
 }
 
 #[test]
-fn a_lost_first_sector_of_a_write_ends_the_log_although_later_sectors_arrived() {
+fn decoding_stops_at_lost_first_sector_of_write() {
     let mut records = head();
     records.push(entry(1, &[1; 512 - 16 - 48 - 8 - 32]));
     let (aligned, _) = encode(&records);
@@ -180,7 +180,7 @@ fn a_lost_first_sector_of_a_write_ends_the_log_although_later_sectors_arrived() 
 }
 
 #[test]
-fn every_flipped_bit_is_an_error_or_changes_nothing() {
+fn every_bit_flip_is_detected_or_harmless() {
     let (mut segment, crc) = encode(&sample());
     segment.resize(segment.len() + 1024, 0);
     let data_bytes = encode(&sample()).0.len();
@@ -190,7 +190,7 @@ fn every_flipped_bit_is_an_error_or_changes_nothing() {
         if let Ok(end_crc) = result {
             assert_eq!((records, end_crc), (sample(), crc), "bit {bit}");
         }
-        // Even in the last segment, a flipped bit in a record without zero sectors is damage and not a torn write.
+        // Even in the last segment, a flipped bit in a record without zero sectors is corruption and not a torn write.
         let (records, _, result) = decode(&segment, true);
         match result {
             Ok(_) => assert_eq!(records, sample(), "bit {bit}"),
@@ -201,7 +201,7 @@ fn every_flipped_bit_is_an_error_or_changes_nothing() {
 }
 
 #[test]
-fn an_index_without_a_possible_successor_is_damage() {
+fn index_u64_max_is_rejected() {
     let snapshot = |index| Record::Snapshot(Snapshot { index, term: 2, conf_state: None });
     for (record, is_taken) in [
         (entry(u64::MAX, b"a"), false),
@@ -241,7 +241,7 @@ fn any_record() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn any_records_read_back(tail in proptest::collection::vec(any_record(), 0..20)) {
+    fn arbitrary_records_round_trip(tail in proptest::collection::vec(any_record(), 0..20)) {
         let mut records = head();
         records.extend(tail);
         let (segment, crc) = encode(&records);
@@ -262,7 +262,7 @@ proptest! {
     }
 
     #[test]
-    fn overwritten_bytes_never_pass_for_other_records(at in 16_usize..1000, junk in proptest::collection::vec(any::<u8>(), 1..40)) {
+    fn overwritten_bytes_never_decode_as_different_records(at in 16_usize..1000, junk in proptest::collection::vec(any::<u8>(), 1..40)) {
         let (mut segment, _) = encode(&sample());
         let at = at.min(segment.len() - junk.len());
         segment[at..at + junk.len()].copy_from_slice(&junk);

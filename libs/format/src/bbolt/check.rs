@@ -1,4 +1,5 @@
-//! Checks a whole file: every page must belong to exactly one tree or be free, and all keys must be in order.
+//! Consistency check, like `bbolt check`: every page must be free or belong to exactly one tree, and all keys must be
+//! in order.
 
 use bytes::Bytes;
 
@@ -6,11 +7,11 @@ use super::Error;
 use super::layout::{COUNT_OVERFLOW, FREELIST, HEADER_BYTES, Header, NO_FREELIST, u64_at};
 use super::reader::{DEPTH_MAX, Page, Reader, Root};
 
-/// Pages found so far, one byte each.
+/// Which pages have been visited, by page number.
 struct Seen(Vec<bool>);
 
-/// Page number that stands for an inline bucket's page, which lies within its parent's page. Page 0 is a meta page, so
-/// no tree has it.
+/// Placeholder page number for an inline bucket, which lies within its parent's page. Page 0 is a meta page, so no tree
+/// uses it.
 const INLINE: u64 = 0;
 
 /// A page that is still to be checked, and the range of keys it may hold.
@@ -19,12 +20,12 @@ struct Pending {
     depth: usize,
     /// The lowest key allowed.
     from: Option<Bytes>,
-    /// The end of the range: keys must be lower.
+    /// Exclusive upper bound of the keys.
     to: Option<Bytes>,
 }
 
 impl Reader {
-    /// Reads the whole file and returns the first fault found.
+    /// Reads the whole file and returns the first inconsistency.
     pub fn check(&self) -> Result<(), Error> {
         let pages = usize::try_from(self.pages()).map_err(|_| Error::Invalid)?;
         let mut seen = Seen(vec![false; pages]);

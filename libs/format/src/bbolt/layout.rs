@@ -2,7 +2,7 @@
 
 use super::Error;
 
-/// Page size of the files that [`Writer`](super::Writer) makes. [`Reader`](super::Reader) uses the size recorded in the
+/// Page size of the files that [`Writer`](super::Writer) creates. [`Reader`](super::Reader) uses the size recorded in the
 /// file.
 pub const PAGE_BYTES: usize = 4096;
 

@@ -6,7 +6,7 @@
 //! version 2 of bbolt's.
 //!
 //! [`Writer`] takes each bucket's rows in key order and writes the file front to back, with the meta pages last. So an
-//! unfinished file is invalid. [`Reader`] trusts nothing in the file: damaged or malicious content results in an
+//! unfinished file is invalid. [`Reader`] trusts nothing in the file: corrupt or malicious content results in an
 //! [`Error`].
 
 mod check;
@@ -31,12 +31,12 @@ pub enum Error {
     #[error("writing the database file")]
     Write(#[source] io::Error),
     /// Neither meta page is valid.
-    #[error("invalid database: no valid meta page (not a bbolt file, or its beginning is damaged)")]
+    #[error("invalid database: no valid meta page (not a bbolt file, or its header is corrupt)")]
     Invalid,
     /// The file is shorter than its meta page records.
     #[error("invalid database: {want_bytes} bytes expected, the file has {have_bytes}")]
     CutShort { want_bytes: u64, have_bytes: u64 },
-    #[error("damaged database: page {page}: {reason}")]
+    #[error("corrupt database: page {page}: {reason}")]
     Damaged { page: u64, reason: &'static str },
     /// The rows of a bucket must be put in strictly ascending key order.
     #[error("keys out of order in bucket {bucket:?}")]

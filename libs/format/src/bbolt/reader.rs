@@ -12,10 +12,10 @@ use super::layout::{
 };
 use super::rows::{Row, Rows};
 
-/// Most levels a tree may have. Every branch has at least two children, so a deeper tree would have billions of leaves.
+/// Maximum tree depth. Every branch has at least two children, so a deeper tree would have billions of leaves.
 pub(super) const DEPTH_MAX: usize = 32;
 
-/// Most bytes that a page and its overflow pages may have. bbolt puts at most two of the largest values on a page,
+/// Maximum number of bytes that a page and its overflow pages may have. bbolt puts at most two of the largest values on a page,
 /// which is half of this.
 const SPAN_BYTES_MAX: usize = 8 << 30;
 
@@ -36,7 +36,7 @@ pub struct Bucket<'a> {
     pub(super) root: Root,
 }
 
-/// Place of a bucket's root page.
+/// Location of a bucket's root page.
 #[derive(Debug, Clone)]
 pub(super) enum Root {
     Page(u64),
@@ -163,7 +163,7 @@ impl<'a> Bucket<'a> {
             let (_, child) = page.child(last)?;
             page = self.reader.page(child)?;
         }
-        Err(page.damaged("the tree is too deep or runs in a circle"))
+        Err(page.damaged("the tree is too deep or has a cycle"))
     }
 
     fn find(&self, key: &[u8]) -> Result<Option<LeafElement>, Error> {
@@ -181,7 +181,7 @@ impl<'a> Bucket<'a> {
             let (_, child) = page.child(after.saturating_sub(1))?;
             page = self.reader.page(child)?;
         }
-        Err(page.damaged("the tree is too deep or runs in a circle"))
+        Err(page.damaged("the tree is too deep or has a cycle"))
     }
 }
 
@@ -255,7 +255,7 @@ impl Page {
         Ok((self.bytes.slice(key), page))
     }
 
-    /// Returns how many elements come before the first one for whose key `before` is false. Uses binary search.
+    /// Binary search: returns the index of the first element whose key doesn't satisfy `before`.
     fn partition(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -291,7 +291,7 @@ impl Page {
 }
 
 /// Returns the valid meta page with the highest transaction id. The second meta page's offset is the page size, which
-/// the first one records. If the first one is damaged, tries every page size, as bbolt does.
+/// the first one records. If the first one is corrupt, tries every page size, as bbolt does.
 fn newest_meta(file: &File) -> Result<Meta, Error> {
     let first = meta_at(file, 0)?;
     let sizes = match first {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_inside_its_parents_page_reads_like_any_other() {
+    fn inline_bucket_is_readable() {
         let file = database(&inline_bucket(b"term", b"7"));
         let reader = Reader::new(file.try_clone().unwrap()).unwrap();
         reader.check().unwrap();
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_within_each_other_without_end_are_damage() {
+    fn deeply_nested_inline_buckets_are_reported_as_corrupt() {
         const DEPTH: usize = 100_000;
         let level_bytes = BUCKET_BYTES + HEADER_BYTES + ELEMENT_BYTES;
         let mut bucket = Vec::new();

@@ -77,7 +77,7 @@ impl<'a> Rows<'a> {
     fn descend(&mut self, page: Page) -> Result<(), Error> {
         let pages = u64::from(page.header.overflow) + 1;
         if self.path.len() == DEPTH_MAX || pages > self.pages_left {
-            return Err(page.damaged("the tree is too deep or runs in a circle"));
+            return Err(page.damaged("the tree is too deep or has a cycle"));
         }
         self.pages_left -= pages;
         self.path.push((page, 0));

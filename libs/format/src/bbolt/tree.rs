@@ -1,10 +1,10 @@
-//! Builds a B+tree from rows in key order, from the leaves up.
+//! Bulk-loads a B+tree bottom-up from rows in key order.
 
 use std::io::{self, Write};
 
 use super::layout::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, Header, LEAF, PAGE_BYTES};
 
-/// The end of the file, where each new page is written.
+/// Appends pages to the file and assigns their numbers.
 pub(super) struct Pages<W> {
     pub(super) out: W,
     pub(super) next: u64,

@@ -12,23 +12,23 @@ const FREELIST_PAGE: u64 = 2;
 const FIRST_PAGE: u64 = 3;
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Writer of a database file, front to back. Its memory use doesn't grow with the number of rows.
+/// Writes a database file sequentially. Memory use doesn't grow with the number of rows.
 ///
-/// The caller has to sync the file. Until [`Writer::finish`] returns, the file isn't a valid database.
+/// The caller must fsync the file. It isn't a valid database until [`Writer::finish`] returns.
 pub struct Writer<W: Write + Seek> {
     pages: Pages<BufWriter<W>>,
     /// The header of each finished bucket, by bucket name.
     buckets: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// Writer of one bucket's rows. Call [`BucketWriter::finish`] before beginning the next bucket.
+/// Writes one bucket's rows. Call [`BucketWriter::finish`] before starting the next bucket.
 #[must_use = "a bucket that isn't finished is missing from the file"]
 pub struct BucketWriter<'a, W: Write + Seek> {
     writer: &'a mut Writer<W>,
     bucket: OpenBucket,
 }
 
-/// Writer of rows that each name their bucket. All rows of a bucket must come together.
+/// Writes a stream of rows, each tagged with its bucket. The rows of a bucket must be contiguous.
 pub struct RowWriter<W: Write + Seek> {
     writer: Writer<W>,
     bucket: Option<OpenBucket>,
@@ -43,7 +43,7 @@ struct OpenBucket {
 }
 
 impl<W: Write + Seek> Writer<W> {
-    /// Begins a database. `out` must be an empty file positioned at its start.
+    /// Starts a database. `out` must be an empty file positioned at its start.
     pub fn create(out: W) -> Result<Self, Error> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
         let mut front = vec![0; FIRST_PAGE as usize * PAGE_BYTES];
@@ -55,7 +55,7 @@ impl<W: Write + Seek> Writer<W> {
         Ok(Self { pages: Pages { out, next: FIRST_PAGE }, buckets: BTreeMap::new() })
     }
 
-    /// Begins a bucket. Buckets may come in any order.
+    /// Starts a bucket. Buckets may come in any order.
     pub fn bucket(&mut self, name: impl Into<Vec<u8>>) -> Result<BucketWriter<'_, W>, Error> {
         let bucket = self.open(name.into())?;
         Ok(BucketWriter { writer: self, bucket })
@@ -103,14 +103,14 @@ impl<W: Write + Seek> BucketWriter<'_, W> {
         self.bucket.put(self.writer, key, value)
     }
 
-    /// Ends the bucket. A bucket without rows is written too.
+    /// Finishes the bucket, even if it is empty.
     pub fn finish(self) -> Result<(), Error> {
         self.bucket.finish(self.writer)
     }
 }
 
 impl<W: Write + Seek> RowWriter<W> {
-    /// Begins a database. `out` must be an empty file positioned at its start.
+    /// Starts a database. `out` must be an empty file positioned at its start.
     pub fn create(out: W) -> Result<Self, Error> {
         Ok(Self { writer: Writer::create(out)?, bucket: None })
     }
@@ -126,7 +126,7 @@ impl<W: Write + Seek> RowWriter<W> {
         }
     }
 
-    /// Begins a bucket. It is written even if it gets no rows.
+    /// Starts a bucket. It is written even if it gets no rows.
     pub fn begin(&mut self, bucket: &str) -> Result<(), Error> {
         if let Some(before) = self.bucket.take() {
             before.finish(&mut self.writer)?;
@@ -135,7 +135,7 @@ impl<W: Write + Seek> RowWriter<W> {
         Ok(())
     }
 
-    /// Ends the last bucket and the database, see [`Writer::finish`].
+    /// Finishes the last bucket and the database, see [`Writer::finish`].
     pub fn finish(mut self) -> Result<(W, u64), Error> {
         if let Some(last) = self.bucket.take() {
             last.finish(&mut self.writer)?;

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Creates an empty file that only its owner can read and write. Replaces an existing file: others might read it, or have it
-/// open.
+/// Creates an empty file with mode 0600. Unlinks an existing file first, because it may be world-readable or open in
+/// another process.
 pub fn create(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_owner_can_read_a_file_that_others_could_read_before() {
+    fn create_replaces_world_readable_file_with_mode_0600() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("snapshot.db.part");
         for _ in 0..2 {

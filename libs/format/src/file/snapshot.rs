@@ -83,7 +83,7 @@ pub fn verify(input: &mut impl Read, file_bytes: u64) -> Result<u64, Error> {
     verify_to(input, file_bytes, &mut io::sink(), |_| {})
 }
 
-/// Writer that makes a snapshot while the database streams through it. [`Appender::finish`] appends the checksum.
+/// Hashes a database as it is written. [`Appender::finish`] appends the checksum, which makes it a snapshot file.
 pub struct Appender<W> {
     out: W,
     checksum: Sha256,
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_reads_back_without_its_checksum() {
+    fn verify_to_copies_database_without_checksum() {
         let database = vec![7; 3 * 4096];
         let file = snapshot(&database);
         let mut out = Vec::new();
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_byte_shows_wherever_it_is() {
+    fn bit_flip_in_database_or_checksum_is_detected() {
         let good = snapshot(&[7; 4096]);
         for at in [0, 4095, 4096, 4127] {
             let mut file = good.clone();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_checksum_is_recognised_by_the_size() {
+    fn missing_checksum_is_detected_by_file_size() {
         assert!(matches!(verify(&mut [0; 4096].as_slice(), 4096), Err(Error::NoChecksum(4096))));
         assert_eq!(database_bytes(4096), 4096);
         assert_eq!(database_bytes(4128), 4096);

@@ -1,4 +1,4 @@
-//! Text files as editors and shells save them: in UTF-8, or in UTF-16 as PowerShell's `>` does.
+//! Decodes text files in UTF-8, or in UTF-16, which PowerShell's `>` writes.
 
 /// Reason why a file can't be read as text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -9,13 +9,13 @@ pub enum Error {
     Utf16 { line: usize },
 }
 
-/// Returns the text of a file without its byte order mark.
+/// Decodes a file and strips its byte order mark (BOM).
 pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(Error::Encoding { line: 1, encoding: "UTF-32" }),
         [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes),
         [0xfe, 0xff, text @ ..] => from_utf16(text, u16::from_be_bytes),
-        // Without a mark, zeros between the first letters show the order.
+        // Without a BOM, the zero bytes of the first two characters reveal UTF-16 and its byte order.
         [1..=0xff, 0, 1..=0xff, 0, ..] => from_utf16(bytes, u16::from_le_bytes),
         [0, 1..=0xff, 0, 1..=0xff, ..] => from_utf16(bytes, u16::from_be_bytes),
         _ => {
@@ -28,7 +28,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     }
 }
 
-/// Returns the number of the line at this offset. Lines end as on Linux, Windows or old Macs.
+/// Returns the 1-based line number at `offset`. Accepts LF, CRLF and CR line endings.
 pub fn line_at(text: &[u8], offset: usize) -> usize {
     let is_end = |at: usize| match text.get(at) {
         Some(b'\n') => true,
@@ -51,10 +51,10 @@ fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
     }
 }
 
-/// Guesses the encoding of a text that isn't UTF-8.
+/// Guesses the encoding of bytes that aren't valid UTF-8.
 fn likely_encoding(text: &[u8]) -> &'static str {
     let is_kana = |pair: &[u8]| matches!(pair, [0x82 | 0x83, 0x40..=0x7e | 0x80..=0xfc]);
-    // In Western languages, other letters stand beside those of ASCII.
+    // In Western languages, non-ASCII letters occur next to ASCII letters.
     let touches_ascii = |pair: &[u8]| match pair {
         [first, second] if first.is_ascii() => first.is_ascii_alphabetic() && !second.is_ascii(),
         [_, second] => second.is_ascii_alphabetic(),
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn utf_16_and_byte_order_marks_make_no_difference() {
+    fn utf8_and_utf16_decode_with_or_without_bom() {
         let text = "name: m\u{e9}\r\n# \u{1f642}\r\n";
         let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn another_encoding_is_named_with_its_line() {
+    fn error_reports_line_and_likely_encoding() {
         for (bytes, encoding) in [
             (&b"r\xe9glage"[..], "Windows-1252"),
             (b"Gr\xf6\xdfe", "Windows-1252"),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_counted_whatever_ends_them() {
+    fn line_at_handles_lf_cr_and_crlf() {
         assert_eq!([0, 2, 4, 6].map(|offset| line_at(b"a\nb\rc\r\nd", offset)), [1, 2, 3, 3]);
         assert_eq!(line_at(b"a\nb\rc\r\nd", 7), 4);
     }

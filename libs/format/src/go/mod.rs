@@ -1,4 +1,4 @@
-//! Text in the formats of Go's libraries, which etcd reads and prints.
+//! String formats of Go's libraries, which etcd parses and prints.
 
 pub mod quote;
 pub mod size;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-/// Error for a text that isn't a quoted string.
+/// Error for input that isn't a valid quoted string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid quoted string")]
 pub struct BadQuote;
@@ -128,26 +128,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_quote_as_in_go() {
+    fn quote_matches_go() {
         assert_eq!(quote(b"a\"b\\\n\x00\x7f\xff"), r#""a\"b\\\n\x00\x7f\xff""#);
         assert_eq!(quote("é\u{301}\u{a0}\u{e000}\u{e0001}世".as_bytes()), "\"é\u{301}\\u00a0\\ue000\\U000e0001世\"");
     }
 
     #[test]
-    fn a_quoted_string_survives_quoting_and_unquoting() {
+    fn all_bytes_round_trip_through_quoting() {
         let bytes: Vec<u8> = (0..=255).collect();
         let quoted = quote(&bytes);
         assert_eq!(unquote_prefix(&quoted), Ok((bytes, "")));
     }
 
     #[test]
-    fn the_rest_is_given_back() {
+    fn unquote_prefix_returns_remaining_input() {
         assert_eq!(unquote_prefix(r#""k\x41\101é") > 1"#), Ok(("kAAé".into(), ") > 1")));
         assert_eq!(unquote_prefix("`a\"b`c"), Ok((b"a\"b".to_vec(), "c")));
     }
 
     #[test]
-    fn broken_strings_are_refused() {
+    fn malformed_quoted_strings_are_rejected() {
         for text in ["", "k", "\"k", "\"\\q\"", "\"\\x4\"", "\"\\u00zz\"", "\"\\", "\"\\xé\"", "\"\\777\""] {
             assert_eq!(unquote_prefix(text), Err(BadQuote), "{text}");
         }

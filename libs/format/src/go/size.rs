@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_print_as_go_humanize_does() {
+    fn format_size_matches_go_humanize() {
         for (bytes, text) in [
             (0, "0 B"),
             (9, "9 B"),

@@ -1,15 +1,15 @@
-//! Booleans, numbers and durations as Go's standard library reads and prints them. etcd and its tools have them in flags,
-//! variables and files.
+//! Parses and formats booleans, numbers and durations as Go's standard library does, for etcd's flags, environment
+//! variables and config files.
 
 use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
 use crate::go_quote::quote;
 
-/// Text of Go's package `flag` for a number that doesn't fit into its type.
+/// Message of Go's `flag` package for a number that overflows its type.
 pub const OUT_OF_RANGE: &str = "value out of range";
 
-/// Reason why a text was refused. It prints as in Go's packages `strconv` and `time`, like the errors of etcd's tools.
+/// A parse error. Its message matches Go's `strconv` and `time` packages, as printed by etcd's tools.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
@@ -18,7 +18,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// Returns the reason as Go's package `flag` prints it, and so etcd's server.
+    /// Returns the shorter message of Go's `flag` package, as printed by the etcd server.
     pub fn brief(&self) -> &'static str {
         if self.is_out_of_range { OUT_OF_RANGE } else { "parse error" }
     }
@@ -51,7 +51,7 @@ pub fn parse_int(text: &str, base: u32) -> Result<i64, Error> {
     i64::from_str_radix(text, base).map_err(|error| Error::number("ParseInt", text, &error))
 }
 
-/// Parses an unsigned 64-bit number. Like Go, refuses any sign.
+/// Parses an unsigned 64-bit number. Like Go, rejects any sign.
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, Error> {
     if text.starts_with('+') {
         return Err(Error::strconv("ParseUint", text, false));
@@ -67,7 +67,7 @@ pub fn parse_flag_int(text: &str) -> Result<i64, Error> {
     i64::from_str_radix(&format!("{sign}{digits}"), base).map_err(|error| Error::number("ParseInt", text, &error))
 }
 
-/// Does the same as [`parse_flag_int`], for flags that take no sign.
+/// Like [`parse_flag_int`], but unsigned.
 pub fn parse_flag_uint(text: &str) -> Result<u64, Error> {
     let (digits, base) = flag_digits(text).ok_or_else(|| Error::strconv("ParseUint", text, false))?;
     u64::from_str_radix(&digits, base).map_err(|error| Error::number("ParseUint", text, &error))
@@ -142,7 +142,7 @@ fn scaled(text: &str, number: &str, unit: &str) -> Result<i128, Error> {
         return Err(Error::duration(text, false));
     }
     let whole = if whole.is_empty() { 0 } else { whole.parse::<i64>().map_err(|_| Error::duration(text, true))? };
-    // Digits after the 18th are worth less than a nanosecond, even of an hour.
+    // Digits after the 18th are below a nanosecond, even if the unit is hours.
     let fraction = &fraction[..fraction.len().min(18)];
     let mut nanoseconds = i128::from(whole) * length;
     if !fraction.is_empty() {
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_fail_with_the_texts_of_go() {
+    fn number_parse_errors_match_go() {
         assert_eq!(parse_int("zz", 16).unwrap_err().to_string(), r#"strconv.ParseInt: parsing "zz": invalid syntax"#);
         assert_eq!(
             parse_int("99999999999999999999", 10).unwrap_err().to_string(),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_take_prefixed_numbers() {
+    fn flag_numbers_accept_base_prefixes_and_underscores() {
         for (text, number) in [
             ("10", 10),
             ("+7", 7),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_go_reads_them() {
+    fn parse_duration_matches_go() {
         for (text, nanoseconds) in [
             ("0", 0),
             ("100ms", 100_000_000),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_duration_is_named() {
+    fn duration_parse_errors_match_go() {
         for (text, reason) in [
             ("", r#"time: invalid duration """#),
             ("5", r#"time: missing unit in duration "5""#),
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_printed_as_go_prints_them() {
+    fn format_duration_matches_go() {
         for (nanoseconds, text) in [
             (0, "0s"),
             (7, "7ns"),

@@ -6,9 +6,9 @@ use super::frame::{LENGTH_FIELD_BYTES, Length, SECTOR_BYTES};
 use super::record::{self, Kind, Record};
 use crate::protobuf::{Value, take_field, take_varint};
 
-/// Reader of one segment's records, in order. It holds one record in memory.
+/// Reads one segment's records in order, holding one at a time in memory.
 ///
-/// It stops at the first frame that isn't whole. [`Decoder::offset`] is then the end of the last whole record.
+/// It stops at the first invalid frame. [`Decoder::offset`] is then the end of the last valid record.
 #[derive(Debug)]
 pub struct Decoder<R> {
     reader: R,
@@ -16,7 +16,7 @@ pub struct Decoder<R> {
     last_segment: bool,
     offset: u64,
     crc: u32,
-    /// The crc that the next record continues. `None` before the first crc record if the previous segment isn't known.
+    /// The crc that the next record continues. `None` before the first CRC record if the previous segment isn't known.
     chain: Option<u32>,
     records: u64,
 }
@@ -24,12 +24,12 @@ pub struct Decoder<R> {
 /// Error that ends the reading of a segment.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A crash interrupted the last write. Cut the segment at `offset` and continue: nothing after it was ever acknowledged. Only the
-    /// last segment can be torn.
+    /// A torn write: a crash interrupted the last write. Truncate the segment at `offset` and continue, because nothing
+    /// after it was acknowledged. Only the last segment can be torn.
     #[error("torn record at offset {offset}: {reason}")]
     Torn { offset: u64, reason: &'static str },
-    /// Data that was once written completely has changed. Records after it may have been acknowledged.
-    #[error("damaged record at offset {offset}: {reason}")]
+    /// Corruption: fully written data has changed. Records after it may have been acknowledged.
+    #[error("corrupt record at offset {offset}: {reason}")]
     Damaged { offset: u64, reason: &'static str },
     #[error("reading at offset {offset}")]
     Read {
@@ -56,7 +56,7 @@ impl<R: Read> Decoder<R> {
     }
 
     /// Continues in the middle of a segment. `reader` must be at `offset`, where a frame begins, and `crc` is the chain before that
-    /// frame. Treats every unreadable record as damage, never as a torn write.
+    /// frame. Treats every unreadable record as corruption, never as a torn write.
     pub fn resume(reader: R, segment_bytes: u64, offset: u64, crc: u32) -> Self {
         // Skips the checks of a segment's first two records.
         Self { reader, segment_bytes, last_segment: false, offset, crc, chain: Some(crc), records: 2 }
@@ -104,7 +104,7 @@ impl<R: Read> Decoder<R> {
         self.offset
     }
 
-    /// Returns the crc chain after the last record read. [`Encoder::new`](super::Encoder::new) and the next segment continue it.
+    /// Returns the CRC chain after the last record read. [`Encoder::new`](super::Encoder::new) and the next segment continue it.
     pub fn crc(&self) -> u32 {
         self.crc
     }
@@ -125,7 +125,7 @@ impl<R: Read> Decoder<R> {
                 .map(Some)
                 .ok_or_else(|| self.damaged("its length field contradicts itself"));
         }
-        // Sectors are written whole. If a length field never reached the disk, the rest of its sector must be zero too.
+        // Sector writes are atomic. If a length field never reached the disk, the rest of its sector must be zero too.
         let mut sector = [0; SECTOR_BYTES as usize];
         let after = self.offset + LENGTH_FIELD_BYTES as u64;
         let rest_bytes = (after.next_multiple_of(SECTOR_BYTES) - after) as usize;
@@ -136,7 +136,7 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// Checks the order of records: a segment begins with a crc record and a metadata record, and has no other metadata.
+    /// Checks the order of records: a segment begins with a CRC record and a metadata record, and has no other metadata.
     fn check_place(&self, raw: &RawRecord) -> Result<(), Error> {
         match (self.records, raw.kind) {
             (0, Kind::Crc) | (2.., Kind::Crc) => match self.chain {
@@ -168,8 +168,8 @@ impl<R: Read> Decoder<R> {
         self.damaged(reason)
     }
 
-    /// Treats the record as torn, unless its own size fields and checksum show that it is whole. Then only the frame's length field
-    /// is wrong, and cutting here would lose acknowledged records. (etcd cuts.)
+    /// Treats the record as torn, unless its protobuf lengths and checksum show that it is complete. Then only the
+    /// frame's length field is corrupt, and truncating here, as etcd does, would lose acknowledged records.
     fn torn_unless_intact(&self, body: &[u8], reason: &'static str) -> Error {
         if self.intact_by_its_own_size(body) {
             return self.damaged("its length field is wrong");

@@ -2,7 +2,7 @@ use super::frame::Length;
 use super::record::{self, Entry, Kind, Record};
 use crate::protobuf::{BYTES, VARINT_LEN_MAX, put_varint, varint_len};
 
-/// Encoder of frames. It appends them to a buffer and continues the crc chain.
+/// Encoder of frames. It appends them to a buffer and continues the CRC chain.
 ///
 /// The first frame must be written at a file offset that is a multiple of 8. Each frame's size is a multiple of 8 too,
 /// so this holds for all following frames.
@@ -13,12 +13,12 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Continues the chain from `crc`: [`Decoder::crc`](super::Decoder::crc) after the last record, or 0 for a new log.
+    /// Continues the chain from `crc`: [`Decoder::crc`](super::Decoder::crc) after the last record, or 0 for a new WAL.
     pub fn new(crc: u32) -> Self {
         Self { crc, scratch: Vec::new() }
     }
 
-    /// Returns the crc chain so far. A new segment begins with a `Record::Crc` of this value.
+    /// Returns the CRC chain so far. A new segment begins with a `Record::Crc` of this value.
     pub fn crc(&self) -> u32 {
         self.crc
     }
@@ -53,8 +53,7 @@ impl Encoder {
         self.scratch = data;
     }
 
-    /// Appends an entry. Every write to the log passes here, so the data is read only once for the crc and copied only
-    /// once.
+    /// Appends an entry. This is the hot path, so the data is read once for the CRC and copied once.
     pub fn append_entry(&mut self, entry: &Entry, out: &mut Vec<u8>) {
         let Entry { entry_type, term, index, data } = entry;
         let mut head = Head { bytes: [0; Head::CAPACITY], len: 0 };

@@ -5,10 +5,10 @@ use crate::protobuf::VARINT_LEN_MAX;
 
 pub(crate) const LENGTH_FIELD_BYTES: usize = 8;
 
-/// Smallest unit that the disk writes whole, so a torn write is missing whole sectors. This is etcd's `minSectorSize`.
+/// The unit of atomic disk writes, so a torn write lacks whole sectors. This is etcd's `minSectorSize`.
 pub(crate) const SECTOR_BYTES: u64 = 512;
 
-/// Most bytes that a frame adds to an entry's data: length field, record fields, entry fields and padding.
+/// Maximum number of bytes that a frame adds to an entry's data: length field, record fields, entry fields and padding.
 pub const FRAME_OVERHEAD_BYTES_MAX: usize =
     LENGTH_FIELD_BYTES + 2 + 6 + 1 + VARINT_LEN_MAX + 2 + 3 * (1 + VARINT_LEN_MAX) + 7;
 
@@ -52,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_field_marks_its_padding_as_etcd_does() {
+    fn length_field_encodes_padding_like_etcd() {
         assert_eq!(Length::of(16).to_field(), [16, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(Length::of(4).to_field(), [4, 0, 0, 0, 0, 0, 0, 0x84]);
         assert_eq!(Length::of(0x1_0001).to_field(), [1, 0, 1, 0, 0, 0, 0, 0x87]);
     }
 
     #[test]
-    fn a_length_field_with_a_wrong_mark_is_refused() {
+    fn length_field_with_wrong_padding_is_rejected() {
         assert_eq!(Length::from_field([16, 0, 0, 0, 0, 0, 0, 0x84]), None);
         assert_eq!(Length::from_field([4, 0, 0, 0, 0, 0, 0, 0]), None);
         assert_eq!(Length::from_field([4, 0, 0, 0, 0, 0, 0, 0xc4]), None);

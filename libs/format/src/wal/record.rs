@@ -5,17 +5,17 @@ use bytes::Bytes;
 
 use crate::protobuf::{Value, put_bytes, put_uint, take_field, take_varint};
 
-/// One record of the log.
+/// A WAL record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// The member and cluster that the log belongs to. The second record of every segment.
+    /// The member and cluster that the WAL belongs to. The second record of every segment.
     Metadata {
         node_id: u64,
         cluster_id: u64,
     },
     Entry(Entry),
     State(State),
-    /// The crc chain so far. The first record of every segment. Encoding one restarts the chain at its value.
+    /// The CRC chain so far. The first record of every segment. Encoding one restarts the chain at its value.
     Crc(u32),
     Snapshot(Snapshot),
 }
@@ -176,10 +176,10 @@ impl ConfState {
     }
 }
 
-/// Parses the data of a record of `kind`. Returns `None` if it doesn't have the protobuf form of that kind.
+/// Parses the data of a record of `kind`. Returns `None` if it doesn't match that kind's protobuf schema.
 ///
-/// Refuses unknown fields, which protobuf would skip. A record's type isn't covered by its crc, so a flipped bit there
-/// must be detected by the data's form.
+/// Rejects unknown fields, which protobuf would skip. The CRC doesn't cover a record's type, so only a schema mismatch
+/// reveals a bit flip there.
 pub(super) fn parse(kind: Kind, crc: u32, data: &Bytes) -> Option<Record> {
     match kind {
         Kind::Metadata => {
@@ -215,7 +215,7 @@ fn parse_entry(data: &Bytes) -> Option<Entry> {
             _ => return None,
         }
     }
-    // Raft numbers entries from 1. The highest index is refused, because no entry could follow it.
+    // Raft numbers entries from 1. The highest index is rejected, because no entry could follow it.
     (1..u64::MAX).contains(&entry.index).then_some(entry)
 }
 
@@ -230,7 +230,7 @@ fn parse_state(mut bytes: &[u8]) -> Option<State> {
             _ => return None,
         }
     }
-    // A vote or a commit index without a term is an empty entry whose record type was damaged.
+    // A vote or a commit index without a term is an empty entry whose record type was corrupt.
     (state.term > 0 || state == State::default()).then_some(state)
 }
 

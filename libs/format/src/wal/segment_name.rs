@@ -3,7 +3,7 @@ use std::str::FromStr;
 
 /// The file name of a segment, `%016x-%016x.wal`: its sequence number and the index that its first entry will have.
 ///
-/// Names are ordered as their segments are in the log.
+/// Names sort in WAL order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SegmentName {
     /// The segment's number, counted from 0 without gaps.
@@ -42,14 +42,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_segment_name_reads_back() {
+    fn segment_name_round_trips() {
         let name = SegmentName { sequence: 3, first_index: 0x1f_4242 };
         assert_eq!(name.to_string(), "0000000000000003-00000000001f4242.wal");
         assert_eq!(name.to_string().parse(), Ok(name));
     }
 
     #[test]
-    fn other_files_are_not_segments() {
+    fn malformed_segment_names_are_rejected() {
         for name in [
             "",
             "0.tmp",
