@@ -52,7 +52,7 @@ impl Cluster {
         self.members.iter().map(|member| member.id).collect()
     }
 
-    /// Returns the membership as an entry of Quorate's log has it.
+    /// Encodes the membership as the payload of a Raft log entry.
     pub(crate) fn membership(&self) -> Bytes {
         let members = self.members.iter().map(|Member { id, peer_urls, .. }| peer::Member {
             id: *id,
@@ -82,7 +82,7 @@ struct Stored<'a> {
 }
 
 impl Member {
-    /// Returns the member as etcd writes it to the database and the log.
+    /// Returns the member as etcd writes it to the database and the WAL.
     pub(crate) fn json(&self) -> Result<String, Error> {
         Stored { id: Some(self.id), peer_urls: &self.peer_urls, name: &self.name }.json()
     }
@@ -95,7 +95,7 @@ impl Member {
 
 impl Stored<'_> {
     /// Encodes the fields with the escapes of Go's `encoding/json`. The escaped characters occur only inside JSON
-    /// strings, so they can be replaced in the whole text.
+    /// strings, so they can be replaced in the whole document.
     fn json(&self) -> Result<String, Error> {
         let mut json = serde_json::to_string(self).map_err(|error| Error::Members(error.to_string()))?;
         for c in ['&', '<', '>', '\u{2028}', '\u{2029}'] {
@@ -119,13 +119,13 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_those_of_etcd() {
+    fn member_and_cluster_ids_match_etcd() {
         check("http://localhost:2380", "etcd-cluster", 0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32);
         check("https://localhost:20001", "new", 0x00a8_f345_8387_986d, 0x34c2_1a2d_427d_b393);
     }
 
     #[test]
-    fn a_member_is_stored_as_etcd_stores_it() {
+    fn member_json_matches_etcd() {
         let member = Member { id: 7, name: "a&b".into(), peer_urls: vec!["http://h:1".into()] };
         assert_eq!(member.json().unwrap(), r#"{"id":7,"peerURLs":["http://h:1"],"name":"a\u0026b"}"#);
         assert_eq!(member.raft_attributes_json().unwrap(), r#"{"peerURLs":["http://h:1"]}"#);

@@ -1,4 +1,5 @@
-//! Writes the new database: the snapshot's rows, the changes after it, the new membership and the new log position.
+//! Writes the restored database: the snapshot's rows, later changes for point-in-time recovery (PITR), the new
+//! membership and the new consistent index.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -29,13 +30,13 @@ pub struct Contents<'a> {
     pub changes: Option<&'a mut dyn Changes>,
     /// Number to add to the latest revision. The resulting revision is marked as compacted.
     pub bump_revision: Option<u64>,
-    /// Remaining TTL in seconds that every lease gets, whatever TTL it was granted. It counts from the first election.
+    /// Overrides the remaining TTL of every lease, in seconds. It counts from the first election.
     pub remaining_ttl_s: Option<i64>,
 }
 
-/// Receives the rows of the new database. All rows of a bucket come together, with keys in ascending order.
+/// Receives the rows of the new database. The rows of a bucket are contiguous and in ascending key order.
 pub trait Rows {
-    /// Begins a bucket. It exists even if it gets no rows.
+    /// Starts a bucket. It exists even if it gets no rows.
     fn begin(&mut self, bucket: &str) -> Result<(), Error>;
     fn put(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Result<(), Error>;
 }
@@ -68,7 +69,7 @@ pub enum Change {
 /// Summary of the database that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Number of rows in the bucket `key`, without the row that stands for a bumped revision.
+    /// Number of rows in the bucket `key`, excluding the placeholder row of a revision bump.
     pub rows: u64,
     /// Number of these rows that came from the changes.
     pub changes: u64,
@@ -152,8 +153,8 @@ pub(crate) fn copy(
 
     leases.write(snapshot, rows, remaining_ttl_s)?;
     if let Some(cluster) = cluster {
-        // The first entries of the new log add the members. The database already has them, so it has applied these
-        // entries.
+        // The new Raft log starts with one entry per member. The database already has the members, so mark these
+        // entries as applied.
         meta.insert(b"consistent_index".to_vec(), commit_index(cluster).to_be_bytes().to_vec());
         meta.insert(b"term".to_vec(), COMMIT_TERM.to_be_bytes().to_vec());
         let mut members = BTreeMap::new();
@@ -221,7 +222,7 @@ fn compacted(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<i64, Error> {
 }
 
 fn copy_bucket(from: &Reader, name: &[u8], to: &mut dyn Rows, progress: &mut dyn FnMut(usize)) -> Result<(), Error> {
-    let damaged = |_| bbolt::Error::Damaged { page: 0, reason: "the name of a bucket isn't text" };
+    let damaged = |_| bbolt::Error::Damaged { page: 0, reason: "a bucket name isn't valid UTF-8" };
     let bucket = std::str::from_utf8(name).map_err(damaged)?;
     to.begin(bucket)?;
     if let Some(from) = from.bucket(name)? {
@@ -314,7 +315,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn a_snapshot_and_changes_are_the_rows_of_a_later_snapshot(
+        fn snapshot_plus_changes_equals_later_snapshot(
             writes in prop::collection::vec((1_usize..4, any::<bool>(), prop::collection::vec(any::<u8>(), 0..2000)), 1..40),
             at in 0_usize..40,
             until in 0_usize..40,
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bump_counts_from_the_last_row_that_was_written() {
+    fn revision_bump_is_added_to_last_restored_revision() {
         let mut changes = list(&rows(5..=9), &[]);
         let contents = Contents {
             last_revision: Some(7),
@@ -357,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_revision_is_refused() {
+    fn compacted_target_revision_is_rejected() {
         let snapshot = snapshot(&rows(5..=9), 6, &[]);
         let until = |revision| written(&snapshot, Contents { last_revision: Some(revision), ..Contents::default() });
         assert!(matches!(until(5), Err(Error::Compacted { wanted: 5, compacted: 6 })));
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_must_be_later_than_the_snapshot() {
+    fn changes_overlapping_snapshot_are_rejected() {
         let mut changes = list(&rows(4..=5), &[]);
         let contents = Contents { changes: Some(&mut changes), ..Contents::default() };
         let error = written(&snapshot(&rows(2..=4), 0, &[]), contents).unwrap_err();
@@ -373,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_of_changes_join_those_of_the_snapshot() {
+    fn leases_from_changes_are_merged_with_snapshot_leases() {
         let old = [(3, 30, 7), (5, 50, 9), (8, 80, 2)].map(|(id, ttl, remaining_ttl)| Lease { id, ttl, remaining_ttl });
         let snapshot = snapshot(&rows(2..=4), 0, &old);
         let mut changes = list(&rows(5..=5), &[(9, 90), (5, 55), (4, 40), (3, 30)]);
@@ -392,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn without_new_members_the_old_ones_stay() {
+    fn snapshot_membership_is_kept_without_new_cluster() {
         let (reader, _) = written(&snapshot(&rows(2..=4), 0, &[]), Contents::default()).unwrap();
         assert_eq!(all_rows(&reader, "members").unwrap().len(), 1);
         assert_eq!(all_rows(&reader, "meta").unwrap().len(), 1);

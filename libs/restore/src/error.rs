@@ -3,17 +3,17 @@ use std::path::PathBuf;
 
 use quorate_format::{bbolt, revision};
 
-/// Reasons why no data directory was written.
+/// Reasons why a restore fails.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Invalid members or peer URLs, with etcd's error text.
+    /// Invalid members or peer URLs, with etcd's error message.
     #[error("{0}")]
     Members(String),
     #[error("mkdir {}", path.display())]
     Folder { path: PathBuf, source: io::Error },
     #[error("another restore to {} is running", .0.display())]
     Locked(PathBuf),
-    #[error("could not remove {}, which an interrupted restore has left", path.display())]
+    #[error("could not remove {}, left over from an interrupted restore", path.display())]
     Leftover { path: PathBuf, source: io::Error },
     #[error("open {}", path.display())]
     Open { path: PathBuf, source: io::Error },
@@ -21,19 +21,19 @@ pub enum Error {
     Write { path: PathBuf, source: io::Error },
     #[error("fsync {}", path.display())]
     Sync { path: PathBuf, source: io::Error },
-    #[error("could not put the restored directory in its place")]
+    #[error("could not rename the restored directory into place")]
     Publish(#[source] io::Error),
     #[error(transparent)]
     Database(#[from] bbolt::Error),
     #[error("could not write the store")]
     Store(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("could not write the log")]
+    #[error("could not write the WAL")]
     Log(#[from] quorate_wal::Error),
     #[error(transparent)]
     Revision(#[from] revision::Error),
-    #[error("--bump-revision={amount} is too much: the latest revision is {latest}")]
+    #[error("--bump-revision={amount} is too large: the latest revision is {latest}")]
     BumpTooFar { amount: u64, latest: i64 },
-    #[error("revision {wanted} is compacted: the snapshot has only those from {compacted} on")]
+    #[error("revision {wanted} is compacted: the snapshot's oldest revision is {compacted}")]
     Compacted { wanted: i64, compacted: i64 },
     #[error(
         "the recorded changes refer to more than {0} leases: restore a time or revision that is closer to a backup"

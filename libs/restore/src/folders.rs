@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use crate::leftovers::{parent, sync};
 use crate::{Error, Leftovers};
 
-/// The directories of a new member, locked against other restores until this is dropped. Then those that this restore has created disappear, if they
-/// are still empty.
+/// The data and WAL directories of a restore, locked against concurrent restores. Dropping this unlocks them, and
+/// removes those that it created if they are still empty.
 #[must_use = "the directories are locked only while this exists"]
 pub struct Folders {
     pub(crate) data_dir: PathBuf,
-    /// The log's directory if it isn't in `member`.
+    /// `--wal-dir`, if set.
     pub(crate) wal_dir: Option<PathBuf>,
     /// Directories that this restore has created, outermost first.
     pub(crate) created: Vec<PathBuf>,
@@ -19,7 +19,8 @@ pub struct Folders {
 }
 
 impl Folders {
-    /// Creates the directories if they are missing, locks them, and removes what a killed restore has left in them. Existing members stay as they are.
+    /// Creates missing directories, locks them, and removes the leftovers of an interrupted restore. Never touches an
+    /// existing member.
     pub fn lock(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let mut folders = Self {
             data_dir: data_dir.to_owned(),
@@ -50,13 +51,13 @@ impl Folders {
     fn lock_one(&mut self, path: &Path) -> Result<(), Error> {
         let Ok(folder) = File::open(path) else { return Ok(()) };
         let id = |folder: &File| folder.metadata().map(|about| (about.dev(), about.ino())).ok();
-        // The log may be directly in the data directory.
+        // `--wal-dir` may be the data directory itself, which is already locked.
         if self.locks.iter().any(|held| id(held) == id(&folder)) {
             return Ok(());
         }
         match folder.try_lock() {
             Err(TryLockError::WouldBlock) => Err(Error::Locked(path.to_owned())),
-            // Some network file systems have no such locks.
+            // Some network file systems don't support `flock`.
             Ok(()) | Err(TryLockError::Error(_)) => {
                 self.locks.push(folder);
                 Ok(())
@@ -64,7 +65,7 @@ impl Folders {
         }
     }
 
-    /// Makes the names of new directories durable.
+    /// Fsyncs the parents of the created directories.
     pub(crate) fn sync_names(&self) -> io::Result<()> {
         self.created.iter().try_for_each(|folder| sync(parent(folder)))
     }

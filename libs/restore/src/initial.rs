@@ -1,4 +1,4 @@
-//! Reads the flags that describe a new cluster, with the checks that etcd makes before a first start.
+//! Parses and validates the `--initial-*` flags, as etcd does at bootstrap.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ mod tests {
     const URL: &str = "http://localhost:2380";
 
     #[test]
-    fn flags_that_contradict_each_other_are_refused_with_etcds_words() {
+    fn inconsistent_flags_are_rejected_with_etcd_messages() {
         let error = |list: &str, advertise: &str, name: &str| {
             Cluster::from_flags(list, "t", advertise, name).unwrap_err().to_string()
         };

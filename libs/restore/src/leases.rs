@@ -9,15 +9,15 @@ use quorate_proto::leasepb::Lease;
 use crate::Error;
 use crate::database::Rows;
 
-/// Maximum number of leases in the changes. Each takes about 40 bytes of memory. Programs that lock a key for each of
-/// their tasks can grant a million a day.
+/// Maximum number of leases in the changes, at about 40 bytes of memory each. Applications that take a lock per task
+/// can grant a million a day.
 const LEASES_MAX: usize = 5_000_000;
 
 const BUCKET: &str = "lease";
 
-/// Leases that the changes refer to. The map's keys are lease ids, encoded like the keys of the bucket.
+/// Leases that the changes refer to, by big-endian lease ID, as in the bucket.
 ///
-/// The changes don't contain the end of a lease. A lease that had ended is restored without keys, and expires again.
+/// The changes don't record expiry or revocation. Such a lease is restored without keys, and expires again.
 #[derive(Default)]
 pub(crate) struct Leases(BTreeMap<[u8; 8], Ttl>);
 
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leases_of_a_busy_day_are_not_too_many() {
+    fn lease_limit_allows_600_000_leases() {
         let mut leases = Leases::default();
         for id in 0..600_000 {
             leases.add(id, 60).unwrap();

@@ -1,8 +1,8 @@
-//! The files of a restore that was killed, as the next one finds them.
+//! Finds and removes the leftovers of an interrupted restore.
 //!
-//! The data directory gets the name `member` in the last step, so until then the restore is unfinished. But the log may be on another volume,
-//! where it has its final name one step earlier. A note beside the unfinished store says that this log belongs to it. Other logs are never
-//! removed.
+//! A restore commits by renaming its staging directory to `member`. A WAL on another volume is renamed into place one
+//! step earlier, so a marker file in the staging directory records that the WAL belongs to this restore. No other WAL
+//! is ever removed.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,32 +12,30 @@ use std::path::{Path, PathBuf};
 use quorate_format::data_folder::{MEMBER, RESTORING};
 use quorate_format::wal::SegmentName;
 
-/// Directory in `--wal-dir` for the incomplete log.
+/// Staging directory for the WAL, inside `--wal-dir`.
 pub(crate) const STAGED_LOG: &str = "restoring";
-/// File beside the unfinished store that describes the log's segment. With the store, it gets into `member`, where it says nothing any
-/// more.
+/// Marker file in the staging directory that identifies the restored WAL segment. It is ignored once that directory is
+/// renamed to `member`.
 pub(crate) const NOTE: &str = "restored-log";
-/// Directory that the root of a file system has.
+/// Exists at the root of many file systems, so it doesn't make a directory non-empty.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
-/// What an unfinished restore has left in the directories of a new member.
+/// The files that an interrupted restore has left in the data and WAL directories.
 #[derive(Clone, Debug, Default)]
 pub struct Leftovers {
-    /// In the order in which they must be removed. The note is in the last one, so that the next restore can continue an interrupted
-    /// removal.
+    /// In removal order. The directory with the marker file is last, so that an interrupted cleanup can be resumed.
     paths: Vec<PathBuf>,
-    /// The data directory, and the log's own directory. One of them can be in the other.
+    /// The data directory and `--wal-dir`. One may be inside the other.
     folders: Vec<PathBuf>,
 }
 
 impl Leftovers {
-    /// Finds them. Changes nothing. `wal_dir` is the log's directory if it isn't in `member`. Returns an empty list if the data directory has a
-    /// member.
+    /// Lists the leftovers without changing anything. There are none if the data directory already has a member.
     pub fn find(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         if exists(&data_dir.join(MEMBER)) { Self::default() } else { Self::of_unfinished(data_dir, wal_dir) }
     }
 
-    /// Finds them as [`find`](Self::find) does, for a restore that knows that it hasn't finished.
+    /// Like [`find`](Self::find), but ignores an existing member. For cleaning up the caller's own failed restore.
     pub(crate) fn of_unfinished(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         let store = data_dir.join(RESTORING);
         let log = wal_dir.map(|wal_dir| (segment_in(wal_dir), wal_dir.join(STAGED_LOG)));
@@ -53,7 +51,7 @@ impl Leftovers {
         Self { paths, folders: [Some(data_dir), wal_dir].into_iter().flatten().map(Path::to_owned).collect() }
     }
 
-    /// Returns whether a directory has nothing else, except for what a volume always has.
+    /// Returns whether a directory is empty apart from these leftovers and `lost+found`.
     pub fn are_all_in(&self, folder: &Path) -> bool {
         let is_free = |entry: fs::DirEntry| {
             let path = entry.path();
@@ -64,13 +62,13 @@ impl Leftovers {
         fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_free)))
     }
 
-    /// Removes them. Stops at the first one that can't be removed, and returns its path.
+    /// Removes the leftovers. Stops at the first failure, and returns its path.
     pub(crate) fn remove(&self) -> Result<(), (&Path, io::Error)> {
         self.paths.iter().try_for_each(|path| remove(path).map_err(|error| (path.as_path(), error)))
     }
 }
 
-/// Removes a file or directory, and makes that durable.
+/// Removes a file or directory, and fsyncs its parent.
 fn remove(path: &Path) -> io::Result<()> {
     let is_folder = fs::symlink_metadata(path)?.is_dir();
     if is_folder {
@@ -81,12 +79,12 @@ fn remove(path: &Path) -> io::Result<()> {
     sync(parent(path))
 }
 
-/// Returns the path of the only segment of a new log.
+/// Returns the path of the only segment of a new WAL.
 pub(crate) fn segment_in(folder: &Path) -> PathBuf {
     folder.join(SegmentName::default().to_string())
 }
 
-/// Records in the unfinished directory `store` that the log with this segment belongs to it.
+/// Writes the marker file for `segment` into the staging directory `store`.
 pub(crate) fn note(store: &Path, segment: &Path) -> io::Result<()> {
     let mut file = File::create(store.join(NOTE))?;
     file.write_all(describe(segment)?.as_bytes())?;
@@ -99,7 +97,7 @@ fn is_noted(store: &Path, segment: &Path) -> bool {
     note.is_ok_and(|note| describe(segment).is_ok_and(|found| found == note))
 }
 
-/// Returns the segment's size and the time of its last change, which it keeps when it is renamed. A server changes the time.
+/// Identifies a segment by size and mtime. Both survive a rename, but any write by a server changes the mtime.
 fn describe(segment: &Path) -> io::Result<String> {
     let about = fs::metadata(segment)?;
     Ok(format!("{} {} {}\n", about.len(), about.mtime(), about.mtime_nsec()))

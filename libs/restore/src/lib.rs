@@ -1,13 +1,13 @@
 //! Writes data directories for the members of a new cluster, from a snapshot and the changes recorded after it.
 //!
-//! A directory can have etcd's format (`member/snap/db`, a log of one segment, a `.snap` file), so that both etcd and Quorate
+//! A directory can have etcd's format (`member/snap/db`, a WAL of one segment, a `.snap` file), so that both etcd and Quorate
 //! start on it. In Quorate's own format, the data is written only once.
 //!
-//! - [`Cluster`]: the new members and their ids, after the checks that etcd makes before a first start.
+//! - [`Cluster`]: the new members and their ids, validated as etcd does at bootstrap.
 //! - [`database`]: copies the keys, appends the changes and writes the new membership.
 //! - [`store`]: Quorate's own format.
-//! - [`Folders`]: locks the directories against other restores, and removes what a killed one has left.
-//! - [`Staging`]: the directory while it is being written. It gets its final name only when it is complete.
+//! - [`Folders`]: locks the directories against other restores, and cleans up after an interrupted one.
+//! - [`Staging`]: the directory while it is being written. It is renamed into place once complete.
 //! - [`repair`]: copies an existing member to a new data directory, for `etcdutl repair`.
 //!
 //! This crate is internal to Quorate's binaries.

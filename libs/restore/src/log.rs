@@ -1,4 +1,4 @@
-//! Writes the new cluster's log: one configuration change for each member, then a snapshot record.
+//! Writes the new cluster's WAL in etcd's format: one configuration change per member, then a snapshot record.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -15,7 +15,7 @@ use crate::{Cluster, Error};
 /// Term of the log entries, which are written without an election.
 pub(crate) const COMMIT_TERM: u64 = 1;
 
-/// Size of etcd's log segments, which etcd allocates in advance.
+/// Size to which etcd preallocates WAL segments.
 const SEGMENT_BYTES: u64 = 64_000_000;
 
 /// Returns the index of the last log entry. There is one entry per member.
@@ -133,7 +133,7 @@ mod tests {
     use crate::Member;
 
     #[test]
-    fn the_log_names_every_member_and_ends_in_a_snapshot_of_them() {
+    fn wal_has_conf_change_per_member_and_ends_with_snapshot() {
         let member = |id, name: &str| Member { id, name: name.into(), peer_urls: vec![format!("http://{name}:2380")] };
         let cluster = Cluster { id: 9, local_id: 2, members: vec![member(1, "a"), member(2, "b")] };
         let segment = encode_segment(&cluster).unwrap();

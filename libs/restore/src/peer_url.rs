@@ -50,7 +50,7 @@ fn split_host_port(authority: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// Checks that two sorted lists of URLs have the same addresses. Resolves host names only if the texts differ.
+/// Checks that two sorted lists of URLs have the same addresses. Resolves host names only if the strings differ.
 pub(crate) fn same_addresses(a: &[String], b: &[String]) -> Result<(), String> {
     if a.len() != b.len() {
         return Err(format!("len({}) != len({})", quote_list(a), quote_list(b)));
@@ -93,13 +93,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_sorted_and_its_schemes_and_hosts_are_in_lower_case() {
+    fn parse_list_sorts_urls_and_lowercases_scheme_and_host() {
         let urls = parse_list(["http://H:2", "https://[::1]:1", " HTTP://h:1", "http://User@H:3"]).unwrap();
         assert_eq!(urls, ["http://User@h:3", "http://h:1", "http://h:2", "https://[::1]:1"]);
     }
 
     #[test]
-    fn a_bad_url_is_named_with_etcds_words() {
+    fn invalid_url_errors_match_etcd() {
         for (url, text) in [
             ("http://x", "URL address does not have the form \"host:port\": http://x"),
             ("http://::1:2380", "URL address does not have the form \"host:port\": http://::1:2380"),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_the_same_only_if_each_is() {
+    fn same_addresses_rejects_different_ports_and_list_lengths() {
         let list = |urls: &[&str]| urls.iter().map(|url| (*url).to_owned()).collect::<Vec<_>>();
         assert!(same_addresses(&list(&["http://1.2.3.4:1"]), &list(&["http://1.2.3.4:1"])).is_ok());
         let error = same_addresses(&list(&["http://localhost:1"]), &list(&["http://localhost:2"])).unwrap_err();

@@ -1,6 +1,7 @@
-//! A data directory with a temporary name while it is being written, so that no server starts on an incomplete one.
+//! Stages a data directory under a temporary name and renames it into place, so that no server starts on an incomplete
+//! one.
 //!
-//! `--data-dir` and `--wal-dir` may be volumes, which can't be renamed. So only directories and files in them are.
+//! `--data-dir` and `--wal-dir` may be mount points, which can't be renamed, so staging happens inside them.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -32,7 +33,7 @@ pub struct Staging<'a> {
     member: PathBuf,
     snap: PathBuf,
     wal: PathBuf,
-    /// Whether this restore has given `member` its final name.
+    /// Whether this restore has renamed its staging directory to `member`.
     in_place: bool,
     published: bool,
     tell_leftover: TellLeftover,
@@ -41,16 +42,16 @@ pub struct Staging<'a> {
 /// Called with the path of a file or directory that could not be removed.
 pub type TellLeftover = fn(&Path, &io::Error);
 
-/// A step of [`Staging::publish`]. A restore that is killed after the last one is complete. After any other one, the next restore begins again,
-/// and no server starts.
+/// A step of [`Staging::publish`]. The last one is the commit point. After a crash before it, no server starts, and the
+/// next restore starts over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// Makes all files durable.
     Sync,
-    /// Records that the log belongs to this restore.
+    /// Writes the marker file that ties the WAL to this restore.
     Note,
-    /// Gives the log its final name, if it has a directory of its own. It comes before the store: a server that found `member` without its log would
-    /// take it for the directory of a new member.
+    /// Moves the WAL into `--wal-dir`, if set. This precedes the store: a server that found `member` without a WAL
+    /// would start as a new member.
     Log,
     Member,
 }
@@ -97,7 +98,7 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Syncs all files, then gives the log and the directory their final names.
+    /// Fsyncs everything, then renames the WAL and the member directory into place.
     pub fn publish(mut self) -> Result<(), Error> {
         STEPS.into_iter().try_for_each(|step| self.take(step)).map_err(Error::Publish)?;
         self.published = true;
@@ -116,7 +117,7 @@ impl<'a> Staging<'a> {
             (Step::Note, Some(_)) => leftovers::note(&self.member, &segment_in(&self.wal)),
             (Step::Log, Some(wal_dir)) => {
                 let segment = segment_in(wal_dir);
-                // Renaming would replace it.
+                // A rename would silently overwrite an existing segment.
                 if exists(&segment) {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
@@ -132,7 +133,7 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Removes what a complete restore doesn't need. The member doesn't mind if it stays.
+    /// Removes the marker file and the WAL staging directory. Both are harmless if this fails.
     fn tidy(&self) {
         if self.folders.wal_dir.is_none() {
             return;
@@ -152,7 +153,7 @@ impl Drop for Staging<'_> {
             return;
         }
         let Folders { data_dir, wal_dir, .. } = self.folders;
-        // A process that is killed from here on must leave no part of a member under the final name.
+        // Undo the rename first, so that a crash during cleanup can't leave a partial `member` directory.
         if self.in_place
             && let Err(error) = fs::rename(data_dir.join(MEMBER), &self.member)
         {
@@ -184,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// Directories of a member. The log is in the data directory, on a volume of its own, or in a directory beside `member`.
+    /// Returns (data directory, `--wal-dir`) pairs: the default, a separate volume, and a sibling of `member`.
     fn layouts(folder: &Path) -> [(PathBuf, Option<PathBuf>); 3] {
         let data_dir = folder.join("data");
         [
@@ -208,7 +209,7 @@ mod tests {
         staging
     }
 
-    /// Restores up to one of the steps of publishing, and leaves what a killed process leaves.
+    /// Runs a restore through `steps`, then skips its cleanup, as if the process were killed.
     fn interrupt(data_dir: &Path, wal_dir: Option<&Path>, steps: &[Step]) {
         let folders = Folders::lock(data_dir, wal_dir).unwrap();
         let mut staging = write(&folders);
@@ -224,13 +225,13 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_that_was_killed_at_any_step_begins_again() {
+    fn restore_killed_before_last_step_can_be_retried() {
         for taken in 0..STEPS.len() {
             let folder = tempfile::tempdir().unwrap();
             for (data_dir, wal_dir) in layouts(folder.path()) {
                 let wal_dir = wal_dir.as_deref();
                 interrupt(&data_dir, wal_dir, &STEPS[..taken]);
-                // A server refuses to start because of this.
+                // The staging directory keeps a server from starting.
                 assert!(data_dir.join(RESTORING).exists() && !data_dir.join(MEMBER).exists(), "{taken}");
                 let leftovers = Leftovers::find(&data_dir, wal_dir);
                 assert!(leftovers.are_all_in(&data_dir), "{taken}: {leftovers:?}");
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_that_was_killed_after_the_last_step_is_complete() {
+    fn restore_killed_after_last_step_is_complete() {
         for at in 0..3 {
             let folder = tempfile::tempdir().unwrap();
             let (data_dir, wal_dir) = &layouts(folder.path())[at];
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_removal_continues() {
+    fn interrupted_cleanup_is_resumed() {
         let folder = tempfile::tempdir().unwrap();
         let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
         for removed in 0..3 {
@@ -275,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_of_another_member_stays() {
+    fn cleanup_keeps_wal_of_another_member() {
         let folder = tempfile::tempdir().unwrap();
         let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
         let segment = segment_in(&wal_dir);
@@ -284,25 +285,25 @@ mod tests {
             drop(Folders::lock(data_dir, Some(&wal_dir)).unwrap());
             assert!(segment.exists());
         };
-        // Another member has begun its log after the restore was killed.
+        // Another member has created its WAL after the restore was killed.
         interrupt(&data_dir, Some(&wal_dir), &STEPS[..2]);
         fs::write(&segment, "log").unwrap();
         stays(&data_dir);
         fs::remove_file(&segment).unwrap();
 
-        // A server has used the restored log.
+        // A server has used the restored WAL.
         interrupt(&data_dir, Some(&wal_dir), &STEPS[..3]);
         File::options().write(true).open(&segment).unwrap().set_len(1 << 20).unwrap();
         stays(&data_dir);
         fs::remove_file(&segment).unwrap();
 
-        // The log belongs to another data directory.
+        // The WAL belongs to another data directory.
         interrupt(&data_dir, Some(&wal_dir), &STEPS);
         stays(&folder.path().join("other"));
     }
 
     #[test]
-    fn a_restore_that_fails_leaves_the_files_of_others() {
+    fn failed_restore_keeps_files_it_did_not_create() {
         let folder = tempfile::tempdir().unwrap();
         let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
         let folders = Folders::lock(&data_dir, Some(&wal_dir)).unwrap();
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn two_restores_do_not_meet() {
+    fn concurrent_restores_to_same_directory_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
         let held = Folders::lock(&data_dir, Some(&wal_dir)).unwrap();
@@ -332,7 +333,7 @@ mod tests {
         assert!(!other.exists());
         drop(held);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-        // The log may be directly in the data directory.
+        // `--wal-dir` may be the data directory itself.
         drop(Folders::lock(&data_dir, Some(&data_dir)).unwrap());
     }
 }

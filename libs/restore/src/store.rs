@@ -1,4 +1,5 @@
-//! Quorate's own format: a store that a member opens without copying it, and a log that begins after its last entry.
+//! Quorate's native format: a store that a member opens without importing it, and a WAL that starts after the store's
+//! applied index.
 
 use std::path::Path;
 
@@ -9,17 +10,17 @@ use crate::database::Rows;
 use crate::log::{COMMIT_TERM, commit_index};
 use crate::{Cluster, Error};
 
-/// A store that is being made. Dropping it before [`Store::finish`] leaves an incomplete one.
+/// A store that is being written. Dropping it before [`Store::finish`] leaves it incomplete.
 pub trait Store: Rows {
     /// Completes the store and makes it durable. `membership` is encoded as in a log entry.
     fn finish(self: Box<Self>, membership: &[u8]) -> Result<(), Error>;
 }
 
-/// Function that begins a store in a new directory. It comes from the program, because a store needs RocksDB, which most programs that use this
-/// crate don't contain.
+/// Creates a store in a new directory. The caller supplies it, because most binaries that use this crate don't link
+/// RocksDB.
 pub type Begin = fn(&Path) -> Result<Box<dyn Store>, Error>;
 
-/// Writes the log of a member whose store has the entries of a new cluster.
+/// Writes an empty WAL that starts after the bootstrap entries, which the store has already applied.
 pub(crate) fn write_log(folder: &Path, cluster: &Cluster) -> Result<(), Error> {
     let owner = Metadata { node_id: cluster.local_id, cluster_id: cluster.id };
     let last = Position::new(COMMIT_TERM, commit_index(cluster));
@@ -36,7 +37,7 @@ mod tests {
     use crate::database::Contents;
     use crate::{Folders, Format, Staging};
 
-    /// A store that only has a file with the name of each bucket.
+    /// A fake store that creates one empty file per bucket.
     struct Buckets(std::path::PathBuf);
 
     fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_gets_a_store_and_a_log_after_it() {
+    fn native_restore_writes_store_and_wal_starting_after_it() {
         let folder = tempfile::tempdir().unwrap();
         let (data_dir, own) = (folder.path().join("data"), folder.path().join("volume"));
         for wal_dir in [None, Some(own.as_path())] {
@@ -91,7 +92,7 @@ mod tests {
             assert!(data_dir.join("member/store/complete").exists());
             assert!(!data_dir.join("member/snap/db").exists());
             let log = wal_dir.map_or_else(|| data_dir.join("member/wal"), Path::to_owned);
-            // Without the log's threads, which could still use the directory while it is removed.
+            // Open without background threads, which could still use the directory while it is removed.
             let (wal, recovered, _writer) = Wal::open_by_hand(&log, Options::default()).unwrap();
             assert_eq!(recovered.metadata, Metadata { node_id: cluster.local_id, cluster_id: cluster.id });
             assert_eq!((wal.purged(), wal.last()), (Position::new(1, 1), Position::new(1, 1)));
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_cannot_be_written_leaves_no_folder() {
+    fn failed_store_write_leaves_no_directory() {
         let folder = tempfile::tempdir().unwrap();
         let failure = restore(&folder.path().join("data"), None, b"unreadable").unwrap_err();
         assert!(matches!(failure, Error::Store(_)), "{failure}");

@@ -13,7 +13,8 @@ use crate::leftovers::{exists, sync};
 use crate::staging::TellLeftover;
 use crate::{Folders, Leftovers};
 
-/// A copy of a member under the temporary name of a restore, beside which no server starts. Dropping it before [`MemberCopy::publish`] removes it.
+/// A copy of a member in the staging directory, whose presence keeps a server from starting. Dropping it before
+/// [`MemberCopy::publish`] removes it.
 #[must_use = "a copy that isn't published disappears"]
 pub struct MemberCopy<'a> {
     original: &'a Original,
@@ -24,7 +25,7 @@ pub struct MemberCopy<'a> {
 }
 
 impl<'a> MemberCopy<'a> {
-    /// Checks and locks the new data directory, and removes what a killed run has left in it. Copies nothing yet.
+    /// Validates and locks the new data directory, and cleans up after an interrupted run. Copies nothing yet.
     pub fn begin(original: &'a Original, data_dir: &Path, tell_leftover: TellLeftover) -> Result<Self, Error> {
         if original.overlaps(data_dir) {
             return Err(Error::Nested(data_dir.to_owned()));
@@ -35,7 +36,7 @@ impl<'a> MemberCopy<'a> {
         };
         check_empty()?;
         let folders = Folders::lock(data_dir, None)?;
-        // The process that held the lock before may have made a member.
+        // Check again under the lock: its previous holder may have created a member.
         check_empty()?;
         check_space(data_dir, original.size_bytes())?;
         let member = data_dir.join(RESTORING);
@@ -61,8 +62,9 @@ impl<'a> MemberCopy<'a> {
         self.member.join(STORE)
     }
 
-    /// Returns an error if entries are missing between the store's last one and the WAL. A store that has lost the end of its manifest can be
-    /// read without an error, but has an older state. Damage to the WAL itself is left to the server, which can continue without it.
+    /// Fails if there is a gap between the store's applied index and the WAL's first entry. A store with a truncated
+    /// `MANIFEST` opens without error, but at an older state. WAL corruption is left to the server, which can continue
+    /// without the WAL.
     pub fn check_continues(&self, applied: Position) -> Result<(), Error> {
         let (wal, options) = (self.member.join(WAL), Options::default());
         match Wal::owner(&wal, &options).map(|owner| Wal::readable(&wal, owner, applied, &options)) {
@@ -73,7 +75,7 @@ impl<'a> MemberCopy<'a> {
         }
     }
 
-    /// Gives the copy the owners and permissions of the original, and then its final name.
+    /// Applies the original's owners and permissions, and renames the copy into place.
     pub fn publish(self) -> Result<(), Error> {
         for Entry { from: _, to, about } in self.original.entries.iter().rev() {
             let path = self.member.join(to);
@@ -114,7 +116,7 @@ fn check_space(data_dir: &Path, wanted_bytes: u64) -> Result<(), Error> {
     }
 }
 
-/// Writes a new file, never a link, because a correction would change the original too. Returns its size in bytes.
+/// Copies a file and returns its size in bytes. Never hard-links, because the repair would then modify the original.
 fn copy_file(from: &Path, to: &Path) -> io::Result<u64> {
     let mut copy = File::options().write(true).create_new(true).mode(0o600).open(to)?;
     let bytes = io::copy(&mut File::open(from)?, &mut copy)?;
@@ -122,14 +124,14 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Administrators repair as root, but servers run as other users.
+/// Copies owner and mode from the original, because repairs often run as root while the server doesn't.
 fn inherit(path: &Path, original: &Metadata) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     let of_owner = if original.is_dir() { 0o700 } else { 0o600 };
     let owned = chown(path, Some(original.uid()), Some(original.gid()));
     for changed in [owned, fs::set_permissions(path, Permissions::from_mode(original.mode() | of_owner))] {
         match changed {
-            // Only root can give files away, and not all file systems have owners.
+            // Only root can change a file's owner, and not all file systems support owners.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {}
             changed => changed?,
         }

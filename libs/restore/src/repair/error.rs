@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_format::go_size::format_size;
 
-/// Reasons why no copy was made.
+/// Reasons why copying a member fails.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{} doesn't exist: only a data directory with Quorate's store can be repaired", .0.display())]

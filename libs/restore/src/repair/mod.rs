@@ -1,7 +1,7 @@
-//! Copies a member to a new data directory, so that `etcdutl repair` can correct its store there.
+//! Copies a member to a new data directory, so that `etcdutl repair` can repair its store there.
 //!
 //! - [`Original`]: lists the files to copy. It only reads.
-//! - [`MemberCopy`]: the new data directory. It gets its final name only when it is complete.
+//! - [`MemberCopy`]: the new data directory. It is renamed into place once complete.
 
 mod copy;
 mod error;
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_what_a_start_needs() {
+    fn copy_skips_temporary_files_and_is_owner_writable() {
         let (_root, data, new) = member();
         write(&data, &["member/reserve", "member/outgoing-1/1.sst", "member/wal/0.tmp", "member/wal/synced.tmp"]);
         fs::set_permissions(data.join(TABLE), fs::Permissions::from_mode(0o440)).unwrap();
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn a_copy_has_the_owner_of_the_original() {
+    fn copy_preserves_ownership() {
         let (_root, data, new) = member();
         for path in [data.clone(), data.join(TABLE)] {
             chown(path, Some(1234), Some(1234)).unwrap();
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_shares_no_file_with_the_original() {
+    fn copy_follows_symlinks_and_shares_no_files_with_original() {
         let (root, data, new) = member();
         let elsewhere = root.path().join("elsewhere");
         fs::rename(data.join("member/store"), &elsewhere).unwrap();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wal_from_another_directory_is_copied_into_the_member() {
+    fn separate_wal_dir_is_copied_into_member_dir() {
         let (root, data, new) = member();
         let wal = root.path().join("wal");
         write(&wal, &["lost+found/1"]);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_overlaps_the_original_or_has_files_is_refused() {
+    fn overlapping_or_non_empty_output_dir_is_rejected() {
         let (root, data, new) = member();
         symlink(&data, root.path().join("link")).unwrap();
         for nested in ["data", "data/new", "data/member/a/b", "link/new", "data/../data/new", "."] {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfinished_copy_is_no_member_and_is_begun_again() {
+    fn interrupted_copy_leaves_no_member_and_can_be_retried() {
         let (_root, data, new) = member();
         let original = Original::list(&data, None).unwrap();
         let unfinished = filled(&original, &new).unwrap();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_ends_before_the_wal_begins_is_not_whole() {
+    fn gap_between_store_and_wal_is_detected() {
         let (root, data, new) = member();
         let (wal, owner) = (root.path().join("wal"), Metadata { node_id: 1, cluster_id: 2 });
         fs::create_dir(&wal).unwrap();

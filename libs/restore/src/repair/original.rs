@@ -11,9 +11,9 @@ use crate::leftovers::{LOST_AND_FOUND, parent};
 /// A member's files are at most four levels deep. Symbolic links can form a loop.
 const DEPTH_MAX: usize = 8;
 const ENTRIES_MAX: usize = 1_000_000;
-/// Beginnings of the names in `member` that a server doesn't need at a start: reserved space, and snapshots in transit.
+/// Name prefixes of the files in `member` that startup doesn't need: reserved space, and snapshots in transit.
 const TEMPORARY: [&str; 3] = ["reserve", "outgoing-", "incoming-"];
-/// The WAL's next segments, which are empty.
+/// Preallocated WAL segments, which are still empty.
 const SPARE_SEGMENTS: [&str; 2] = ["0.tmp", "1.tmp"];
 
 /// The files of a stopped member.
@@ -46,7 +46,7 @@ impl Original {
         }
         let mut original = Self { data_dir: data_dir.to_owned(), about, entries: Vec::new() };
         original.add(&member, Path::new(""))?;
-        // The server ignores `member/wal` if it has the flag.
+        // With `--wal-dir`, the server ignores `member/wal`.
         let wal = wal_dir.map_or_else(|| member.join(WAL), Path::to_owned);
         if wal_dir.is_some() || wal.exists() {
             original.add(&wal, Path::new(WAL))?;
@@ -99,7 +99,7 @@ impl Original {
     }
 }
 
-/// `directory` is a path below `member` in the copy.
+/// Returns whether the copy skips the entry `name` in `directory`, which is relative to `member`.
 fn is_left_out(directory: &Path, name: &str) -> bool {
     name == LOST_AND_FOUND
         || match directory.to_str() {
@@ -110,7 +110,8 @@ fn is_left_out(directory: &Path, name: &str) -> bool {
         }
 }
 
-/// Returns the ids of the directory at `path` and of all that contain it. Paths wouldn't do: links and mounts give a directory several.
+/// Returns the device and inode numbers of `path` and its ancestors. Comparing paths would miss symlinks and bind
+/// mounts.
 fn enclosing(path: &Path) -> Vec<(u64, u64)> {
     let mut at = path;
     while !at.exists() && parent(at) != at {
