@@ -1,4 +1,4 @@
-//! The configuration: command line, environment, file, and the syntax of single values.
+//! Fuzz targets for the configuration: flags, environment variables, the config file and value syntax.
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
@@ -9,7 +9,7 @@ use quorate_config::{Command, Config, FeatureGates, Sources, Url};
 
 use crate::{Verdict, refused};
 
-/// Tests a whole configuration. The input has one argument or variable (`ETCD_…=…`) per line. After an empty line, it
+/// Fuzzes a whole configuration. The input has one argument or variable (`ETCD_…=…`) per line. After an empty line, it
 /// has the content of the configuration file.
 ///
 /// An error must fit on one line. Flags that are valid on the command line must be valid as variables, with the same meaning.
@@ -66,8 +66,8 @@ fn as_variables<'a>(args: &[&'a str]) -> Option<Vec<(String, &'a str)>> {
     pairs.collect()
 }
 
-/// Tests a text as an address, a duration, a number, and feature gates. A value must stay the same when it's printed
-/// and parsed again.
+/// Fuzzes the parsers for URLs, durations, numbers and feature gates. Values must round-trip through formatting and
+/// parsing.
 pub fn values(input: &[u8]) -> Verdict {
     let Ok(text) = str::from_utf8(input) else { return Verdict::Refused };
     same(text, Url::parse, Url::to_string)

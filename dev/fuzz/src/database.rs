@@ -1,4 +1,4 @@
-//! Database files and snapshots of etcd.
+//! Fuzz target for etcd's bbolt database and snapshot files.
 
 use std::io::Write;
 
@@ -16,7 +16,7 @@ const META_BYTES: usize = 56;
 pub(crate) const PAGE_BYTES: usize = 1024;
 pub(crate) const WORD_BYTES: usize = 4;
 
-/// Tests a database file. For each page, the input has one byte with the number of words, and then these words. The
+/// Fuzzes a database file. For each page, the input has one byte with the number of words, and then these words. The
 /// rest of the page is zeros. Both meta pages get valid checksums.
 ///
 /// If the file passes the check, all rows must be readable, and each must be found by its key.
@@ -78,7 +78,7 @@ fn read(bucket: &Bucket<'_>, is_whole: bool) {
             }
         };
         if is_whole {
-            assert_eq!(bucket.get(&row.key).expect("a whole file"), Some(row.value.clone()));
+            assert_eq!(bucket.get(&row.key).expect("a valid file"), Some(row.value.clone()));
         }
         if let Ok(key) = RevisionKey::parse(&row.key) {
             let _ = keep.row(key, &row.value);

@@ -1,4 +1,4 @@
-//! The JSON gateway: request bodies and headers.
+//! Fuzz targets for the JSON gateway's request bodies and headers.
 
 use std::sync::LazyLock;
 
@@ -19,12 +19,11 @@ const LIMIT_BYTES: usize = 1 << 20;
 /// Maximum number of headers that the server accepts, with HTTP/1.1 and with HTTP/2.
 const MAX_HEADERS: usize = 100;
 
-static ROUTES: LazyLock<Routes> = LazyLock::new(|| Routes::load().expect("the protocol's descriptors are ours"));
+static ROUTES: LazyLock<Routes> = LazyLock::new(|| Routes::load().expect("the embedded descriptors are valid"));
 
-/// Tests a request body. The input has the path in the first line, and then the body.
+/// Fuzzes a request body. The input's first line is the path, and the rest is the body.
 ///
-/// The size of the chunks in which the body arrives must not matter. A message must stay the same when it's converted
-/// to JSON or protobuf and back.
+/// The result must not depend on how the body is chunked. Messages must round-trip through JSON and protobuf.
 pub fn body(input: &[u8]) -> Verdict {
     let mut parts = input.splitn(2, |byte| *byte == b'\n');
     let (Some(path), Some(body)) = (parts.next(), parts.next()) else { return Verdict::Refused };
@@ -32,7 +31,7 @@ pub fn body(input: &[u8]) -> Verdict {
     let Some(kind) = route.map(|route| route.input()) else { return Verdict::Refused };
 
     let (objects, end) = cut(body, body.len());
-    assert_eq!(cut(body, 3), (objects.clone(), end.clone()), "the result depends on the size of the pieces");
+    assert_eq!(cut(body, 3), (objects.clone(), end.clone()), "the result depends on the chunk size");
     if let Some(reason) = end {
         refused(reason);
     }
@@ -62,16 +61,16 @@ fn check_message(kind: &MessageDescriptor, message: &DynamicMessage) -> Verdict 
     let text = serde_json::to_vec(&Written(message)).expect("what was read can be written");
     let again = json::read(kind.clone(), &text).expect("what was written can be read");
     assert_eq!(again.encode_to_vec(), encoded, "{}", text.escape_ascii());
-    // Protobuf's decoder refuses messages that are nested too deeply. In the server, the client gets this error from the service.
+    // Protobuf's decoder rejects messages that are nested too deeply. In the server, the client gets this error from the service.
     if let Ok(decoded) = DynamicMessage::decode(kind.clone(), &*encoded) {
         assert_eq!(decoded.encode_to_vec(), encoded);
     }
     Verdict::Taken
 }
 
-/// Tests request headers. The input has one `name: value` per line.
+/// Fuzzes request headers. The input has one `name: value` per line.
 ///
-/// Headers that gRPC reserves must not become metadata. Metadata must stay the same when it's converted to headers and back.
+/// Headers that gRPC reserves must not become metadata. Metadata must round-trip through headers.
 pub fn headers(input: &[u8]) -> Verdict {
     let mut headers = HeaderMap::new();
     for line in input.split(|byte| *byte == b'\n').take(MAX_HEADERS) {

@@ -1,4 +1,4 @@
-//! Fuzz targets for all parsers of data that may be malicious or damaged.
+//! Fuzz targets for all parsers of data that may be malicious or corrupt.
 //!
 //! A target is a function that panics if a parser breaks one of its guarantees. `make fuzz` runs one target at a time
 //! with libFuzzer. `corpus/` has useful inputs, and `findings/` has inputs that broke a guarantee, with a directory for
@@ -7,9 +7,9 @@
 //! - [`gateway`]: JSON bodies and HTTP headers.
 //! - [`config`]: flags, variables, and the configuration file.
 //! - [`token`]: authentication tokens.
-//! - [`txn`]: transactions, from their checks to the store.
-//! - [`peer`]: messages of other members.
-//! - [`wal`], [`database`], [`stored`]: logs, database files and rows.
+//! - [`txn`]: transactions, from validation to the store.
+//! - [`peer`]: peer messages.
+//! - [`wal`], [`database`], [`stored`]: WAL segments, database files and rows.
 //! - [`text`]: commands that etcdctl parses. [`value`]: values that its console shows.
 
 #![allow(clippy::expect_used, reason = "a panic is how a target reports")]
@@ -30,8 +30,8 @@ mod replay;
 #[cfg(test)]
 mod seeds;
 
-/// Result of a parser. Both results are fine for an input of the fuzzer. Seeds must be `Taken`, because a refused seed
-/// tests only the first check.
+/// Whether the parser accepted an input. Either is fine for fuzzed inputs. Seeds must be `Taken`, because a rejected
+/// seed covers only the first check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Taken,
@@ -47,7 +47,7 @@ impl Verdict {
 
 /// Returns [`Verdict::Refused`]. Panics if the error has no message.
 fn refused(reason: impl std::fmt::Display) -> Verdict {
-    assert!(!reason.to_string().is_empty(), "a refusal without a reason");
+    assert!(!reason.to_string().is_empty(), "the error has no message");
     Verdict::Refused
 }
 

@@ -1,4 +1,4 @@
-//! Messages from other members.
+//! Fuzz target for peer messages.
 
 use std::fmt::Debug;
 
@@ -8,8 +8,8 @@ use quorate_consensus::transport::wire;
 
 use crate::{Verdict, refused};
 
-/// Tests a peer message. The first byte of the input selects the type, and the rest is the encoded message. A decoded
-/// message must stay the same when it's encoded and decoded again.
+/// Fuzzes a peer message. The first byte selects the type, and the rest is the encoded message. Valid messages must
+/// round-trip.
 pub fn message(input: &[u8]) -> Verdict {
     let Some((kind, message)) = input.split_first() else { return Verdict::Refused };
     match kind % 7 {

@@ -1,4 +1,4 @@
-//! Runs all targets on all stored inputs, so that a fault found by the fuzzer can't return unnoticed.
+//! Regression tests that replay the corpus and all past crash inputs.
 
 use std::path::{Path, PathBuf};
 
@@ -27,21 +27,21 @@ fn replay(folder: &Path, target: Target) -> usize {
 }
 
 #[test]
-fn every_finding_stays_mended() {
+fn past_crash_inputs_pass() {
     for (name, target) in TARGETS {
         replay(&folder("findings").join(name), target);
     }
 }
 
 #[test]
-fn the_corpus_breaks_no_promise() {
+fn corpus_inputs_pass() {
     for (name, target) in TARGETS {
         assert!(replay(&folder("corpus").join(name), target) > 0, "{name} has no corpus");
     }
 }
 
 #[test]
-fn every_folder_has_its_target() {
+fn every_input_directory_belongs_to_fuzz_target() {
     for name in names(&folder("findings")).into_iter().chain(names(&folder("corpus"))) {
         assert!(TARGETS.iter().any(|(target, _)| *target == name), "{name}");
     }

@@ -26,7 +26,7 @@ const PAGE_SIZE_FIELD: usize = 24;
 const PAGES_FIELD: usize = 56;
 
 #[test]
-fn every_target_takes_its_seeds() {
+fn every_target_accepts_its_seeds() {
     for (name, target) in TARGETS {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
         let seeds = seeds(name);
@@ -78,7 +78,7 @@ fn seeds(target: &str) -> Seeds {
         "value" => vec![
             br#"{"name": "a<b>", "sizes": [1, -2.50, {}], "on": true}"#.to_vec(),
             b"plain: text\n- with 'lines' & \"quotes\"\n".to_vec(),
-            // A ConfigMap of Kubernetes in protobuf.
+            // A Kubernetes ConfigMap in protobuf.
             b"k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\r\n\x03\n\x01a\x12\x06\n\x01k\x12\x01v".to_vec(),
         ],
         "wal_log" => vec![log()],
@@ -290,8 +290,8 @@ fn segment() -> Vec<u8> {
     bytes
 }
 
-/// Returns a database of etcd with several revisions of a key. Its pages are cut to the smallest size, because their
-/// content is at the beginning.
+/// Returns an etcd database with several revisions of a key. Its pages are mostly empty, so they are truncated to the
+/// minimum page size.
 fn database() -> Vec<u8> {
     let mut writer = bbolt::Writer::create(Cursor::new(Vec::new())).unwrap();
     let mut keys = writer.bucket("key").unwrap();

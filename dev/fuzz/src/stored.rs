@@ -1,4 +1,4 @@
-//! Rows of this server's store, and key-value pairs that the server forwards without decoding them.
+//! Fuzz target for the store's encoded key-value pairs, which the server sends to clients without decoding them.
 
 use prost::Message;
 use quorate_proto::etcdserverpb as plain;
@@ -8,14 +8,14 @@ use quorate_store::kv::row::Pair;
 
 use crate::Verdict;
 
-/// Tests an encoded `mvccpb.KeyValue`. The store's fast parser must return the same pair as protobuf's decoder. In a
-/// response, the pair must stay the same when it's forwarded.
+/// Fuzzes an encoded `mvccpb.KeyValue`. The store's fast parser must agree with prost, and forwarding the pair in a
+/// response must not change it.
 pub fn pair(input: &[u8]) -> Verdict {
     let Ok(decoded) = KeyValue::decode(input) else { return Verdict::Refused };
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = &decoded;
     let (create_revision, mod_revision, version, lease) = (*create_revision, *mod_revision, *version, *lease);
     let expected = Pair { key, create_revision, mod_revision, version, value, lease };
-    // The fast parser refuses only protobuf groups. These are obsolete, and etcd never writes them.
+    // The fast parser rejects only protobuf groups. These are obsolete, and etcd never writes them.
     if let Some(pair) = Pair::parse(input) {
         assert_eq!(pair, expected);
     }

@@ -1,4 +1,4 @@
-//! Texts that etcdctl parses: lines of `txn`, and quoted strings.
+//! Fuzz target for etcdctl's `txn` syntax and quoted strings.
 
 use quorate_client::failure::Failure;
 use quorate_client::go;
@@ -6,7 +6,7 @@ use quorate_ctl::command::kv::txn::{parse_compare, parse_operation};
 
 use crate::{Verdict, refused};
 
-/// Tests a line of a transaction. Also, any bytes must stay the same when they are quoted and unquoted.
+/// Fuzzes a line of `etcdctl txn` input. Also checks that any bytes round-trip through quoting.
 pub fn line(input: &[u8]) -> Verdict {
     assert_eq!(go::unquote_prefix(&go::quote(input)), Ok((input.to_vec(), "")));
     let Ok(line) = str::from_utf8(input) else { return Verdict::Refused };

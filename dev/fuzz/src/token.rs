@@ -1,4 +1,4 @@
-//! Authentication tokens.
+//! Fuzz target for auth tokens.
 
 use std::io::Write;
 use std::sync::LazyLock;
@@ -22,8 +22,8 @@ static JWT: LazyLock<Jwt> = LazyLock::new(|| {
     Jwt::new(&[("sign-method".to_owned(), "HS256".to_owned()), ("priv-key".to_owned(), path)]).expect("a good key")
 });
 
-/// Tests the input as a token, which must be refused because it has no valid signature. Then tests it as the claims of
-/// a token with a valid signature.
+/// Uses the input first as a token, which must be rejected for lack of a valid signature, and then as the claims of a
+/// correctly signed JWT.
 pub fn token(input: &[u8]) -> Verdict {
     let text = String::from_utf8_lossy(input);
     let _ = Tokens::index(&text);

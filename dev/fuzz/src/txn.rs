@@ -1,4 +1,4 @@
-//! Transactions from clients: checked, written to the log, and applied.
+//! Fuzz target for transactions: validation, encoding as a Raft entry, and apply.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::{Verdict, refused};
 
 /// Default of `--max-txn-ops`.
 const MAX_OPS: usize = 128;
-/// Number of times that the transaction is applied. Each time reads what the previous ones have written.
+/// How often the transaction is applied. Each run sees the writes of the earlier ones.
 const TIMES: u64 = 3;
 
-/// Tests a `TxnRequest`. If it passes the checks, it must be readable in the log, and two stores that apply it must be equal.
+/// Fuzzes a `TxnRequest`. A valid one must round-trip through a Raft entry, and apply deterministically to two stores.
 pub fn txn(input: &[u8]) -> Verdict {
     let Ok(request) = pb::TxnRequest::decode(input) else { return Verdict::Refused };
     if let Err(status) = check_txn(&request, MAX_OPS) {
@@ -39,7 +39,7 @@ pub fn txn(input: &[u8]) -> Verdict {
 struct Applied {
     store: Store,
     outcomes: Vec<Outcome>,
-    /// Ends the store's background work when it's dropped.
+    /// Stops the store's background work when it's dropped.
     _writer: Writer,
 }
 

@@ -1,4 +1,4 @@
-//! The write-ahead log, with any damage that a disk could cause.
+//! Fuzz targets for the WAL under arbitrary corruption.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const SEGMENT_BYTES: usize = 64 << 10;
 const METADATA: i64 = 1;
 const CRC: i64 = 4;
 
-/// Tests a log segment. Its records must stay the same when they are written and read again.
+/// Fuzzes the segment decoder. Decoded records must round-trip.
 pub fn segment(input: &[u8]) -> Verdict {
     let (records, _) = records(input);
     let mut encoder = Encoder::new(0);
@@ -46,10 +46,10 @@ fn records(segment: &[u8]) -> (Vec<Record>, Option<String>) {
     }
 }
 
-/// Tests records that have valid checksums and any content. For each record, the input has one byte for its type, one
-/// byte for the length of its data, and the data.
+/// Fuzzes WAL recovery with records that have valid checksums but arbitrary contents. Each record in the input is a
+/// type byte, a length byte and the data.
 ///
-/// If the log can be opened, its entries must be readable, and it must be the same when it's opened again.
+/// If the WAL opens, its entries must be readable, and recovery must be idempotent.
 pub fn log(input: &[u8]) -> Verdict {
     let segment = frames(input);
     if segment.len() > SEGMENT_BYTES {
@@ -64,10 +64,10 @@ pub fn log(input: &[u8]) -> Verdict {
 
     let recovered = open(&disk);
     if let Some(recovered) = &recovered {
-        // The first start removes an incomplete record at the end.
+        // The first recovery has truncated any torn write.
         assert_eq!(open(&disk), Some(Recovered { torn_bytes: 0, ..recovered.clone() }));
     }
-    // The disk and its files refer to each other, so they would never be freed.
+    // Break the reference cycle between the disk and its files, which would leak.
     disk.remove_dir_all(Path::new(FOLDER)).expect("a directory in memory");
     if recovered.is_some() { Verdict::Taken } else { Verdict::Refused }
 }
