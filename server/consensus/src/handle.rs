@@ -43,28 +43,28 @@ pub enum Error {
     LeaderFailed,
     #[error("the local store did not catch up in time")]
     ApplyTooSlow,
-    /// The log or the store can't continue before there is space. Another member may carry the request out.
+    /// The WAL or the store is stalled on a full disk. Another member may be able to serve the request.
     #[error("no space left on the disk of this member")]
     DiskFull,
-    /// No other member could help.
+    /// No quorum has free disk space, so retrying on another member won't help.
     #[error("no space left on the disks of most members")]
     MostDisksFull,
     #[error("the request has {size} bytes, more than the {limit} of --max-request-bytes")]
     TooLarge { size: usize, limit: usize },
-    #[error("too many requests wait to be applied")]
+    #[error("too many requests are waiting to be applied")]
     Overloaded,
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader,
     #[error("member {0:x} is not a voting member of the cluster")]
     BadTransferee(u64),
-    #[error("the change of the members is refused: {0}")]
+    #[error("membership change rejected: {0}")]
     Change(#[from] reconfigure::Refusal),
-    /// The leader's error for a call that was made for a client. It has the code and message that the client gets.
-    #[error("the leader answers: {}", .0.message())]
+    /// The leader's error for a forwarded request. Its code and message are passed on to the client.
+    #[error("the leader returned: {}", .0.message())]
     Leader(Box<tonic::Status>),
     #[error("the server is stopping")]
     Stopped,
-    /// The entry was committed, but the store's rules refuse the request.
+    /// The entry was committed, but the store rejected the request when applying it.
     #[error(transparent)]
     Refused(#[from] store::Refusal),
 }
@@ -90,7 +90,7 @@ pub enum Remedy {
 #[derive(Clone)]
 pub struct Handle(pub(crate) Arc<Inner>);
 
-/// The parts of Raft on this member. The functions of each file use only the parts that they need.
+/// The components behind a [`Handle`].
 pub(crate) struct Inner {
     pub core: Arc<Core>,
     pub proposals: Proposals,
@@ -99,14 +99,14 @@ pub(crate) struct Inner {
     pub health: Health,
 }
 
-/// openraft, and everything that it is connected to. The other parts need it.
+/// The openraft instance with its storage and transport, shared by all other components.
 pub(crate) struct Core {
     pub raft: Raft<TypeConfig, StateMachine>,
     pub identity: Identity,
     pub transport: Transport,
     pub integrity: Arc<Integrity>,
     pub status: watch::Receiver<Status>,
-    /// Time of the last call from a leader.
+    /// Time of the last RPC from a leader.
     pub heard: Arc<parking_lot::Mutex<Instant>>,
     pub other_logs: watch::Sender<OtherLogs>,
     pub handover: parking_lot::Mutex<Option<Handover>>,
@@ -116,15 +116,15 @@ pub(crate) struct Core {
     pub store: Store,
     pub wal: Wal,
     pub observer: Arc<dyn Observer>,
-    /// Longest time from a request's arrival to its response.
+    /// Timeout of a client request, from arrival to response.
     pub request_timeout: Duration,
 }
 
-/// Whether this member can continue, and whether it has space.
+/// Fatal errors and disk-full state of this member.
 pub(crate) struct Health {
     pub beats: Arc<Beats>,
     pub fatal: watch::Sender<Option<FatalReason>>,
-    /// Whether the log or the store can't continue, because the disk is full.
+    /// Whether the WAL or the store is stalled on a full disk.
     pub is_stuck: watch::Sender<bool>,
 }
 
@@ -140,7 +140,7 @@ impl Handle {
     /// A request that was passed to a leader is never proposed again. So after any error other than `Refused`, `TooLarge` and
     /// `Overloaded`, the request may or may not have taken effect.
     ///
-    /// Frequent callers pass a box. A request has a field for every kind of request, and each future on its way would hold a copy.
+    /// Hot paths should pass a `Box`. A request has a field for every kind of request, and each nested future would hold a copy.
     pub async fn propose(&self, request: impl Into<Box<pb::InternalRaftRequest>>) -> Result<apply::Response, Error> {
         let _span = traces::within("propose", Vec::new);
         let mut is_stuck = self.0.health.is_stuck.subscribe();
@@ -155,13 +155,13 @@ impl Handle {
         }
     }
 
-    /// Returns the error for a request without effect.
+    /// Returns the disk-full error for a request that is known to have had no effect.
     fn lack_of_space(&self) -> Error {
         if self.refuses_growth() { Error::MostDisksFull } else { Error::DiskFull }
     }
 
-    /// Proposes a request of the cluster itself, with the permissions of `root`. Does so even if this member is stuck, because the
-    /// others carry the request out: a compaction gives them space.
+    /// Proposes an internal request as `root`. Works even while this member is stalled on a full disk, because the
+    /// others can still apply it: a compaction frees their space.
     pub async fn propose_as_root(&self, mut request: pb::InternalRaftRequest) -> Result<apply::Response, Error> {
         let registry = self.0.core.store.auth();
         if registry.enabled() {
@@ -172,7 +172,7 @@ impl Handle {
         self.0.proposals.propose(Box::new(request)).await
     }
 
-    /// Waits until the local store has every write that any member acknowledged before this call.
+    /// Read barrier for linearizable reads: waits until the local store has every write acknowledged before this call.
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let _span = traces::within("read_barrier", Vec::new);
         let barrier = tokio::time::timeout(self.0.core.request_timeout, self.0.reads.barrier()).await;
@@ -200,7 +200,7 @@ impl Handle {
         self.0.core.status.clone()
     }
 
-    /// Returns the longest time from a request's arrival to its response.
+    /// Returns the timeout of a client request, from arrival to response.
     pub fn request_timeout(&self) -> Duration {
         self.0.core.request_timeout
     }
@@ -218,22 +218,21 @@ impl Handle {
         self.0.core.transport.process_id()
     }
 
-    /// Returns the time limit for a request to another member on a new connection.
+    /// Returns the timeout for a request to another member on a new connection.
     pub fn fetch_timeout(&self) -> Duration {
         self.0.core.transport.timing().fetch
     }
 
-    /// Returns the members that were added as voters and don't have their vote yet.
+    /// Returns the members that were added as voters and haven't been promoted yet.
     pub fn waiting_voters(&self) -> Vec<u64> {
         promotion::waiting_voters(self.0.core.membership().membership()).collect()
     }
 
-    /// Returns the leader's member id, or 0 if no leader is known.
+    /// Returns the leader's member ID, or 0 if no leader is known.
     pub fn leader(&self) -> u64 {
         self.0.core.status.borrow().leader
     }
 
-    /// Returns whether this member is a learner.
     pub fn is_learner(&self) -> bool {
         self.0.core.status.borrow().is_learner
     }
@@ -253,7 +252,7 @@ impl Handle {
         self.0.core.applied.borrow().index
     }
 
-    /// Returns the leader's member id and a client for its peer protocol. Returns `None` if this member leads or no leader is
+    /// Returns the leader's member ID and a client for its peer protocol. Returns `None` if this member leads or no leader is
     /// known.
     pub fn leader_client(&self) -> Option<(u64, PeerClient<Channel>)> {
         let leader = self.0.core.status.borrow().leader;
@@ -268,12 +267,12 @@ impl Handle {
         self.0.core.transport.request(target, message)
     }
 
-    /// Returns how many requests wait to be decided.
+    /// Returns the number of proposals in flight.
     pub fn pending(&self) -> u64 {
         self.0.proposals.counts.pending.load(Ordering::Relaxed)
     }
 
-    /// Returns how many requests weren't decided in time.
+    /// Returns the number of proposals that timed out, lost their leader or were cancelled.
     pub fn failed_proposals(&self) -> u64 {
         self.0.proposals.counts.failed.load(Ordering::Relaxed)
     }
@@ -288,8 +287,8 @@ impl Handle {
         self.0.health.beats.note_full(is_full);
     }
 
-    /// Records whether the log or the store of this member is stuck, because its disk is full. Then requests that need them to continue fail
-    /// at once, so that clients use other members.
+    /// Records whether the WAL or the store is stalled on a full disk. Requests that need them then fail fast, so that
+    /// clients switch to other members.
     pub fn note_stuck(&self, is_stuck: bool) {
         self.0.health.is_stuck.send_replace(is_stuck);
     }
@@ -303,17 +302,17 @@ impl Handle {
         self.0.health.beats.refuses_growth()
     }
 
-    /// Returns a counter that changes when this member, or one that follows it, is found to have written different data.
+    /// Returns a counter of store checksum mismatches found on this member or its followers.
     pub fn differences(&self) -> watch::Receiver<u64> {
         self.0.health.beats.differences()
     }
 
-    /// Deletes all log entries that the store has on disk. Members that lag get a snapshot instead.
+    /// Flushes the store and purges all applied entries from the Raft log. Lagging followers then need a snapshot.
     pub async fn shorten_log(&self) {
         let mut metrics = self.0.core.raft.metrics();
         let applied = metrics.borrow_watched().last_applied;
         let Some(last) = applied.as_ref().map(|last| last.index) else { return };
-        // Fails only if Raft has ended.
+        // Fails only if Raft has shut down.
         let _ = self.0.core.raft.trigger().snapshot().await;
         let taken =
             async { while metrics.borrow_and_update().snapshot < applied && metrics.changed().await.is_ok() {} };
@@ -322,7 +321,7 @@ impl Handle {
         }
     }
 
-    /// Returns the member that can take over best, or `None` if no other member can.
+    /// Returns the best target for a leadership transfer, if there is one.
     pub fn successor(&self) -> Option<u64> {
         let metrics = self.0.core.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -337,7 +336,7 @@ impl Handle {
         }))
     }
 
-    /// Waits until the other members have removed this one.
+    /// Waits until this member has been removed from the cluster.
     pub async fn removed(&self) {
         let mut removed = self.0.core.integrity.removed();
         // Can't fail, because this handle keeps the sender.
@@ -359,7 +358,7 @@ impl Handle {
         }
     }
 
-    /// Waits until Raft has ended by itself, because of a storage failure or a bug. Then the member must stop.
+    /// Waits until Raft fails with a storage error or a bug. The member must then stop.
     pub async fn failed(&self) -> String {
         let mut metrics = self.0.core.raft.metrics();
         loop {
@@ -367,14 +366,14 @@ impl Handle {
                 return fatal.to_string();
             }
             if metrics.changed().await.is_err() {
-                return "raft has ended".to_owned();
+                return "raft has stopped".to_owned();
             }
         }
     }
 
     pub async fn shutdown(&self) {
         if let Err(error) = self.0.core.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end cleanly");
+            tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }
 }

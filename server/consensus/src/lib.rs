@@ -1,4 +1,4 @@
-//! Agreement on the order of log entries, by openraft. This crate is internal to Quorate's binaries.
+//! Raft consensus, built on openraft. This crate is internal to Quorate's binaries.
 //!
 //! [`start()`] returns the [`Handle`] that the rest of the server uses.
 //!
@@ -8,9 +8,9 @@
 //! - [`snapshot`]: when snapshots are taken, and their transfer.
 //! - [`storage`]: openraft's log and state machine, on the WAL and the store.
 //! - [`transport`]: both sides of the peer protocol.
-//! - [`integrity`]: detection of lost logs, diverged logs and copies of a member.
+//! - [`integrity`]: detection of lost entries, split brain and duplicate members.
 //!
-//! Background tasks gather facts, ask a pure function what to do, and do it. The transcripts in `testdata/` show and test these decisions.
+//! Background tasks collect state and leave the decisions to pure functions. The transcripts in `testdata/` show and test these decisions.
 //!
 //! Only this crate uses openraft, which counts indexes and terms from 0. Other crates see etcd's numbers, which begin at 1.
 

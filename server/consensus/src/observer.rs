@@ -1,4 +1,4 @@
-//! Interface for measurements of the other members and of the store, which the metrics use.
+//! Hooks through which Raft reports metrics.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,32 +6,31 @@ use std::time::{Duration, Instant};
 use quorate_store::operation::Operation;
 use quorate_telemetry::traffic::{Meter, Totals};
 
-/// Receiver of measurements. It is called often, so implementations must be fast and must not block.
+/// Receives metric events. Called on hot paths, so implementations must be fast and must not block.
 pub trait Observer: Send + Sync {
     /// Returns the byte counter for all connections with a member, no matter which side opened them.
     fn meter(&self, member_id: u64) -> Arc<dyn Meter>;
-    /// A member answered a heartbeat after this time.
+    /// Records the round-trip time of a heartbeat.
     fn round_trip(&self, member_id: u64, took: Duration);
     /// This leader got no response to a heartbeat.
     fn heartbeat_failed(&self);
-    /// A round of read barriers got no response in time and starts again. If `gave_up` is true, a caller has stopped
-    /// waiting.
+    /// A read index round failed and will be retried, or, if `gave_up` is true, a read timed out.
     fn read_barrier_failed(&self, gave_up: bool);
     /// The leader promoted a learner, or refused to.
     fn promoted(&self, refusal: Option<&str>);
-    /// A call to a member failed.
+    /// An RPC to a peer failed.
     fn send_failed(&self, member_id: u64);
-    /// A member began or stopped answering.
+    /// A peer became active or inactive.
     fn active(&self, member_id: u64, active: bool);
-    /// A request of this member has ended. `decided` is false if there was no leader or not enough time.
+    /// A local proposal finished. `decided` is false if it timed out or had no leader.
     fn proposed(&self, operation: Operation, decided: bool, took: Duration);
     /// A batch of committed entries was written to the store. `last` is the index of its last entry.
     fn applied(&self, entries: usize, last: u64, took: Duration);
-    /// A snapshot transfer with a member has begun.
+    /// A snapshot transfer to or from a peer started.
     fn transfer_began(&self, member_id: u64, direction: Direction);
-    /// A snapshot transfer with a member has ended. `took` is `None` if it failed.
+    /// A snapshot transfer finished. `took` is `None` if it failed.
     fn transfer_ended(&self, member_id: u64, direction: Direction, took: Option<Duration>);
-    /// A received snapshot begins to replace the store's data. If `begins` is false, the replacement has ended.
+    /// Installation of a received snapshot started or, if `begins` is false, finished.
     fn installing(&self, begins: bool);
 }
 
@@ -62,7 +61,7 @@ pub enum Direction {
     Receive,
 }
 
-/// A snapshot transfer under way. If it is dropped before [`succeeded`](Self::succeeded) is called, it counts as
+/// A snapshot transfer in progress. If it is dropped before [`succeeded`](Self::succeeded) is called, it counts as
 /// failed.
 pub struct Transfer {
     observer: Arc<dyn Observer>,

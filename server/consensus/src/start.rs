@@ -43,7 +43,7 @@ pub struct Options {
     pub snapshot_count: u64,
     /// Number of entries before a snapshot to keep in the log, for followers that lag a little.
     pub catchup_entries: u64,
-    /// Fewest entries to delete from the log at once.
+    /// Minimum number of entries to purge from the Raft log at once.
     pub purge_batch: u64,
     pub max_request_bytes: usize,
     /// Directory for snapshots to send. It must be on the store's file system.
@@ -54,17 +54,17 @@ pub struct Options {
     pub dial: Dial,
     pub observer: Arc<dyn Observer>,
     pub rules: Rules,
-    /// Whether `--force-new-cluster` has ever made this member the only one.
+    /// Whether this member has ever been started with `--force-new-cluster`.
     pub was_forced: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("failed to replay the log into the store")]
+    #[error("failed to replay the WAL into the store")]
     Replay(#[source] io::Error),
-    #[error("failed to note that this member no longer leads")]
+    #[error("failed to record that this member is no longer the leader")]
     StepDown(#[source] io::Error),
-    #[error("raft refuses its settings: {0}")]
+    #[error("invalid raft settings: {0}")]
     Settings(String),
     #[error("raft did not start: {0}")]
     Start(String),
@@ -163,7 +163,7 @@ async fn replay(
     Ok(machine)
 }
 
-/// Checks this member's data when another member reports that this one has led a newer term than it knows.
+/// Spawns a task that checks for data loss whenever a peer reports a term in which this member was leader.
 fn check_reported_terms(inner: &Arc<Inner>) {
     let (mut reported, inner) = (inner.core.integrity.reported_term(), Arc::downgrade(inner));
     tokio::spawn(async move {
@@ -177,9 +177,9 @@ fn check_reported_terms(inner: &Arc<Inner>) {
     });
 }
 
-/// Gives up the leadership that the log of a restarted leader still claims. Returns whether there was one.
+/// Steps down if the WAL shows that this member was leader before the restart. Returns whether it was.
 ///
-/// openraft would continue it in the same term, without an election. But a leader may acknowledge entries that a quorum of the others
+/// openraft would resume leadership in the same term, without an election. But a leader may acknowledge entries that a quorum of the others
 /// has on disk while its own disk doesn't. After a crash of all members, it would return with a shorter log and overwrite theirs. An
 /// election compares the logs first.
 async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
@@ -191,32 +191,32 @@ async fn step_down(log: &mut LogStore, member_id: u64) -> io::Result<bool> {
 }
 
 fn config(options: &Options) -> Result<Config, Error> {
-    // openraft uses its election timeouts for several purposes. The maximum is the lease. For this time after a leader's call, members
-    // refuse their votes to others. For this time after a quorum has answered a leader, it accepts proposals. The lease ends just
-    // before followers start elections, so that they get votes. The minimum limits the time for the response to a vote request, which
-    // includes a disk sync, so it is as long as possible.
+    // openraft's maximum election timeout doubles as the leader lease: followers reject other candidates for this long
+    // after a leader RPC, and the leader accepts proposals for this long after a quorum acknowledgement. It expires
+    // just before followers campaign, so that they can get votes. The minimum doubles as the timeout of vote RPCs,
+    // which include an fsync, so it is as long as possible.
     let lease_ms = options.election.as_millis() as u64 * 9 / 10;
     let config = Config {
         cluster_name: format!("{:x}", options.identity.cluster_id),
-        // The time limit for the response to a heartbeat. It must be below the election timeouts.
+        // Serves only as the heartbeat RPC timeout. Must be below the election timeouts.
         heartbeat_interval: lease_ms.saturating_sub(2),
         election_timeout_min: lease_ms.saturating_sub(1),
         election_timeout_max: lease_ms,
-        // `candidacy` starts the elections, and `heartbeat` the heartbeats.
+        // The `election` module has its own timers for elections and heartbeats.
         enable_tick: false,
         enable_elect: false,
-        // If a quorum doesn't answer a leader, it stops sending heartbeats for a while. Then its remaining followers can elect a new
-        // leader together with the other members.
+        // A leader without a quorum suspends its heartbeats, so that its remaining followers can help elect a new
+        // leader.
         quorum_loss_probe_interval: Some(2 * lease_ms),
         enable_pre_vote: Some(options.pre_vote),
-        // Limits a whole transfer. `snapshot::send` ends transfers that make no progress.
+        // Covers the whole transfer, so it is generous. `snapshot::send` aborts stalled transfers itself.
         install_snapshot_timeout: 24 * 3600 * 1000,
         max_payload_entries: 4096,
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: options.catchup_entries,
         purge_batch_size: options.purge_batch,
         replication_lag_threshold: u64::MAX / 2,
-        // Tries unreachable members again soon, because an election must not wait for a long pause.
+        // Keep the backoff for unreachable members short, so that it doesn't delay elections.
         backoff: "50ms 100ms 200ms ..1s".to_owned(),
         ..Config::default()
     };

@@ -1,4 +1,4 @@
-//! The leader and the members, as this member knows them.
+//! This member's view of the leader, term and membership.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,14 +17,14 @@ use super::types::{self, TypeConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
-    /// Member id of the leader. 0 if no leader is known or the known one is silent.
+    /// The leader's member ID, or 0 if it is unknown or unresponsive.
     pub leader: u64,
     /// Time when this member saw the last change of `leader`.
     pub leader_since: Option<Instant>,
     pub term: u64,
     /// Whether this member is a learner.
     pub is_learner: bool,
-    /// Ordered by id.
+    /// Ordered by ID.
     pub members: Vec<Member>,
 }
 
@@ -32,14 +32,15 @@ pub struct Status {
 pub struct Member {
     pub id: u64,
     pub peer_urls: Vec<String>,
-    /// Whether the member was added as a learner. A new voter that waits for its vote isn't a learner.
+    /// Whether the member was added as a learner. False for a voter that awaits automatic promotion.
     pub is_learner: bool,
 }
 
 impl Status {
     fn of(metrics: &RaftServerMetrics<TypeConfig>) -> Self {
         let members = convert::list(metrics.membership_config.membership());
-        // The vote changes only when it is synced, and the leader at once. In between, the leader would appear with a term that it didn't lead.
+        // `current_leader` changes immediately, but `vote` only after an fsync. Don't pair the new leader with the old
+        // term.
         let is_of_vote = |leader: &u64| types::elected(&metrics.vote) == Some(*leader);
         Self {
             leader: metrics.current_leader.filter(is_of_vote).unwrap_or_default(),
@@ -51,7 +52,7 @@ impl Status {
     }
 }
 
-/// Logs a change of leader in etcd's words, because users search for them.
+/// Logs a leader change with etcd's messages, because users search for them.
 fn log_leader(own: u64, before: u64, now: &Status) {
     let (leader, term) = (now.leader, now.term);
     if leader == own {
@@ -64,7 +65,7 @@ fn log_leader(own: u64, before: u64, now: &Status) {
     }
 }
 
-/// Starts a task that updates the status from openraft's metrics, until Raft ends. Returns its receiver.
+/// Starts a task that updates the status from openraft's metrics, until Raft shuts down. Returns its receiver.
 pub fn follow(
     own: Identity,
     mut metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
@@ -77,7 +78,7 @@ pub fn follow(
     tokio::spawn(async move {
         loop {
             match tokio::time::timeout(wakeups::next(contact.pace()), metrics.changed()).await {
-                // Raft reports no change, but the leader may have become silent.
+                // Recheck on timeout too: the leader may have become unresponsive.
                 Ok(Ok(())) | Err(_) => {}
                 Ok(Err(_)) => return,
             }
@@ -105,7 +106,7 @@ fn update(status: &watch::Sender<Status>, mut now: Status, own: Identity, leader
         }
         is_changed
     });
-    // Every request reads the status, and must not wait for the log.
+    // Log outside the lock: every request reads the status, and must not block on log output.
     let Some(before) = before else { return };
     if before.leader != now.leader {
         log_leader(own.member_id, before.leader, &now);
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_reported_only_with_a_term_that_it_has_led() {
+    fn leader_is_reported_only_when_it_matches_committed_vote() {
         for (voted_for, committed, expected) in [(5, true, 5), (5, false, 0), (4, true, 0)] {
             let metrics = RaftServerMetrics {
                 id: 1,
@@ -136,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn the_status_can_be_read_while_its_change_is_logged() {
+    fn status_lock_is_not_held_while_logging() {
         let status = watch::Sender::new(Status::default());
         let receiver = status.subscribe();
         let member = Member { id: 1, peer_urls: Vec::new(), is_learner: false };
         let now = Status { leader: 1, term: 2, members: vec![member], ..Status::default() };
         let (own, leader_changes) = (Identity { cluster_id: 1, member_id: 1 }, AtomicU64::new(0));
         let read = move || assert_eq!(receiver.borrow().leader, 1);
-        // The member leads, and knows itself.
+        // Three lines: "became leader", "elected leader" and "added member".
         assert_eq!(capture::during_lines(read, || update(&status, now, own, &leader_changes)), 3);
         assert_eq!(leader_changes.into_inner(), 1);
     }

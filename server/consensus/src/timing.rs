@@ -1,5 +1,5 @@
-//! The time limits between members. All follow from `--heartbeat-interval` and `--election-timeout`, so that these two flags adapt a
-//! cluster to any distance.
+//! Peer timeouts. All derive from `--heartbeat-interval` and `--election-timeout`, so that these two flags tune a
+//! cluster for any network latency.
 
 use std::time::Duration;
 
@@ -8,15 +8,16 @@ use quorate_config::Config;
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     pub heartbeat: Duration,
-    /// Longest time for connecting to one of a member's addresses, with the TLS handshake.
+    /// Timeout for connecting to one peer URL, including the TLS handshake.
     pub connect: Duration,
-    /// Longest time for a vote request and for other calls of one round trip. It equals the election timeout.
+    /// Timeout of single round-trip RPCs, such as vote requests. Equals the election timeout.
     pub call: Duration,
-    /// Longest time for a request on a new connection. It is etcd's time limit for dialling a peer.
+    /// Timeout of a request on a new connection. Equals etcd's peer dial timeout.
     pub fetch: Duration,
-    /// Time for which a member that doesn't answer keeps its connections and counts as active, because it may be waiting for its disk.
+    /// How long an unresponsive peer keeps its connections and counts as active, since it may only be waiting for its
+    /// disk.
     pub silence: Duration,
-    /// Longest time without progress before a snapshot transfer is ended.
+    /// A snapshot transfer is aborted after this long without progress.
     pub snapshot_stall: Duration,
 }
 
@@ -31,7 +32,7 @@ impl Timing {
             connect: election,
             call: election,
             fetch: Duration::from_secs(1) + election,
-            // etcd's five seconds, unless the flags allow a longer silence.
+            // etcd's five seconds, or more with a long election timeout.
             silence: Duration::from_secs(5).max(2 * election),
             snapshot_stall: Duration::from_secs(60).max(10 * election),
         }

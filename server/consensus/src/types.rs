@@ -14,7 +14,7 @@ use openraft::{OptionalSend, RaftTypeConfig};
 use quorate_format::position::Position;
 use quorate_store::apply;
 
-/// Type parameters of openraft. With the standard leader id, a term has only one leader, so that the term is monotonic,
+/// Type parameters of openraft. With the standard leader ID, a term has only one leader, so that the term is monotonic,
 /// as in etcd.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
@@ -69,12 +69,12 @@ impl fmt::Display for Proposal {
 #[derive(Debug)]
 pub struct Reply(pub Option<apply::Outcome>);
 
-/// A member's data in the membership, besides its id.
+/// A member's data in the membership, besides its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Peer {
     pub peer_urls: Vec<String>,
-    /// Whether the member was added as a voter. Raft gives it its vote when it has caught up. For clients it is a voter
-    /// from the start.
+    /// Whether the member was added as a voter. It is promoted automatically once it has caught up, but clients see it
+    /// as a voter from the start.
     pub wants_vote: bool,
 }
 
@@ -103,7 +103,7 @@ pub fn vote(term: u64, node_id: u64, committed: bool) -> Option<Vote> {
     Some(Vote { leader_id: LeaderId::new(term, node_id), committed })
 }
 
-/// Returns the member that a vote has made the leader. Returns `None` while a quorum isn't known to have that vote.
+/// Returns the leader that `vote` names, or `None` unless a quorum is known to have granted it.
 pub fn elected(vote: &Vote) -> Option<u64> {
     vote.committed.then_some(vote.leader_id.voted_for)
 }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_entry_of_openraft_is_etcds_index_1_of_term_1() {
+    fn first_openraft_log_id_maps_to_term_1_index_1() {
         let first = LogId::new(CommittedLeaderId::new(0), 0);
         assert_eq!(position(&first), Position::new(1, 1));
         assert_eq!(log_id(Position::new(1, 1)), Some(first));

@@ -1,12 +1,13 @@
-//! Starts an election when [`Candidacy`] says so, and stops following a leader whose process has ended.
+//! The election loop: campaigns when [`Candidacy`] decides to, and fails over quickly from a dead leader.
 //!
-//! A silent leader may have a slow disk or a busy CPU, so followers wait a whole election timeout. But if the leader's peer port
-//! refuses connections, its process has ended and can't lead any more. Each follower that detects this stops following the leader, and can
-//! vote for a successor at once. A follower may be wrong, because only its own connection to the leader is blocked. This does no harm: the
-//! other members still follow the leader and refuse their votes.
+//! An unresponsive leader may only have a slow disk or a busy CPU, so followers wait a full election timeout. But if
+//! its peer port refuses connections, its process has exited. A follower that detects this drops the leader lease and
+//! can vote for a successor immediately. A false positive, where only this follower's link is blocked, is harmless: the
+//! other members still follow the leader and reject its vote requests.
 //!
-//! A member that has just started asks the other voters where their logs end, and [`OtherLogs`](super::other_logs::OtherLogs) decides how long it
-//! gives no vote, not even its own. A leader's call ends that, because a leader has all committed entries.
+//! At startup, a member queries the other voters for their last log positions.
+//! [`OtherLogs`](super::other_logs::OtherLogs) decides how long it withholds its vote, even from itself. An RPC from a
+//! leader ends the wait, because a leader has all committed entries.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -27,7 +28,7 @@ use crate::handle::{Core, Error};
 use crate::transport::{DEFAULT_PEER_PORT, NO_MEMBER};
 use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
-/// Pauses before a voter is asked again that hasn't said where its log ends.
+/// Backoff between queries for a voter's last log position.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(50));
 
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +38,7 @@ pub struct Timing {
     pub pre_vote: bool,
 }
 
-/// Starts a task that runs the checks until Raft ends.
+/// Spawns the election loop, which runs until Raft shuts down.
 pub fn start(core: Weak<Core>, timing: Timing) {
     let Timing { heartbeat, election, pre_vote } = timing;
     let mut candidacy = Candidacy::new(heartbeat, election, rand::random());
@@ -51,21 +52,23 @@ pub fn start(core: Weak<Core>, timing: Timing) {
     });
 }
 
-/// Asks the other voters where their logs end. A member that `led` until it ended was the most up to date then. If it still is, it stands as soon
-/// as all have answered, because waiting for an election timeout would only make the outage longer.
+/// Queries the other voters for their last log positions.
+///
+/// A member that was leader before the restart (`led`) and still has the most up-to-date log campaigns as soon as all
+/// have responded. Waiting for an election timeout would only prolong the outage.
 pub fn ask_others(core: &Arc<Core>, others: BTreeMap<u64, Peer>, led: bool, pre_vote: bool) {
     let core = core.clone();
     tokio::spawn(async move {
         futures::future::join_all(others.into_iter().map(|(id, peer)| core.ask_for_log(id, peer))).await;
         if led && !core.hears_leader() && core.delay(core.wal.last()).is_zero() {
-            // Fails only if Raft has ended.
+            // Fails only if Raft has shut down.
             let _ = core.raft.trigger().elect(pre_vote).await;
         }
     });
 }
 
 impl Core {
-    /// Starts an election if it is due. Returns the pause before the next check.
+    /// Campaigns if an election is due. Returns the delay until the next tick.
     async fn check(&self, candidacy: &mut Candidacy, pre_vote: bool) -> Result<Duration, Error> {
         let (vote, silence) = self.own_vote().await?;
         let transfer = self.handover.lock().filter(|transfer| transfer.vote == vote);
@@ -98,7 +101,7 @@ impl Core {
         self.raft.with_raft_state(look).await.map_err(|_| Error::Stopped)
     }
 
-    /// Returns `None` if this member isn't a voter.
+    /// Returns this member's rank among the voters, or `None` if it isn't a voter.
     fn place(&self) -> Option<Place> {
         let own = self.identity.member_id;
         let metrics = self.raft.server_metrics();
@@ -107,13 +110,13 @@ impl Core {
         Place::of(own, &metrics.membership_config).or_else(|| Place::of(own, &metrics.committed_membership_config))
     }
 
-    /// Stops following a leader, so that this member can vote for another one at once.
+    /// Drops the leader lease, so that this member can vote for another candidate immediately.
     async fn give_up(&self, leader: Vote) {
-        tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has ended");
-        // A transfer to no member has no other effect.
+        tracing::info!(leader = format!("{:x}", leader.leader_id.voted_for), "the leader's process has exited");
+        // A leadership transfer to a nonexistent member clears the lease and does nothing else.
         let request = TransferLeaderRequest::new(leader, NO_MEMBER, None);
         if let Err(error) = self.raft.handle_transfer_leader(request).await {
-            tracing::debug!(%error, "raft has ended");
+            tracing::debug!(%error, "raft has stopped");
         }
     }
 
@@ -123,8 +126,10 @@ impl Core {
         self.raft.trigger().elect(pre_vote).await.map_err(|_| Error::Stopped)
     }
 
-    /// Asks a voter where its log ends, until that is known or doesn't matter any more. The question is a request for a pre-vote: it changes
-    /// nothing, and both members learn from it if one of them has forgotten a term that it led.
+    /// Queries a voter for its last log position until it responds or the startup wait is over.
+    ///
+    /// The query is a pre-vote request: it has no side effects, and reveals if either member has forgotten a term it
+    /// led.
     async fn ask_for_log(&self, id: u64, peer: Peer) {
         let Ok((vote, _)) = self.own_vote().await else { return };
         let next = types::vote(types::term(vote.leader_id.term) + 1, self.identity.member_id, false).unwrap_or(vote);
@@ -156,23 +161,24 @@ impl Core {
             if delay.is_zero() {
                 return;
             }
-            // Ends early when another voter has said where its log ends.
+            // Wakes early when another voter reports its last log position.
             let _ = tokio::time::timeout(delay, others.changed()).await;
         }
     }
 
-    /// Returns how much longer a member whose log ends at `last` gets no vote from this one.
+    /// Returns how much longer to withhold the vote from a candidate whose log ends at `last`.
     fn delay(&self, last: Position) -> Duration {
         if self.hears_leader() { Duration::ZERO } else { self.other_logs.borrow().delay(last, Instant::now()) }
     }
 
-    /// Returns whether a leader has called this member since its start.
+    /// Returns whether this member has heard from any leader since startup.
     fn hears_leader(&self) -> bool {
         let heard = *self.heard.lock();
         heard > self.other_logs.borrow().begun()
     }
 
-    /// Returns whether all of the member's addresses refuse connections. If an address doesn't respond, the member may still run.
+    /// Returns whether all of the member's peer URLs refuse connections. A timeout doesn't count: the member may be
+    /// alive.
     async fn has_ended(&self, member: u64, patience: Duration) -> bool {
         let urls = self.transport.urls(member);
         for url in &urls {
@@ -191,7 +197,7 @@ async fn refuses(dial: &Dial, url: &str, patience: Duration) -> bool {
     let Ok(Err(error)) = tokio::time::timeout(patience, dial.knock(&address)).await else { return false };
     match error.kind() {
         ErrorKind::ConnectionRefused => true,
-        // A member deletes its socket when it stops. If it is killed, the file stays and refuses.
+        // A graceful shutdown deletes the Unix socket. After a kill, the file remains and refuses connections.
         ErrorKind::NotFound => address.is_socket(),
         _ => false,
     }
@@ -204,7 +210,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_refuses_when_its_process_has_ended() {
+    async fn closed_port_and_unix_socket_count_as_refusing_connections() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("localhost:2380");
         let (by_socket, by_port) =

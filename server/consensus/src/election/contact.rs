@@ -1,8 +1,8 @@
-//! Detects whether the leader that Raft reports is still reachable.
+//! CheckQuorum: detects a leader that has lost its quorum, or that a follower no longer hears from.
 //!
-//! In openraft, a leader continues to lead when it doesn't reach a quorum, and a follower remembers its leader until
-//! there is a new one. The data stays safe, because nothing is acknowledged meanwhile. But clients, probes and alerts
-//! must learn that there is no leader, as with etcd.
+//! An openraft leader doesn't step down without a quorum, and a follower remembers its leader until there is a new one.
+//! This is safe, because nothing is acknowledged meanwhile. But clients, probes and alerts must see "no leader", as
+//! with etcd.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 
 use crate::types::TypeConfig;
 
-/// Monitor of the leader's latest messages and answers.
+/// Judges the leader's liveness by its last RPC (on a follower) or its last quorum acknowledgement (on the leader).
 pub struct Contact {
     own: u64,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-    /// Time of the last call from a leader.
+    /// Time of the last RPC from a leader.
     heard: Arc<Mutex<Instant>>,
     election: Duration,
 }
@@ -34,15 +34,13 @@ impl Contact {
         Self { own, metrics, heard, election }
     }
 
-    /// Returns the time between two checks.
     pub fn pace(&self) -> Duration {
         self.election / 10
     }
 
     pub fn is_alive(&self, leader: u64) -> bool {
         if leader != self.own {
-            // Heartbeats are late when CPUs are busy, so this allows a little more time than passes before an
-            // election.
+            // Busy CPUs delay heartbeats, so allow somewhat more than an election timeout.
             return self.heard.lock().elapsed() < self.election * 3 / 2;
         }
         let metrics = self.metrics.borrow_watched();

@@ -1,7 +1,7 @@
 //! The leader's heartbeat timer.
 //!
-//! openraft has one setting for the time between two heartbeats and for the time limit of a response. A round trip may be longer than
-//! `--heartbeat-interval`, so openraft's setting is the time limit, and this timer replaces openraft's.
+//! openraft uses one setting as both heartbeat interval and heartbeat timeout. A round trip may exceed
+//! `--heartbeat-interval`, so that setting serves only as the timeout, and this timer replaces openraft's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use quorate_member::wakeups;
 use crate::handle::Core;
 use crate::types::TypeConfig;
 
-/// Starts a task that triggers a heartbeat after each `interval` while this member leads, until Raft ends.
+/// Starts a task that triggers a heartbeat after each `interval` while this member leads, until Raft shuts down.
 pub fn start(core: &Arc<Core>, interval: Duration) {
     let (mut metrics, core) = (core.raft.server_metrics(), Arc::downgrade(core));
     tokio::spawn(async move {
@@ -34,7 +34,7 @@ pub fn start(core: &Arc<Core>, interval: Duration) {
 }
 
 fn sends_heartbeats(metrics: &RaftServerMetrics<TypeConfig>) -> bool {
-    // The vote in the metrics changes only after it is synced, and heartbeats must not wait for that. The state changes at once.
+    // Check `state`, which changes immediately. `vote` changes only after an fsync, which must not delay heartbeats.
     metrics.state.is_leader() && metrics.membership_config.nodes().any(|(id, _)| *id != metrics.id)
 }
 
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_of_other_members_needs_the_timer() {
+    fn only_leader_with_peers_sends_heartbeats() {
         assert!(sends_heartbeats(&metrics(ServerState::Leader, &[1, 2, 3], &[])));
         assert!(sends_heartbeats(&metrics(ServerState::Leader, &[1], &[2])), "learners get heartbeats too");
         assert!(sends_heartbeats(&metrics(ServerState::Leader, &[2], &[])), "it leads until its removal is committed");

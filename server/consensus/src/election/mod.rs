@@ -1,4 +1,4 @@
-//! Who leads: campaigns, heartbeats and leadership transfers.
+//! Leader election: campaigns, heartbeats, CheckQuorum and leadership transfer.
 
 pub(crate) mod candidacy;
 pub(crate) mod contact;

@@ -1,30 +1,31 @@
-//! Decides how long a member that has just started waits before it lets a member lead, itself included. Uses no tasks or messages.
+//! Delays votes after startup, so that the voter with the most up-to-date log can win. Pure logic without I/O.
 //!
-//! A member can't notice that its data directory was replaced by an older copy. If all members restart, such a member and one that lags could elect
-//! a leader without writes that were acknowledged, although a third member still has them. So a member that has just started first asks the other
-//! voters where their logs end. Until the voter with the newest log has had time to win an election, members with older logs get no vote.
+//! A member can't tell that its data directory was rolled back to an older copy. After a full cluster restart, it and a
+//! lagging member could elect a leader without acknowledged writes that a third member still has. So a starting member
+//! first queries the other voters for their last log positions. It withholds its vote from candidates with older logs,
+//! itself included, until the most up-to-date voter has had time to win.
 //!
-//! This costs no healthy member its vote or its data: an election may only begin later. The wait has a limit, because the other voter may be gone,
-//! and entries that exist only in its log may never have been acknowledged.
+//! At worst this delays an election. The wait is bounded, because that voter may be gone, and entries found only in its
+//! log may never have been acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use quorate_format::position::Position;
 
-/// What a member has learned since its start about the logs of the other voters.
+/// Tracks the other voters' last log positions after startup, to decide how long to withhold a vote.
 #[derive(Debug)]
 pub struct OtherLogs {
     begun: Instant,
     election: Duration,
-    /// Voters that haven't said yet where their logs end.
+    /// Voters that haven't reported their last log position yet.
     silent: BTreeSet<u64>,
-    /// The last entry of the newest of the other logs.
+    /// The highest last log position that another voter has reported.
     newest: Position,
 }
 
 impl OtherLogs {
-    /// `begun` is the time when this member has started, and `others` are the voters without it.
+    /// `begun` is this member's start time, and `others` are the IDs of the other voters.
     pub fn new(begun: Instant, election: Duration, others: impl IntoIterator<Item = u64>) -> Self {
         Self { begun, election, silent: others.into_iter().collect(), newest: Position::default() }
     }
@@ -33,12 +34,12 @@ impl OtherLogs {
         self.begun
     }
 
-    /// Returns whether a voter has to be asked.
+    /// Returns whether `voter` still has to be queried for its last log position.
     pub fn lack(&self, voter: u64, now: Instant) -> bool {
         self.silent.contains(&voter) && now.duration_since(self.begun) < 2 * self.election
     }
 
-    /// Records the last entry in the log of another voter. Returns whether it wasn't known.
+    /// Records a voter's last log position. Returns whether this was its first report.
     pub fn hear(&mut self, voter: u64, last: Position) -> bool {
         let is_new = self.silent.remove(&voter);
         if is_new {
@@ -47,7 +48,7 @@ impl OtherLogs {
         is_new
     }
 
-    /// Returns how much longer a member whose log ends at `last` gets no vote from this one.
+    /// Returns how much longer to withhold the vote from a candidate whose log ends at `last`.
     pub fn delay(&self, last: Position, now: Instant) -> Duration {
         let wait = if last < self.newest {
             // The voter with the newer log may have started an election timeout later than this one.
@@ -65,9 +66,9 @@ impl OtherLogs {
 mod tests {
     use super::*;
 
-    /// A learner that asks for a vote says nothing about the voters.
+    /// Member 4 is not a voter, so its log position is ignored.
     #[test]
-    fn only_what_a_voter_says_first_counts() {
+    fn only_first_log_position_from_each_voter_counts() {
         let (begun, second) = (Instant::now(), Duration::from_secs(1));
         let mut others = OtherLogs::new(begun, second, [2, 3]);
         assert!(!others.hear(4, Position::new(9, 9)) && others.hear(2, Position::new(1, 5)));
@@ -77,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_waits_for_no_other() {
+    fn sole_voter_has_no_startup_vote_delay() {
         let begun = Instant::now();
         let alone = OtherLogs::new(begun, Duration::from_secs(1), []);
         assert_eq!(alone.delay(Position::default(), begun), Duration::ZERO);

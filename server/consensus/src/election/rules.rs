@@ -1,57 +1,56 @@
-//! Decides when a member starts an election. Uses no clock, tasks or messages.
+//! Election timeouts: decides when a member campaigns. Pure logic without clock or I/O.
 //!
-//! A follower waits an election timeout after it last heard from a leader or gave its vote. In this time, a candidate can sync its own
-//! vote, the others can sync theirs, and the winner can send its first heartbeat. A random part prevents members from starting elections at
-//! the same time and splitting the votes. It is short if a leader was known, so that a new one is found soon. It is as long as etcd's if
-//! candidates compete.
+//! A follower waits an election timeout after it last heard from a leader or granted its vote. That leaves time for
+//! candidate and voters to fsync their votes, and for the winner's first heartbeat. Jitter prevents split votes. It is
+//! small after the loss of a leader, for fast failover, and as large as etcd's when candidates compete.
 //!
-//! If the leader's process has ended, its followers don't wait. They take turns in the order of their ids.
+//! If the leader's process has exited, followers skip the timeout and campaign in time slots ordered by member ID.
 //!
-//! A leader stands only after a transfer of its leadership has failed. openraft can't cancel a transfer, and the others may be unable to win.
+//! A leader campaigns only after a failed leadership transfer: openraft can't cancel a transfer, and the other members
+//! may be unable to win.
 
 use std::time::Duration;
 
 use crate::types::{self, StoredMembership, Vote};
 
-/// Number of elections that a successor starts quickly after each other. If all fail, there is no quorum, and the usual timeouts apply.
+/// Number of rapid campaigns after the leader exits. If all fail, there is no quorum, and normal timeouts apply.
 const QUICK_STANDS: u32 = 3;
-/// Shortest time that a follower has for its election before the next follower starts one.
+/// Minimum time slot for one follower's campaign before the next follower campaigns.
 const TURN_MIN: Duration = Duration::from_millis(50);
-/// Extra time before the first election, because other followers may detect the leader's end a little later.
+/// Delay before the first campaign, because other followers may detect the leader's exit slightly later.
 const MARGIN: Duration = Duration::from_millis(20);
-/// Shortest pause between two checks.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// Number of missing heartbeats after which a follower checks whether the leader's process still runs.
 const MISSED: u32 = 2;
 
-/// A member's knowledge at one moment.
+/// The member's state at one tick of the election loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
     pub own_id: u64,
-    /// This member's vote. If it is committed, this member follows the leader that it names, which may be silent.
+    /// This member's vote. If committed, it names the leader that this member follows, which may be unresponsive.
     pub vote: Vote,
-    /// Time since a leader's last call or since this member gave its vote. If neither has happened, time since its start.
+    /// Time since the last leader RPC or granted vote, or since startup if there was neither.
     pub silence: Duration,
     /// `None` if this member isn't a voter.
     pub place: Option<Place>,
-    /// Time since this member, as the leader that `vote` names, began to transfer its leadership.
+    /// Time since this member started a leadership transfer in the term of `vote`.
     pub handover: Option<Duration>,
 }
 
 impl View {
-    /// Returns this member's place among the voters, if it can stand for election.
+    /// Returns this member's rank if it may campaign, that is, if it is a voter and not the leader.
     fn candidates_place(&self) -> Option<&Place> {
         let leads = types::elected(&self.vote) == Some(self.own_id);
         self.place.as_ref().filter(|_| !leads)
     }
 }
 
-/// This member's rank among the voters, which are ordered by id.
+/// This member's rank among the voters, which are ordered by ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     voters: u32,
     rank: u32,
-    /// The voters with lower ids.
+    /// The voters with lower IDs.
     before: Vec<u64>,
 }
 
@@ -72,28 +71,27 @@ impl Place {
     }
 }
 
-/// What a member does after a check.
+/// The decision of one tick of the election loop.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Action {
-    /// End this member's term as the leader, because no other member has taken over. It can stand only after that.
+    /// Step down after a failed leadership transfer. A leader must do so before it can campaign.
     pub resigns: bool,
-    /// Stop following the leader, because its process has ended. This member can then vote for another one at once.
+    /// Drop the lease of a leader that has exited, so that this member can vote for another candidate immediately.
     pub gives_up: bool,
-    /// Start an election.
     pub stands: bool,
-    /// Time until the next check.
+    /// Delay until the next tick.
     pub pause: Duration,
 }
 
-/// Decides for one member. Each check consists of [`suspect`](Self::suspect) and [`decide`](Self::decide).
+/// Decides when one member campaigns. Each tick calls [`suspect`](Self::suspect), then [`decide`](Self::decide).
 #[derive(Debug)]
 pub struct Candidacy {
     heartbeat: Duration,
     election: Duration,
-    /// Random part of the first timeout.
+    /// Jitter of the first election timeout.
     first: Random,
     timer: Option<Timer>,
-    /// This member's vote for a leader whose process has ended.
+    /// The vote of the last leader that was found to have exited.
     given_up: Option<Vote>,
 }
 
@@ -102,12 +100,12 @@ impl Candidacy {
         Self { heartbeat, election, first, timer: None, given_up: None }
     }
 
-    /// Returns the time that each follower of a dead leader has for its election.
+    /// Returns the time slot in which each follower of a dead leader campaigns.
     pub fn turn(&self) -> Duration {
         self.heartbeat.max(TURN_MIN)
     }
 
-    /// Returns the leader if its heartbeats are missing. The caller then has to find out whether its process has ended.
+    /// Returns the leader's ID if it has missed heartbeats. The caller must then check whether its process has exited.
     pub fn suspect(&self, view: &View) -> Option<u64> {
         let is_open = view.candidates_place().is_some() && self.given_up != Some(view.vote);
         (is_open && self.misses_heartbeats(view)).then_some(view.vote.leader_id.voted_for)
@@ -117,9 +115,9 @@ impl Candidacy {
         view.vote.committed && view.silence >= self.heartbeat * MISSED
     }
 
-    /// Decides what to do now. `has_ended` says that the process of the [`suspect`](Self::suspect) has ended.
+    /// Runs one tick. `has_ended` is true if the leader returned by [`suspect`](Self::suspect) has exited.
     pub fn decide(&mut self, view: &View, has_ended: bool, random: Random) -> Action {
-        // By this time, each follower that could replace a silent leader has stood for election.
+        // The transfer has failed: by now, every follower that could replace this leader has campaigned.
         if view.handover.is_some_and(|handover| handover >= self.election * 3 / 2) {
             let stands =
                 self.timer.insert(Timer::new(self.election, true, random)).is_due(Duration::ZERO, false, random);
@@ -142,7 +140,7 @@ impl Candidacy {
     }
 }
 
-/// Timer that compares the leader's silence with the time at which an election is due.
+/// Election timer. Its times are relative to the last leader contact.
 #[derive(Debug)]
 struct Timer {
     election: Duration,
@@ -153,30 +151,29 @@ struct Timer {
 
 #[derive(Debug, Clone, Copy)]
 struct Quick {
-    /// Time between two elections of this member. Every other follower can start one in between.
+    /// Interval between this member's campaigns. It leaves one time slot for every other follower.
     round: Duration,
     left: u32,
 }
 
-/// A number from 0 to 1.
+/// A random number from 0 to 1.
 pub type Random = f64;
 
 impl Timer {
-    /// Creates a timer for a member that starts. It is shorter than an election timeout, because this member knows no leader that an
-    /// election could disturb. The only voter and a leader that resigns stand `at_once`.
+    /// Creates the initial timer. It is shorter than an election timeout, because there is no known leader to disrupt.
+    /// `at_once` is for a sole voter and for a leader that has stepped down.
     fn new(election: Duration, at_once: bool, random: Random) -> Self {
         let patience = if at_once { Duration::ZERO } else { election.mul_f64(0.4 + 0.2 * random) };
         Self { election, patience, seen: Duration::ZERO, quick: None }
     }
 
-    /// Makes an election due after `turn`, without waiting for the election timeout, because the leader's process has ended.
+    /// Schedules a campaign after `turn` instead of the election timeout, because the leader has exited.
     fn succeed(&mut self, silence: Duration, turn: Duration, round: Duration) {
         self.patience = self.patience.min(silence + turn);
         self.quick = Some(Quick { round, left: QUICK_STANDS });
     }
 
-    /// Returns whether to start an election at this moment. If it returns true, the next election is due only after this one has had time
-    /// to finish.
+    /// Returns whether to campaign now. If so, rearms the timer with enough time for that election to finish.
     fn is_due(&mut self, silence: Duration, follows: bool, random: Random) -> bool {
         if silence < self.seen {
             let spread = if follows { 0.2 } else { 1.0 };
@@ -187,7 +184,7 @@ impl Timer {
         if silence < self.patience {
             return false;
         }
-        // If the others still hear from a leader, they refuse a pre-vote. That changes nothing, so this member may soon try again.
+        // Retrying soon is harmless: members that still hear from a leader reject the pre-vote.
         let again = match &mut self.quick {
             Some(quick) if quick.left > 1 => {
                 quick.left -= 1;
@@ -199,7 +196,7 @@ impl Timer {
         true
     }
 
-    /// Returns how much longer the silence must last before this member starts an election.
+    /// Returns the time until the next campaign, assuming no leader contact.
     fn left(&self) -> Duration {
         self.patience.saturating_sub(self.seen)
     }

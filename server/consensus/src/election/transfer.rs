@@ -1,4 +1,4 @@
-//! Transfers the leadership to another member.
+//! Leadership transfer.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +9,14 @@ use crate::handle::{Core, Error, Handle};
 use crate::status::Status;
 use crate::types::{self, LogId, TypeConfig, Vote};
 
-/// A member that may lead next.
+/// A possible target of a leadership transfer.
 #[derive(Debug, Clone, Copy)]
 pub struct Heir {
     pub id: u64,
     pub is_voter: bool,
     pub answers: bool,
     pub has_full_disk: bool,
-    /// The last entry that the member is known to have.
+    /// The last entry known to be replicated to the member (Raft's match index).
     pub matched: Option<LogId>,
 }
 
@@ -26,10 +26,10 @@ pub fn choose_successor(heirs: impl IntoIterator<Item = Heir>) -> Option<u64> {
     able.max_by_key(|heir| (!heir.has_full_disk, heir.matched)).map(|heir| heir.id)
 }
 
-/// A transfer that this leader has begun.
+/// A leadership transfer that this member has started.
 #[derive(Debug, Clone, Copy)]
 pub struct Handover {
-    /// The leader's vote. The transfer is over when the member has another one.
+    /// The leader's vote at the start. The transfer is over once the vote changes.
     pub vote: Vote,
     pub target: u64,
     pub begun: Instant,
@@ -40,7 +40,7 @@ impl Handover {
         types::term(self.vote.leader_id.term)
     }
 
-    /// Returns whether the target leads. Returns `None` until an election has decided that.
+    /// Returns whether the target became leader, or `None` while the election is undecided.
     pub fn outcome(self, now: &Status) -> Option<bool> {
         let is_decided = now.leader == self.target || now.leader != 0 && now.term > self.term();
         is_decided.then_some(now.leader == self.target)
@@ -48,7 +48,8 @@ impl Handover {
 }
 
 impl Core {
-    /// Returns a transfer that begins now. Records the first one of each term, so that `candidacy` notices if it fails.
+    /// Creates a leadership transfer. Records the first one of each term, so that the election loop can detect its
+    /// failure.
     async fn begin_handover(&self, target: u64) -> Result<Handover, Error> {
         let (vote, _) = self.own_vote().await?;
         if types::elected(&vote) != Some(self.identity.member_id) {
@@ -62,15 +63,16 @@ impl Core {
         Ok(handover)
     }
 
-    /// Ends this member's term after a failed transfer. Returns false if another member has begun an election meanwhile.
+    /// Steps down after a failed leadership transfer. Returns false if another member has started an election
+    /// meanwhile.
     ///
-    /// Only a newer term makes openraft's leader step down, so this member votes for the target in the next one. The response isn't sent: the
-    /// target gets the vote only by asking for it, with a log that is long enough.
+    /// An openraft leader steps down only for a higher term, so this member votes for the target in the next term. The
+    /// response is discarded: the target still has to request the vote, with an up-to-date log.
     pub async fn resign(&self, handover: Handover) -> Result<bool, Error> {
         let (Handover { vote, target, .. }, term) = (handover, handover.term());
         tracing::warn!(
             transferee_member_id = format!("{target:x}"),
-            "no other member has taken over the leadership, so this one stands for election again"
+            "leadership transfer failed; stepping down to campaign again"
         );
         let request = VoteRequest::<TypeConfig> {
             vote: types::vote(term + 1, target, false).unwrap_or(vote),
@@ -82,10 +84,10 @@ impl Core {
 }
 
 impl Handle {
-    /// Transfers the leadership to a voter, and waits until it leads, for at most `limit`.
+    /// Transfers leadership to a voter, and waits up to `limit` for it to become leader.
     ///
-    /// From the beginning of a transfer, openraft's leader takes no requests and sends no heartbeats. So if the chosen member has ended or
-    /// can't be reached, the others elect a leader after an election timeout. If they can't, this member stands again.
+    /// Once a transfer starts, an openraft leader accepts no requests and sends no heartbeats. If the target is down or
+    /// unreachable, the others elect a leader after an election timeout. If they can't, this member campaigns again.
     pub async fn move_leader(&self, target: u64, limit: Duration) -> Result<(), Error> {
         let leader = self.leader();
         if leader != self.0.core.identity.member_id {
@@ -94,7 +96,7 @@ impl Handle {
         if target == leader {
             return Ok(());
         }
-        // A new voter that waits for its vote can't win an election.
+        // A pending voter that hasn't been promoted yet can't win an election.
         if !self.0.core.membership().voter_ids().any(|voter| voter == target) {
             return Err(Error::BadTransferee(target));
         }

@@ -1,4 +1,4 @@
-//! Detects that a member has lost a part of its log, by what it acknowledged to other members earlier.
+//! Detects lost Raft log entries by comparing a member's log with its earlier acknowledgements.
 //!
 //! Within a term, only the leader changes a follower's log, and it never deletes entries that the follower has acknowledged to it. And before a
 //! member leads a term, it has that term on its disk. So if a member's log or term is older than that, its data is lost: its data directory was
@@ -9,7 +9,8 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use quorate_format::position::Position;
 
-/// The last entry that a member acknowledged, and the leader's term at that time. If `index` is 0, it is a term that the member has led.
+/// The last entry a member acknowledged, with the leader's term at the time. An `index` of 0 means instead that the
+/// member was leader in `term`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Acknowledged {
     pub term: u64,
@@ -34,8 +35,8 @@ impl Acknowledged {
         Some(Self { term, index })
     }
 
-    /// Says what a member has lost, or returns `None` if it may have everything. Its log ends at index `last`, and `term` is the newest term that
-    /// it knows.
+    /// Describes the data loss of a member with current `term` and last log index `last`. Returns `None` if none is
+    /// evident.
     pub fn loss(self, term: u64, last: u64) -> Option<String> {
         let Self { term: remembered, index } = self;
         if term < remembered && index == 0 {
@@ -66,7 +67,7 @@ impl Acknowledgements {
     }
 }
 
-/// The newest term that each of the other members has led, as far as this member knows.
+/// The highest term in which each peer is known to have been leader.
 #[derive(Debug, Default)]
 pub struct Led(Mutex<HashMap<u64, u64>>);
 
@@ -81,7 +82,8 @@ impl Led {
         self.0.lock().get(&member).map(|term| Acknowledged { term: *term, index: 0 })
     }
 
-    /// Returns the term that a candidate has led and forgotten. This is so if the candidate requests votes for that term or an earlier one.
+    /// Returns the last term in which `candidate` was leader, if it campaigns for that term or an earlier one and so
+    /// must have lost its hard state.
     pub fn forgotten_by(&self, candidate: u64, term: u64) -> Option<Acknowledged> {
         self.newest(candidate).filter(|led| term <= led.term)
     }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_acknowledged_entry_of_the_newest_term_is_remembered() {
+    fn acknowledged_keeps_highest_index_of_highest_term() {
         let mut acknowledged = Acknowledged::default();
         acknowledged.note(4, 10);
         acknowledged.note(4, 8);

@@ -1,5 +1,4 @@
-//! Information that members exchange with each heartbeat: whether their disks are full, how far they have applied the log, and a checksum
-//! of everything that they have written.
+//! State piggybacked on heartbeats: disk-full flags, the applied index, and a running checksum of the store.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -11,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::status::Status;
 
-/// How long a leader asks about the same entry, so that its followers have time to apply it.
+/// How long the leader keeps comparing checksums at the same index, so that followers have time to apply it.
 const ROUND: Duration = Duration::from_millis(250);
 
 pub struct Beats {
@@ -20,11 +19,11 @@ pub struct Beats {
     /// Returns the index of the last entry in this member's log.
     last: Box<dyn Fn() -> u64 + Send + Sync>,
     said: Mutex<Reports>,
-    /// Counts how often a member, including this one, was found to have written different data.
+    /// Counts store checksum mismatches on any member, including this one.
     differences: watch::Sender<u64>,
 }
 
-/// What the members said with their last heartbeats. Decides what follows from it, and uses no clock or store.
+/// The members' latest heartbeat reports, and the decisions based on them. Pure logic without clock or store.
 #[derive(Default)]
 pub struct Reports {
     own_id: u64,
@@ -32,22 +31,22 @@ pub struct Reports {
     voters: Vec<u64>,
     /// Members that last reported a full disk, including this one.
     full: HashSet<u64>,
-    /// Whether the leader said that writes which grow the data are refused, because most disks are full.
+    /// Whether the leader reported that most disks are full, so that writes that grow the store are rejected.
     leader_refuses_growth: bool,
-    /// The sum that the leader asks its followers to compare, and the time when it began to ask.
+    /// Start time of the current comparison round, and the leader's checksum for it.
     asked: Option<(Instant, Sum)>,
-    /// Members whose sum differed from the leader's.
+    /// Members whose store checksum differs from the leader's.
     differing: HashSet<u64>,
     /// Members that have applied entries after the end of the leader's log.
     ahead: HashSet<u64>,
 }
 
-/// What a leader learns from the response to a heartbeat and didn't know before.
+/// Divergence that the leader has newly detected in a heartbeat response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Difference {
     /// The member has applied entries that this leader lacks. So most members have lost committed entries.
     pub is_ahead: bool,
-    /// The member has written different data.
+    /// The member's store checksum differs from the leader's.
     pub differs: bool,
 }
 
@@ -74,7 +73,7 @@ impl Reports {
         self.full.retain(|id| *id == self.own_id || status.members.iter().any(|member| member.id == *id));
     }
 
-    /// Returns whether the cluster refuses writes that grow its data, because fewer voters than a quorum have space for them.
+    /// Returns whether writes that grow the store are rejected, because no quorum of voters has free disk space.
     fn refuses_growth(&self) -> bool {
         if self.leader != self.own_id {
             return self.leader_refuses_growth;
@@ -89,7 +88,7 @@ impl Reports {
         // The sender follows this leader. The entries that it has applied are committed, and a leader has all entries that were committed
         // before its term.
         let is_ahead = answer.applied > last && self.ahead.insert(from);
-        // Ignores a response to an earlier question.
+        // Ignore checksums from an earlier comparison round.
         let differs = if let (Some(theirs), Some((_, own))) = (answer.sum.as_ref().map(from_wire), self.asked)
             && (theirs.index, theirs.lineage) == (own.index, own.lineage)
         {
@@ -100,7 +99,7 @@ impl Reports {
         Difference { is_ahead, differs }
     }
 
-    /// Returns whether the member is newly found to differ.
+    /// Records the result of a checksum comparison. Returns whether it is a new mismatch.
     fn note_difference(&mut self, member: u64, differs: bool) -> bool {
         if !differs {
             self.differing.remove(&member);
@@ -134,7 +133,7 @@ impl Beats {
         self.said.lock().refuses_growth()
     }
 
-    /// Returns what this leader sends to the follower `target` with a heartbeat.
+    /// Builds the leader's heartbeat payload for the follower `target`.
     pub fn call(&self, target: u64) -> peer::Beat {
         let mut said = self.said.lock();
         let is_over = |(since, _): &(Instant, Sum)| since.elapsed() > ROUND;
@@ -214,7 +213,7 @@ mod tests {
 
     const LEADER: u64 = 1;
 
-    /// Creates one member of a cluster that has this many voters and one learner.
+    /// Creates member `id` of a cluster with `voters` voters and one learner.
     fn member(id: u64, voters: u64) -> (Beats, Writer) {
         let (store, writer) = Store::open_on(Arc::new(Memory::default()), Options::default()).unwrap();
         let beats = Beats::new(id, store, || 1);
@@ -237,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_is_refused_by_all_when_no_quorum_has_room() {
+    fn all_members_reject_store_growth_when_no_quorum_has_disk_space() {
         let ((leader, _), (second, _), (third, _), (learner, _)) =
             (member(LEADER, 3), member(2, 3), member(3, 3), member(4, 3));
         learner.note_full(true);
@@ -260,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_learns_that_its_leader_lacks_applied_entries() {
+    fn heartbeat_tells_follower_that_leader_lacks_committed_entries() {
         let ((leader, _), (follower, mut writer)) = (member(LEADER, 3), member(2, 3));
         put(&mut writer, 1, "a");
         beat(&leader, &follower);
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_wrote_different_data_is_found_by_itself_and_the_leader() {
+    fn checksum_mismatch_is_detected_by_leader_and_diverged_follower() {
         let ((leader, mut by_leader), (same, mut by_same), (other, mut by_other)) =
             (member(LEADER, 3), member(2, 3), member(3, 3));
         put(&mut by_leader, 1, "a");

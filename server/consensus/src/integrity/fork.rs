@@ -1,11 +1,12 @@
-//! Detects that two logs have different entries at the same position.
+//! Split brain detection: finds different entries with the same term and index in two Raft logs.
 //!
-//! Raft takes two entries with the same term and index for equal, and all entries before them too. That is wrong if a member has forgotten its
-//! vote, because its directory was replaced by an older copy: it can then help to elect a second leader of the same term. If both leaders have
-//! committed writes, the history has forked. A member that continued with the other log would mix the two.
+//! Raft's Log Matching property assumes that such entries, and all before them, are equal. It breaks if a member
+//! forgets its vote because its data directory was rolled back: it can then help elect a second leader in the same
+//! term. If both leaders commit writes, the history has forked, and a member that switched leaders would mix the two.
 //!
-//! So a leader sends the checksum of an entry that the follower may have already, and the follower compares it before Raft sees the request.
-//! Only requests are compared. They have random ids, while blank entries and memberships can be equal in both histories.
+//! So the leader sends the checksum of an entry that the follower may already have, and the follower compares it before
+//! Raft sees the append. Only request entries are compared: they have random IDs, while blank and membership entries
+//! can be equal in both histories.
 
 use openraft::EntryPayload;
 use quorate_format::position::Position;
@@ -16,13 +17,13 @@ use quorate_wal::{HardState, Wal};
 use crate::storage::log_store::LogStore;
 use crate::types::{self, Entry, Proposal};
 
-/// Returns the checksum of an entry. `None` if the log lacks the entry, or if that isn't a request.
+/// Returns the checksum of the entry at `position`, or `None` if it is missing or not a request.
 pub async fn sum_at(wal: &Wal, position: Position) -> Option<peer::EntrySum> {
     let Position { term, index } = position;
     if wal.term_of(index) != Some(term) || index < wal.first_index() {
         return None;
     }
-    // The log reports its damage by itself. Other errors mean that the entry was purged meanwhile.
+    // The WAL reports corruption itself. Any other error means that the entry was just purged.
     let entry = LogStore::new(wal.clone()).read_aside(index, index + 1, usize::MAX).await.ok()?.pop()?;
     match entry {
         Entry { log_id, payload: EntryPayload::Normal(Proposal(data)) } if types::position(&log_id) == position => {
@@ -38,15 +39,15 @@ pub async fn last_sum(wal: &Wal) -> Option<peer::EntrySum> {
     if wal.is_recent(last.index) { sum_at(wal, last).await } else { None }
 }
 
-/// Returns the term of a request, if this member has followed another leader in that term. Raft would refuse such requests for ever, so they
-/// might never have an entry to compare.
+/// Returns the append's term if this member has followed a different leader in that term. Raft would reject such
+/// appends forever, so there might never be an entry to compare.
 pub fn second_leader(state: HardState, own_id: u64, request: &peer::AppendRequest) -> Option<u64> {
     let Some(peer::Vote { term, node_id: Some(leader), committed: true }) = request.vote else { return None };
     let has_followed_another = state.vote_committed && state.vote != leader && state.vote != own_id;
     (state.term == term && has_followed_another).then_some(term)
 }
 
-/// Returns a position at which this log has another entry than the log of the request's sender.
+/// Returns a position at which the local Raft log differs from the sender's.
 pub async fn find(wal: &Wal, request: &peer::AppendRequest) -> Option<Position> {
     let theirs = last_shared(request, wal.last().index, |index| wal.term_of(index))?;
     let position = Position::new(theirs.term, theirs.index);
@@ -59,7 +60,7 @@ fn last_shared(
     last: u64,
     term_of: impl Fn(u64) -> Option<u64>,
 ) -> Option<peer::EntrySum> {
-    // Mostly, all entries are new.
+    // Usually empty, because all entries are new.
     let known = &request.entries[..request.entries.partition_point(|entry| entry.index <= last)];
     let repeated = known.iter().rev().find_map(|entry| match &entry.payload {
         Some(Payload::Request(data)) if term_of(entry.index) == Some(entry.term) => {
@@ -80,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// Creates a log with an entry of term 2 for each text.
+    /// Creates a WAL with one entry of term 2 per payload.
     async fn log(folder: &std::path::Path, texts: &[&'static str]) -> Wal {
         let wal = Wal::create(folder, wal::Metadata { node_id: 1, cluster_id: 1 }, wal::Options::default()).unwrap();
         let entry = |(index, text): (u64, &&'static str)| wal::Entry {
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_checksum_differs_only_for_another_request_at_the_same_position() {
+    async fn fork_is_detected_only_for_different_requests_at_same_position() {
         let folder = tempfile::tempdir().unwrap();
         let own = log(&folder.path().join("own"), &["a", "b", ""]).await;
         let other = log(&folder.path().join("other"), &["a", "x", "y", "z"]).await;
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_two_winners_of_one_term_prove_a_fork() {
+    fn fork_is_detected_for_two_elected_leaders_in_one_term() {
         let vote = Some(peer::Vote { term: 3, node_id: Some(2), committed: true });
         let request = peer::AppendRequest { vote, ..Default::default() };
         for (term, vote, vote_committed, expected) in
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_that_are_sent_again_are_compared() {
+    async fn resent_entries_are_checked_for_fork() {
         let folder = tempfile::tempdir().unwrap();
         let own = log(&folder.path().join("own"), &["a", "b"]).await;
         let append = |texts: [&'static str; 3]| {

@@ -1,5 +1,5 @@
-//! Detects lost logs ([`acknowledged`]), diverged logs ([`fork`]), diverged stores ([`beats`]) and copies of a member ([`twin`]).
-//! [`state::Integrity`] holds what these checks remember.
+//! Detects lost Raft log entries ([`acknowledged`]), split brain ([`fork`]), diverged stores ([`beats`]) and duplicate
+//! members ([`twin`]). [`state::Integrity`] holds the state of these checks.
 
 pub(crate) mod acknowledged;
 pub(crate) mod beats;

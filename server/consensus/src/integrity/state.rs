@@ -1,4 +1,4 @@
-//! What members remember about each other's data, and what the others have reported about this one's.
+//! State of the integrity checks: the peers' acknowledgements, and their reports about this member.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::acknowledged::{Acknowledged, Acknowledgements, Led};
 use super::beats::Beats;
 use crate::transport::{ACKNOWLEDGED_HEADER, REMOVED_HEADER};
 
-/// The safety state that both directions of the peer protocol share. The default is for a process that doesn't run as a member yet.
+/// Safety state shared by the peer client and server. The default value is for a process that hasn't started Raft.
 #[derive(Default)]
 pub struct Integrity {
     pub led: Led,
@@ -23,7 +23,7 @@ pub struct Integrity {
 }
 
 impl Integrity {
-    /// Notes which member led last according to the WAL, so that it gets no vote if it has forgotten that.
+    /// Seeds the last known leader from the WAL, so that it is denied votes if it has forgotten its term.
     pub fn new(own_id: u64, wal: Wal, beats: Arc<Beats>) -> Self {
         let led = Led::default();
         if let Some(state) = wal.state().filter(|state| state.vote_committed && state.vote != own_id) {
@@ -40,8 +40,8 @@ impl Integrity {
         self.wal.as_ref()
     }
 
-    /// Reads from a refusal that this member was removed, or has forgotten a term that it led. Removed ids are never used again, so the
-    /// word of one member is enough.
+    /// Checks a peer's error metadata for reports that this member was removed, or has forgotten a term it led. Removed
+    /// IDs are never reused, so one peer's report is enough.
     pub fn note_refusal(&self, status: &tonic::Status) {
         if status.metadata().contains_key(REMOVED_HEADER) {
             self.note_removal();
@@ -60,12 +60,12 @@ impl Integrity {
         tracing::error!(
             remote_peer_id = format!("{target:x}"),
             reason = status.message(),
-            "a member could not read the snapshot that it got"
+            "a member could not read the snapshot it received"
         );
         self.rejected_snapshots.send_modify(|count| *count += 1);
     }
 
-    /// Becomes true when the other members have removed this one.
+    /// Becomes true once this member has been removed from the cluster.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
     }
@@ -75,7 +75,8 @@ impl Integrity {
         self.rejected_snapshots.subscribe()
     }
 
-    /// The newest term that this member has led according to the others. It may have forgotten that term.
+    /// The highest term in which peers report that this member was leader. After data loss, it may exceed the local
+    /// term.
     pub fn reported_term(&self) -> watch::Receiver<Acknowledged> {
         self.reported_term.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Detects whether another process already runs as this member. Then one of them has a copy of the other's data directory.
+//! Detects a duplicate member: another process that runs with a copy of the same data directory.
 
 use std::sync::Arc;
 
@@ -9,8 +9,7 @@ use crate::observer::Unobserved;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport, inquiry};
 
-/// Returns whether a process answers as this member at the member's own addresses. To be called before this process listens
-/// there.
+/// Returns whether another process serves this member's ID at its peer URLs. Call it before listening on them.
 pub async fn runs_already(identity: Identity, peer_urls: &[String], timing: Timing, dial: Dial) -> bool {
     let member_id = identity.member_id;
     let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));

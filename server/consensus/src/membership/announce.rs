@@ -1,4 +1,4 @@
-//! Announces changes of the members in the log, and refusals of such changes, with etcd's texts and fields.
+//! Logs membership changes and their rejections, with etcd's messages and fields.
 
 use quorate_member::identity::Identity;
 
@@ -6,7 +6,7 @@ use super::reconfigure::{Change, Refusal};
 use super::strict;
 use crate::status::Member;
 
-/// Logs the members that this one knows when it starts.
+/// Logs the members recovered from the store at startup.
 pub fn known(own: Identity, members: &[Member]) {
     for member in members {
         tracing::info!(
@@ -62,7 +62,8 @@ pub fn changed(own: Identity, before: &[Member], now: &[Member]) {
     }
 }
 
-/// Logs a refusal by `--strict-reconfig-check`, or that a learner has not caught up. Clients learn the other reasons only from the response.
+/// Logs a rejection by `--strict-reconfig-check` or for a lagging learner. Other rejections are only returned to the
+/// client.
 pub fn refused(own: Identity, change: &Change, refusal: Refusal) {
     let (request, added, removed) = match change {
         Change::Add { id, peer_urls, .. } => ("add", Some(format!("{id:x} {peer_urls:?}")), None),
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_the_members_are_logged_as_in_etcd() {
+    fn membership_changes_are_logged_like_etcd() {
         let before = [member(1, "http://a", false), member(2, "http://b", true), member(3, "http://c", false)];
         let now = [member(1, "http://d", false), member(2, "http://b", false), member(4, "http://e", true)];
         let lines = capture::lines(|| changed(OWN, &before, &now));
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_change_is_logged_as_in_etcd() {
+    fn rejected_membership_change_is_logged_like_etcd() {
         let removed = Change::Remove(0xab);
         let lines = capture::lines(|| {
             refused(OWN, &removed, Refusal::Strict(strict::Refusal::NotEnoughStarted));

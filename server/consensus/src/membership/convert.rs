@@ -1,5 +1,5 @@
-//! Converts between openraft's memberships and those in the log. A membership is a whole configuration: one set of voters, or two during a
-//! joint change.
+//! Converts between openraft memberships and Raft log entries. A membership is a whole configuration: one voter set, or
+//! two during joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use crate::types::{Membership, Peer};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("a membership entry of the log can't be decoded")]
+    #[error("a membership entry in the Raft log can't be decoded")]
     Decode(#[from] prost::DecodeError),
-    #[error("a membership entry of the log has no configuration in its context: it was not written by this server")]
+    #[error("a membership entry in the Raft log has no configuration in its context: it was not written by this server")]
     Foreign,
-    #[error("a membership entry of the log is not a valid configuration: {0}")]
+    #[error("a membership entry in the Raft log is not a valid configuration: {0}")]
     Invalid(String),
 }
 
@@ -30,8 +30,7 @@ pub fn decode(data: &[u8]) -> Result<Membership, Error> {
     from_peer(peer::Membership::decode(context)?)
 }
 
-/// Encodes the first membership of a restored cluster. Each member has an id, peer URLs, and a flag that says whether
-/// it is a learner.
+/// Encodes the initial membership of a restored cluster from `(id, peer_urls, is_learner)` tuples.
 pub fn entry(members: Vec<(u64, Vec<String>, bool)>) -> Result<Bytes, Error> {
     let voters: BTreeSet<u64> = members.iter().filter(|(_, _, learner)| !learner).map(|(id, _, _)| *id).collect();
     let nodes: BTreeMap<u64, Peer> =
@@ -45,7 +44,7 @@ pub fn members(data: &[u8]) -> Result<Vec<crate::Member>, Error> {
     Ok(list(&decode(data)?))
 }
 
-/// Returns the members as clients see them, ordered by id.
+/// Returns the members as clients see them, ordered by ID.
 pub fn list(membership: &Membership) -> Vec<crate::Member> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let members = membership.nodes().map(|(id, node)| crate::Member {
@@ -94,14 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_configuration_with_a_learner_survives_the_log() {
+    fn joint_configuration_with_learner_round_trips() {
         let membership =
             Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes(&[1, 2, 3, 4])).unwrap();
         assert_eq!(decode(&encode(&membership)).unwrap(), membership);
     }
 
     #[test]
-    fn a_conf_change_of_another_program_is_refused() {
+    fn conf_change_not_written_by_quorate_is_rejected() {
         let foreign = raftpb::ConfChangeV2::default().encode_to_vec();
         assert!(matches!(decode(&foreign), Err(Error::Foreign)));
     }

@@ -1,4 +1,4 @@
-//! Changes of the members: their checks, their order and their log entries.
+//! Membership changes: validation, sequencing and Raft log encoding.
 
 pub(crate) mod announce;
 pub(crate) mod convert;

@@ -1,5 +1,5 @@
-//! Completes changes of the members. The leader gives members their vote when they have caught up, and finishes changes that an
-//! earlier leader left incomplete. Any member detects here that it was removed.
+//! The membership loop. The leader promotes pending voters that have caught up, and leaves any joint consensus that a
+//! previous leader entered. Every member checks whether it has been removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,12 +17,11 @@ use crate::request::quorum;
 use crate::transport::inquiry;
 use crate::types::{Membership, StoredMembership};
 
-/// Pause between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Shortest time between two log lines about the same reason for having no leader.
+/// Minimum interval between repeats of the same warning.
 const LOG_AGAIN: Duration = Duration::from_secs(30);
 
-/// Runs until Raft ends. `first_urls` are addresses of other members, for the time until a membership contains this one.
+/// Spawns the membership loop. `first_urls` are the peers to probe until this member appears in a membership.
 pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls: Vec<String>) {
     let mut removed = members.core.integrity.removed();
     let mut removal = Removal::new(members.core.transport.timing().call, Instant::now());
@@ -53,23 +52,24 @@ pub fn start(members: &Arc<Members>, is_stuck: watch::Receiver<bool>, first_urls
             if waiting_logged.is_none_or(|at: Instant| at.elapsed() >= LOG_AGAIN) {
                 waiting_logged = members.log_waiting_voters().then(Instant::now);
             }
-            // A change that a client requested is under way. It finishes incomplete changes itself.
+            // If the lock is held, a client's membership change is in progress, and completes any joint consensus
+            // itself.
             let Ok(_one_at_a_time) = members.reconfiguring.try_lock() else { continue };
             match members.complete_changes(&is_stuck).await {
                 Ok(()) | Err(Error::NotLeader) => {}
                 Err(Error::Stopped) => return,
-                Err(error) => tracing::warn!(%error, "failed to complete a change of the members; trying again"),
+                Err(error) => tracing::warn!(%error, "failed to complete a membership change; retrying"),
             }
         }
     });
 }
 
 impl Members {
-    /// Logs each member that waits for its vote. Returns whether there is one.
+    /// Logs each voter that awaits promotion. Returns whether there are any.
     fn log_waiting_voters(&self) -> bool {
         let waiting: Vec<u64> = waiting_voters(self.core.membership().membership()).collect();
         for id in &waiting {
-            let reason = if self.core.transport.answers(*id) { "it is catching up" } else { "it doesn't answer" };
+            let reason = if self.core.transport.answers(*id) { "it is catching up" } else { "it is unreachable" };
             tracing::warn!(
                 member_id = format!("{id:x}"),
                 reason,
@@ -87,12 +87,13 @@ impl Members {
         }
         let is_ready = |id| self.has_caught_up(id) && self.core.transport.answers(id);
         match next_voter(membership.membership(), is_ready) {
-            // It may have ended or lost its data since it caught up. With its vote, it would count as a voter that is away.
+            // The member may have exited or lost its data since it caught up. Promoting it would add an unavailable
+            // voter.
             Some(id)
                 if inquiry::has_kept_entries(&self.core.transport, id).await
                     && self.keeps_quorum(&Change::Promote(id), &membership).await =>
             {
-                tracing::info!(member_id = format!("{id:x}"), "a member has caught up and gets its vote");
+                tracing::info!(member_id = format!("{id:x}"), "promoting a member that has caught up to voter");
                 self.write(ChangeMembers::AddVoterIds(BTreeSet::from([id])), &membership).await
             }
             _ => Ok(()),
@@ -101,24 +102,23 @@ impl Members {
 }
 
 impl Core {
-    /// Logs why this member has no leader, if so many other members belong to another cluster that it can't have a quorum. Returns
-    /// whether it did. The member continues to wait: while a cluster is restored in place, members that aren't restored yet still run
-    /// at their addresses.
+    /// Warns if most peers report a cluster ID mismatch, so that no quorum is possible. Returns whether it logged.
+    ///
+    /// This isn't fatal: during an in-place restore, members of the old cluster still run at those addresses.
     fn log_other_cluster(&self) -> bool {
         let own = self.identity.member_id;
         let others: Vec<u64> = self.membership().voter_ids().filter(|id| *id != own).collect();
         let Some(cluster_id) = self.transport.cluster_of_most(&others) else { return false };
         tracing::warn!(
             "waiting for the other members: those at their addresses belong to cluster {cluster_id:x}, and this member to cluster {:x}. \
-             If the whole cluster is being restored, this ends when the others are restored too. Otherwise, this data directory is of another \
-             cluster, or this member first started with another --initial-cluster or --initial-cluster-token",
+             If the whole cluster is being restored, this ends when the others are restored too. Otherwise, this data directory belongs to another cluster, or this member first started with another --initial-cluster or --initial-cluster-token",
             self.identity.cluster_id
         );
         true
     }
 
-    /// Logs which members don't respond, if there is no quorum without them. Returns whether it did. Allows some time for members that start
-    /// together with this one.
+    /// Logs the unreachable members if there is no quorum without them. Returns whether it logged. A grace period
+    /// covers members that start at the same time.
     fn log_silent(&self, silent: &[u64]) -> bool {
         let membership = self.membership();
         if has_quorum_without(silent, membership.membership())
@@ -130,13 +130,13 @@ impl Core {
         let named = silent.iter().map(|id| format!("{id:x} at {}", self.transport.urls(*id).join(", ")));
         tracing::warn!(
             members = named.collect::<Vec<_>>().join("; "),
-            "there is no leader, because too many members don't answer; if they can't come back, restart the member with the newest log with \
+            "there is no leader, because too many members are unreachable; if they can't come back, restart the member with the newest log with \
              --force-new-cluster: see docs/recovery.md"
         );
         true
     }
 
-    /// Finds out whether the other members have removed this one. Returns the members that were asked and don't respond.
+    /// Checks whether this member has been removed. Returns the peers that were probed and didn't respond.
     async fn notice_own_removal(&self, removal: &mut Removal, first_urls: &[String]) -> Vec<u64> {
         match removal.decide(self.removal_view(), Instant::now()) {
             removal::Action::Leave => self.integrity.note_removal(),
@@ -146,8 +146,8 @@ impl Core {
                 let at_first_urls = inquiry::ask_at(&self.transport, if is_known { &[] } else { first_urls });
                 return tokio::select! {
                     (silent, ()) = futures::future::join(inquiry::ask_members(&self.transport), at_first_urls) => silent,
-                    // The others have elected this member. Changes that an earlier leader left incomplete are urgent: until they are
-                    // complete, two sets of voters need a quorum.
+                    // Stop probing once elected. Leaving an inherited joint consensus is urgent, because it needs a
+                    // quorum in both voter sets.
                     _ = status.wait_for(|status| status.leader == own) => Vec::new(),
                 };
             }
@@ -170,19 +170,19 @@ impl Core {
     }
 }
 
-/// Returns whether the voters have a quorum without the `silent` members. During a joint change, both sets of voters need one.
+/// Returns whether the voters have a quorum without the `silent` members. During joint consensus, both sets of voters need one.
 fn has_quorum_without(silent: &[u64], members: &Membership) -> bool {
     let answering = members.voter_ids().filter(|id| !silent.contains(id)).collect();
     quorum::is_quorum(&answering, members.get_joint_config())
 }
 
-/// Returns the members that were added as voters and don't have their vote yet.
+/// Returns the pending voters: members that were added as voters and haven't been promoted yet.
 pub fn waiting_voters(members: &Membership) -> impl Iterator<Item = u64> {
     let is_voter = |id: u64| members.voter_ids().any(|voter| voter == id);
     members.nodes().filter(move |(id, node)| node.wants_vote && !is_voter(**id)).map(|(id, _)| *id)
 }
 
-/// Returns a member that waits for its vote and is ready for it. Others may wait as well, but have never started.
+/// Returns a pending voter that is ready for promotion. Pending voters that never started don't block it.
 pub fn next_voter(members: &Membership, is_ready: impl Fn(u64) -> bool) -> Option<u64> {
     waiting_voters(members).find(|id| is_ready(*id))
 }
@@ -195,7 +195,7 @@ mod tests {
     use crate::types::Peer;
 
     #[test]
-    fn half_of_the_voters_are_no_quorum() {
+    fn joint_quorum_is_lost_when_half_of_either_voter_set_is_down() {
         let nodes = [1, 2, 3, 4, 5].map(|id| (id, Peer::default()));
         let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4])];
         let members = Membership::new(voters, BTreeMap::from(nodes)).unwrap();

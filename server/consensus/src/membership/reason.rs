@@ -1,4 +1,4 @@
-//! The reason for a refused membership change, on its way from the leader to the member that has forwarded the change.
+//! Carries the reason for a rejected membership change from the leader to the forwarding member, in gRPC metadata.
 
 use quorate_proto::peer::RefusalReason;
 use tonic::Status;
@@ -8,7 +8,7 @@ use crate::handle::Error;
 use crate::transport::REASON_HEADER;
 
 impl Error {
-    /// Returns the value of [`REASON_HEADER`], if the caller acts on this error.
+    /// Returns the [`REASON_HEADER`] value for errors that the forwarding member needs to recognize.
     pub fn reason(&self) -> Option<RefusalReason> {
         Some(match self {
             Self::NotLeader => RefusalReason::NotLeader,
@@ -20,9 +20,9 @@ impl Error {
         })
     }
 
-    /// Returns the error that the leader has had.
+    /// Reconstructs the leader's error from its gRPC status.
     pub(super) fn from_refusal(mut status: Status) -> Self {
-        // Removed, because a status with an unknown reason goes on to the client.
+        // Strip the header, because a status with an unknown reason is passed on to the client.
         let reason = match status.metadata_mut().remove(REASON_HEADER) {
             Some(name) => name.to_str().ok().and_then(RefusalReason::from_str_name),
             None => legacy_reason(status.message()),
@@ -38,7 +38,7 @@ impl Error {
     }
 }
 
-/// A leader of 90d04af5 sends only the message for clients.
+/// Derives the reason from the error message, because release 90d04af5 sends no reason header.
 fn legacy_reason(message: &str) -> Option<RefusalReason> {
     Some(match message {
         "etcdserver: not leader" => RefusalReason::NotLeader,
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_header_decides_whatever_the_message_says() {
+    fn reason_header_takes_precedence_over_error_message() {
         for reason in (0..).map_while(|number| RefusalReason::try_from(number).ok()) {
             let mut status = Status::failed_precondition("etcdserver: not leader");
             status.metadata_mut().insert(REASON_HEADER, reason.as_str_name().parse().unwrap());

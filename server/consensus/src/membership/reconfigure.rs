@@ -1,8 +1,8 @@
-//! Changes the members of a running cluster. The leader checks the changes and makes one at a time.
+//! Runtime reconfiguration. The leader validates membership changes and applies them one at a time.
 //!
-//! A voter is added in two steps. First it joins without a vote, which the present quorum can commit at once. When it has caught up, it
-//! gets its vote (see [`super::promotion`]). Clients see it as a voter from the start, as in etcd. But if it never starts, the other
-//! members still have their quorum.
+//! A voter is added in two steps. It first joins as a pending voter, a Raft learner, which the current quorum can
+//! commit immediately. Once it has caught up, it is promoted automatically (see [`super::promotion`]). Clients see it
+//! as a voter from the start, as in etcd, but if it never starts, the cluster keeps its quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +25,11 @@ use crate::handle::{Core, Error, Handle, Inner};
 use crate::transport::inquiry;
 use crate::types::{self, Peer, StoredMembership, TypeConfig};
 
-/// Pauses before retries that no notification announces: a leader may become ready, or a quorum confirm it, without a change of status.
+/// Backoff for polling: a leader may become ready, or be confirmed by a quorum, without a status notification.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(160));
 /// Percentage of the leader's log that a learner must have before it may vote, as in etcd.
 const READY_PERCENT: u64 = 90;
 
-/// A change of the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Add { id: u64, peer_urls: Vec<String>, learner: bool },
@@ -50,13 +49,13 @@ pub struct Replacement {
     pub id: u64,
     /// The last entry that the former member knew to be committed.
     pub committed: Position,
-    /// Whether the former member is running. It takes part until it learns that it was replaced.
+    /// Whether the former member is still running. It participates in Raft until it learns of its replacement.
     pub is_running: bool,
-    /// The nonce of the process that has asked. The leader sets it. `None` if the process is of release 90d04af5, which has no nonce.
+    /// Nonce of the requesting process, filled in by the leader. `None` for release 90d04af5, which sends none.
     pub requester: Option<u64>,
 }
 
-/// Reason why a change is refused.
+/// Why a membership change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("a member with this id exists")]
@@ -67,7 +66,7 @@ pub enum Refusal {
     PeerUrlExists,
     #[error("no member has this id")]
     NotFound,
-    #[error("the member votes already")]
+    #[error("the member is already a voter")]
     NotLearner,
     #[error("the learner has not caught up yet")]
     LearnerNotReady,
@@ -78,8 +77,8 @@ pub enum Refusal {
     /// Another process runs as this member. One of them has a copy of the other's data directory.
     #[error("the member is running")]
     Running,
-    /// The process that asks may have a copy of the member's data directory.
-    #[error("the process that asks for the replacement doesn't answer at the member's peer URLs")]
+    /// The requester isn't the process at the member's peer URLs, so it may be running on a copy of the data directory.
+    #[error("the process that requests the replacement doesn't respond at the member's peer URLs")]
     Elsewhere,
     #[error("the leader lacks entries that the member knows to be committed: its log ends at entry {last}")]
     CommittedMissing { last: u64 },
@@ -87,14 +86,14 @@ pub enum Refusal {
     Strict(#[from] strict::Refusal),
 }
 
-/// Limits on changes, from the configuration.
+/// The values of `--strict-reconfig-check` and `--max-learners`.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
     pub strict: bool,
     pub max_learners: usize,
 }
 
-/// The members of the cluster, as their leader changes them.
+/// Validates and proposes membership changes on the leader.
 pub(crate) struct Members {
     pub core: Arc<Core>,
     rules: Rules,
@@ -104,30 +103,31 @@ pub(crate) struct Members {
     pub leader_changes: Arc<AtomicU64>,
 }
 
-/// What a leader does about a change that it is asked for.
+/// The leader's next action for a requested membership change.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, because the change was made already.
+    /// The change has already been applied.
     Done,
-    /// Transfer the leadership, so that the next leader removes this one. The leader could remove itself, but would have to lead until the
-    /// others know it.
+    /// Transfer leadership, so that the next leader removes this member. A leader that removed itself would have to
+    /// keep leading until the others learn of it.
     HandOver,
     Write(ChangeMembers<u64, Peer>),
 }
 
-/// A leader's knowledge that decides whether a change is allowed.
+/// The inputs from which the leader validates a membership change.
 pub struct Facts<'a> {
     pub rules: Rules,
     pub membership: &'a StoredMembership,
-    /// Whether a member with the new member's id was removed.
+    /// Whether a member with the new member's ID was removed.
     pub is_id_removed: bool,
-    /// Whether the member to promote has nearly all of the log. Under the strict rules, it must have confirmed that just now.
+    /// Whether the learner to promote has nearly all of the Raft log. `--strict-reconfig-check` requires a fresh
+    /// confirmation.
     pub has_caught_up: bool,
-    /// Whether the member to replace answers or is this one.
+    /// Whether the member to replace responds to heartbeats, or is the leader itself.
     pub is_answering: bool,
-    /// Whether the process that asks for a replacement answers at the peer URLs of the member to replace.
+    /// Whether the process that requests a replacement is the one serving the member's peer URLs.
     pub is_own_request: bool,
-    /// Whether a quorum of the members that vote after the change has answered just now. Members that wait for their vote don't count.
+    /// Whether a quorum of the resulting voter set has just responded. Pending voters don't count.
     pub keeps_quorum: bool,
     /// Whether this leader has the last entry that the member to replace knows to be committed.
     pub has_committed: bool,
@@ -137,7 +137,8 @@ pub struct Facts<'a> {
 }
 
 impl Handle {
-    /// Changes the members, no matter which member leads. After an error other than a refusal, the change may or may not have taken effect.
+    /// Changes the membership, forwarding to the leader if needed. After an error other than a rejection, the outcome
+    /// is unknown.
     pub async fn change_members(&self, change: Change) -> Result<(), Error> {
         tokio::time::timeout(self.0.core.request_timeout, self.change_until_decided(change))
             .await
@@ -164,7 +165,8 @@ impl Handle {
                 Err(refusal) if is_repeated && change.is_already_applied(&refusal, &before) => return Ok(()),
                 decided => return decided,
             }
-            // A leader that was replaced may have written the first of two entries. Then the next leader writes the second one by itself.
+            // A deposed leader may have entered joint consensus already, in which case the next leader completes the
+            // change.
             is_repeated = true;
             tokio::select! {
                 Ok(()) = status.changed() => backoff.reset(),
@@ -173,10 +175,10 @@ impl Handle {
         }
     }
 
-    /// Changes the members. Works only on the leader.
+    /// Changes the membership without forwarding. Fails unless this member is the leader.
     pub(crate) async fn change_members_here(&self, change: Change) -> Result<(), Error> {
         let promotes = matches!(change, Change::Promote(_));
-        // On the heap, because its futures are nested too deeply for the compiler otherwise.
+        // Boxed, because the nested futures would exceed the compiler's recursion limit.
         let changed = Box::pin(self.carry_out(change)).await;
         if promotes {
             let refusal = changed.as_ref().err().map(ToString::to_string);
@@ -208,7 +210,7 @@ impl Handle {
     }
 }
 
-/// Returns the leader's refusal, or an error if the leader couldn't be reached.
+/// Converts the status of a forwarded membership change into the leader's rejection or a transport error.
 fn leaders_error(status: GrpcStatus) -> Error {
     let Some(mut cause) = std::error::Error::source(&status) else { return Error::from_refusal(status) };
     loop {
@@ -236,13 +238,14 @@ impl Change {
         }
     }
 
-    /// Returns whether the change was made already. A member asks for its replacement again if the response was lost.
+    /// Returns whether this is a replacement that has already been applied. Members retry one if the response is lost.
     fn is_done(&self, membership: &StoredMembership) -> bool {
         let has = |wanted: u64| membership.nodes().any(|(id, _)| *id == wanted);
         matches!(self, Change::Replace(Replacement { former_id, id, .. }) if has(*id) && !has(*former_id))
     }
 
-    /// Returns whether a refusal says that the change was made, because it wasn't made yet in the membership `before`.
+    /// Returns whether the rejection of a retry shows that an earlier attempt succeeded. `before` is the membership
+    /// before the first attempt.
     fn is_already_applied(&self, refusal: &Error, before: &StoredMembership) -> bool {
         let says = |reason: Refusal| matches!(refusal, Error::Change(refusal) if *refusal == reason);
         let node = |id: &u64| before.membership().get_node(id);
@@ -257,7 +260,7 @@ impl Change {
         }
     }
 
-    /// Returns the members that vote after the change. `None` if they are the same as before.
+    /// Returns the voter set after the change, or `None` if it stays the same.
     pub fn voters_after(&self, membership: &StoredMembership) -> Option<BTreeSet<u64>> {
         let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
         let is_changed = match self {
@@ -309,12 +312,12 @@ impl Members {
         Self { core, rules, reconfiguring: tokio::sync::Mutex::default(), leader_changes }
     }
 
-    /// Completes a joint change that was interrupted between its two entries, so that there is only one set of voters again.
+    /// Leaves joint consensus if a membership change was interrupted between its two entries.
     pub(crate) async fn finish_joint_change(&self) -> Result<(), Error> {
         let membership = self.core.membership();
         match membership.membership().get_joint_config().as_slice() {
             [_, .., target] => {
-                tracing::info!(voters = ?target, "completing an interrupted change of the members");
+                tracing::info!(voters = ?target, "completing an interrupted membership change");
                 self.write(ChangeMembers::ReplaceAllVoters(target.clone()), &membership).await
             }
             _ => Ok(()),
@@ -336,14 +339,14 @@ impl Members {
                 ChangeMembershipError::EmptyMembership(_),
             ))) => Err(Error::Change(Refusal::LastVoter)),
             Err(RaftError::APIError(error)) => {
-                tracing::warn!(%error, "failed to change the members");
+                tracing::warn!(%error, "failed to change the membership");
                 Err(Error::LeaderFailed)
             }
             Err(RaftError::Fatal(_)) => Err(Error::Stopped),
         }
     }
 
-    /// Checks a change. If a new leader hasn't heard from enough members yet, waits for them.
+    /// Validates a membership change. A new leader first waits until it has heard from enough members.
     async fn check_patiently(&self, change: &Change, membership: &StoredMembership) -> Result<(), Refusal> {
         let mut backoff = RETRY;
         loop {
@@ -360,8 +363,8 @@ impl Members {
         }
     }
 
-    /// Returns whether this member took over from another leader so recently that no member can have answered it for the time that the
-    /// rules require.
+    /// Returns whether this member replaced another leader less than [`strict::STEADY`] ago, too recently to judge peer
+    /// health.
     fn leads_newly(&self) -> bool {
         let leader_since = self.core.status.borrow().leader_since;
         let has_known_leaders = self.leader_changes.load(Ordering::Relaxed) > 1;
@@ -375,7 +378,7 @@ impl Facts<'_> {
             true => self.check_strictly(change).map_err(Refusal::from),
             false => Ok(()),
         };
-        // The order of the checks is etcd's: it checks a member's id before the cluster's health, but for a new member after it.
+        // Same order as etcd: cluster health comes first for an addition, and the member ID for all other changes.
         match change {
             Change::Add { .. } => check_strictly().and_then(|()| self.check_members(change)),
             _ => self.check_members(change).and_then(|()| check_strictly()),
@@ -458,7 +461,7 @@ impl Facts<'_> {
         }
     }
 
-    /// Refuses a change that couldn't be committed. etcd's rules aren't enough, because they count members that wait for their vote.
+    /// Rejects a change that couldn't be committed. etcd's checks aren't enough, because they count pending voters.
     fn check_quorum(&self) -> Result<(), strict::Refusal> {
         if self.keeps_quorum { Ok(()) } else { Err(strict::Refusal::Unhealthy) }
     }
@@ -493,14 +496,14 @@ impl Members {
             }
             Change::Remove(_) | Change::Update { .. } => {}
         }
-        // Comes last, so that the responses are as fresh as possible.
+        // Check the quorum last, so that the result is as fresh as possible.
         if self.rules.strict || matches!(change, Change::Replace(_)) {
             facts.keeps_quorum = self.keeps_quorum(change, membership).await;
         }
         facts
     }
 
-    /// Asks the members that vote after a change whether they follow this leader. Returns whether a quorum of them does.
+    /// Returns whether a quorum of the voter set after `change` confirms this member's leadership.
     pub(crate) async fn keeps_quorum(&self, change: &Change, membership: &StoredMembership) -> bool {
         let Some(voters) = change.voters_after(membership) else { return true };
         let Ok((vote, _)) = self.core.own_vote().await else { return false };
@@ -509,7 +512,7 @@ impl Members {
             && self.core.is_followed_by_quorum(vote, &[voters]).await
     }
 
-    /// Returns whether the process with the nonce `requester` is the one that this leader reaches as the member.
+    /// Returns whether the process serving the member's peer URLs has the nonce `requester`.
     async fn is_own_request(&self, member_id: u64, requester: Option<u64>) -> bool {
         let (transport, Some(nonce)) = (&self.core.transport, requester) else { return true };
         let found = ProcessId::at(transport.dial(), &transport.urls(member_id), transport.timing().fetch).await;
@@ -535,7 +538,7 @@ impl Members {
         view
     }
 
-    /// Returns whether a member without a vote has nearly all of the log. Works only on the leader.
+    /// Returns whether a learner or pending voter has nearly all of the Raft log. Works only on the leader.
     pub(crate) fn has_caught_up(&self, id: u64) -> bool {
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -545,12 +548,12 @@ impl Members {
     }
 }
 
-/// Returns whether two peer URLs are the same. A host name may be in upper case in the data of an earlier version or of etcd.
+/// Compares peer URLs, ignoring the case of the host name. Data from etcd or older releases may have it in upper case.
 fn is_same(one: &str, other: &str) -> bool {
     one == other || Url::parse(one).is_ok_and(|one| Url::parse(other).is_ok_and(|other| one == other))
 }
 
-/// Returns whether a learner that has the log up to the entry `matched` is ready to vote. `last` is the leader's last entry.
+/// Returns whether a learner with match index `matched` is ready for promotion. `last` is the leader's last index.
 pub fn has_nearly_all(matched: u64, last: u64) -> bool {
     matched.saturating_mul(100) >= last.saturating_mul(READY_PERCENT)
 }
@@ -561,7 +564,7 @@ mod tests {
     use crate::types::Membership;
 
     #[test]
-    fn only_the_case_of_host_names_makes_no_difference_in_peer_urls() {
+    fn peer_url_comparison_ignores_case_of_host_only() {
         for (one, other, expected) in [
             ("http://M1.Example.com:2380", "http://m1.example.com:2380", true),
             ("http://m1:2380", "https://m1:2380", false),
@@ -573,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_change_that_a_replaced_leader_had_begun_is_not_refused() {
+    fn retried_membership_change_is_recognized_as_already_applied() {
         let nodes = [1, 2, 3, 4].map(|id| (id, Peer { peer_urls: Vec::new(), wants_vote: id < 4 }));
         let members = Membership::new(vec![BTreeSet::from([1, 2, 3])], BTreeMap::from(nodes)).unwrap();
         let before = StoredMembership::new(None, members);

@@ -1,4 +1,4 @@
-//! Asks the other members to replace this member by a new one, after it has lost a part of its state.
+//! Rejoining after data loss: requests that the cluster replace this member with a new member ID.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::observer::Unobserved;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport};
 
-/// Reason why the other members refuse the replacement.
+/// Why the cluster rejected a replacement request.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
     /// An administrator has removed the member.
@@ -20,29 +20,29 @@ pub enum Refused {
     Removed,
     #[error("the member is running")]
     Running,
-    /// The other members lack committed entries that this one has, so their loss is greater.
+    /// The other members have lost committed entries that this member still has.
     #[error("{0}")]
     CommittedMissing(String),
     #[error("{0}")]
     NotNow(String),
 }
 
-/// Error with the index of the last entry that this member knows to be committed and the others lack.
+/// The other members have lost committed entries. Holds the highest index that this member knows to be committed.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the other members have lost entries that this one knows to be committed, through entry {0}. Keep this data directory: it may be the only \
-     complete copy. docs/recovery.md says how to make a new cluster of it"
+     complete copy. docs/recovery.md explains how to create a new cluster from it"
 )]
 pub struct CommittedLost(pub u64);
 
-/// A request for a replacement. It is sent to one member after the other, until one of them leads.
+/// Client for a replacement request. The caller tries each member in turn until it reaches the leader.
 pub struct Asking {
     transport: Transport,
     replacement: Replacement,
 }
 
 impl Asking {
-    /// `process_id` is what this process answers at the member's peer URLs while it asks.
+    /// `process_id` must be served at the member's peer URLs during the request, because the leader verifies it.
     pub fn new(process_id: ProcessId, replacement: Replacement, timing: Timing, dial: Dial) -> Self {
         let identity = Identity { cluster_id: process_id.cluster_id, member_id: replacement.former_id };
         let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
@@ -60,7 +60,7 @@ impl Asking {
         match tokio::time::timeout(limit, client.change_member(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(refused(&status).unwrap_or_else(|| not_now(&status.message()))),
-            Err(_) => Err(not_now(&"no answer in time")),
+            Err(_) => Err(not_now(&"the request timed out")),
         }
     }
 }

@@ -1,37 +1,37 @@
-//! Decides when a member asks the others whether they have removed it. Uses no clock or messages.
+//! Decides when a member probes its peers to learn whether it was removed. Pure logic without clock or I/O.
 //!
 //! The leader stops replicating to a removed member, so that member may never learn that its removal was committed. It may also have
 //! been offline during its removal. A voter learns it when it requests votes, but a learner never does.
 
 use std::time::{Duration, Instant};
 
-/// Shortest time between two rounds of questions while no leader calls.
+/// Minimum interval between probes while there is no leader contact.
 pub const ASK_AGAIN: Duration = Duration::from_secs(3);
 
-/// A member's knowledge at one moment.
+/// The member's state at one removal check.
 #[derive(Debug, Clone, Copy)]
 pub struct View {
     /// Whether this member has applied its own removal.
     pub is_removed: bool,
-    /// Whether this member's log has its removal, which isn't known to be committed.
+    /// Whether the Raft log has an entry that removes this member and isn't known to be committed.
     pub is_being_removed: bool,
     pub leads: bool,
-    /// Time since a leader's last call.
+    /// Time since the last RPC from a leader.
     pub silence: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// End for good, because this member was removed.
+    /// Exit permanently, because this member was removed.
     Leave,
-    /// Ask the other members whether they have removed this one.
+    /// Probe the peers to learn whether this member was removed.
     Ask,
     Wait,
 }
 
 #[derive(Debug)]
 pub struct Removal {
-    /// Silence after which at least two of a leader's heartbeats are missing.
+    /// Time without leader contact before the first probe. Covers at least two missed heartbeats.
     patience: Duration,
     asked: Instant,
 }

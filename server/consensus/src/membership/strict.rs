@@ -1,24 +1,22 @@
-//! `--strict-reconfig-check`: refuses changes of the members that could cost the cluster its quorum. The rules are
-//! etcd's.
+//! `--strict-reconfig-check`: rejects membership changes that could cause quorum loss, by etcd's rules.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::types::StoredMembership;
 
-/// Time for which a member must have answered to count as healthy.
+/// How long a member must have been connected to count as healthy.
 pub const STEADY: Duration = Duration::from_secs(5);
 
-/// Input of the rules. Members that wait for their vote count as voters.
+/// The leader's view of cluster health. Pending voters count as voters.
 #[derive(Debug, Default)]
 pub struct View {
     pub voters: BTreeSet<u64>,
     /// Members that have started at least once.
     pub started: BTreeSet<u64>,
-    /// Members that have answered for at least [`STEADY`]. After a change of leader, all members that answer. Includes
-    /// this member.
+    /// Members connected for at least [`STEADY`], or all connected members after a leader change. Includes this member.
     pub steady: BTreeSet<u64>,
-    /// Members that answer at present, no matter for how long. Includes this member.
+    /// Members that are currently connected, including this one.
     pub connected: BTreeSet<u64>,
 }
 
@@ -35,7 +33,7 @@ fn quorum(voters: usize) -> usize {
 }
 
 impl View {
-    /// Creates the view of the leader `own_id`, to which no other member has answered yet.
+    /// Creates a view in which only the leader `own_id` is connected.
     pub fn new(own_id: u64, membership: &StoredMembership, started: BTreeSet<u64>) -> Self {
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let voters = membership.nodes().filter(|(id, node)| voters.contains(id) || node.wants_vote);
@@ -47,7 +45,8 @@ impl View {
         }
     }
 
-    /// Adds a member that has answered for this long. If this leader is new, all members that answer count as healthy.
+    /// Records a connected member. Under a new leader, it counts as healthy regardless of how long it has been
+    /// connected.
     pub fn note_answering(&mut self, id: u64, answering: Duration, leads_newly: bool) {
         self.connected.insert(id);
         if leads_newly || answering >= STEADY {
@@ -93,7 +92,7 @@ impl View {
         if left.intersection(&self.started).count() < quorum(left.len()) {
             return Err(Refusal::NotEnoughStarted);
         }
-        // Removing a member that is offline doesn't reduce the number of members that answer.
+        // Removing an offline member can't break the active quorum.
         if !self.connected.contains(&id) {
             return Ok(());
         }
@@ -109,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_only_started_member_is_not_removed() {
+    fn removing_only_started_member_is_rejected() {
         let own = BTreeSet::from([1]);
         let view = View { voters: BTreeSet::from([1, 2]), started: own.clone(), steady: own.clone(), connected: own };
         assert_eq!(view.check_remove_voter(1), Err(Refusal::NotEnoughStarted));

@@ -1,4 +1,4 @@
-//! Forwards requests to the leader, many in one call.
+//! Forwards proposals to the leader in batches.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use crate::status::Status;
 use crate::transport::{Traffic, Transport};
 
-/// Most requests that may wait for a call.
+/// Maximum number of queued proposals. A full queue applies backpressure.
 const QUEUE: usize = 16 << 10;
-/// Limits of one call, in requests and in bytes.
+/// Size limits of one batch.
 const BATCH: usize = 1024;
 const BATCH_BYTES: usize = 1 << 20;
-/// Most calls at the same time. Each lasts until its requests are applied.
+/// Maximum number of concurrent Propose RPCs. Each lasts until its proposals are applied.
 const CALLS: usize = 64;
 
 pub struct Forwarder {
@@ -24,19 +24,19 @@ pub struct Forwarder {
 struct Waiting {
     leader: u64,
     data: Bytes,
-    /// Dropped without a result if the call failed and the outcome is unknown.
+    /// Dropped without a result if the RPC failed and the outcome is unknown.
     decided: oneshot::Sender<ProposeOutcome>,
 }
 
 impl Forwarder {
-    /// Starts to forward requests. `status` says which member leads.
+    /// Spawns the forwarding task, which watches `status` for leader changes.
     pub fn start(transport: Transport, status: watch::Receiver<Status>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE);
         tokio::spawn(run(transport, status, waiting));
         Self { queue }
     }
 
-    /// Returns `None` if the call failed. The request may then have been appended or not.
+    /// Forwards one proposal. Returns `None` if the RPC failed, so that the outcome is unknown.
     pub async fn send(&self, leader: u64, data: Bytes) -> Option<ProposeOutcome> {
         let (decided, decision) = oneshot::channel();
         if self.queue.send(Waiting { leader, data, decided }).await.is_err() {
@@ -100,15 +100,15 @@ async fn call_leader(transport: &Transport, mut status: watch::Receiver<Status>,
         }
         return;
     };
-    // A replaced leader answers soon, unless it hangs. Then its calls have to end, because they are limited and its successor needs them.
+    // Time out RPCs to a deposed leader. If it hangs, they would hold the permits needed to reach the new leader.
     let overdue = async {
-        // Fails only if Raft has ended.
+        // Fails only if Raft has shut down.
         let _ = status.wait_for(|status| is_successor(status.leader)).await;
         tokio::time::sleep(transport.timing().call).await;
     };
     let answer = tokio::select! {
         answer = client.propose(transport.request(leader, ProposeRequest { requests: data })) => answer,
-        () = overdue => Err(tonic::Status::deadline_exceeded("a replaced leader does not answer")),
+        () = overdue => Err(tonic::Status::deadline_exceeded("the former leader does not respond")),
     };
     match answer {
         Ok(response) => {
@@ -119,7 +119,7 @@ async fn call_leader(transport: &Transport, mut status: watch::Receiver<Status>,
         }
         Err(status) => {
             // Drops the senders, which reports that the outcome is unknown.
-            tracing::debug!(leader = format!("{leader:x}"), %status, "a forwarded batch got no answer");
+            tracing::debug!(leader = format!("{leader:x}"), %status, "a forwarded batch got no response");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Request ids. They are unique in the cluster as long as any of the requests may still be decided.
+//! Request IDs, unique among all proposals in flight in the cluster.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Generator of ids. As in etcd, the first two bytes are those of the member id, and the others count the requests.
+/// Generates request IDs. As in etcd, two bytes come from the member ID, and the rest is a counter.
 ///
-/// A process may still get the outcomes of requests that its predecessor forwarded. So the count begins at a random number. The time of day
-/// would not do: a machine may begin at the same one after each start.
+/// A restarted member may still apply requests that it forwarded before the restart, so the counter starts at a random
+/// value. A timestamp wouldn't do: some hosts boot with the same clock value every time.
 pub struct RequestIds {
     prefix: u64,
     next: AtomicU64,
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restarted_member_does_not_repeat_its_ids() {
+    fn request_ids_are_not_reused_after_restart() {
         let ids = || {
             let ids = RequestIds::new(7);
             (0..1000).map(|_| ids.next()).collect::<HashSet<u64>>()

@@ -1,4 +1,4 @@
-//! The way of writes and linearizable reads through Raft.
+//! The request path through Raft: proposals and linearizable reads.
 
 pub(crate) mod forward;
 pub(crate) mod id;

@@ -26,8 +26,8 @@ use crate::handle::{Core, Error, Handle};
 use crate::storage::state_machine::Forwarded;
 use crate::types::{self, Proposal, Reply, TypeConfig};
 
-/// Most committed entries that may wait to be applied. Above this limit, new requests are refused. etcd has the same
-/// protection against overload.
+/// Backpressure, as in etcd: new proposals are rejected while the applied index lags the commit index by more than
+/// this.
 const UNAPPLIED_LIMIT: u64 = 5000;
 
 /// Outcome of a request that was passed to openraft.
@@ -52,8 +52,8 @@ impl Decision {
 }
 
 impl Handle {
-    /// Appends a request of the cluster itself to this member's log, if it leads in `term`. The request is neither forwarded
-    /// nor tried again: a leader's decision that depends on its clock must not take effect under the next leader.
+    /// Appends an internal request to this member's log, if it leads in `term`. The request is neither forwarded
+    /// nor retried: a leader's decision that depends on its clock must not take effect under the next leader.
     ///
     /// After `NotLeader`, `Overloaded`, `TooLarge` and `Refused`, the request has no effect. After any other error, it may or
     /// may not have taken effect.
@@ -80,7 +80,7 @@ impl Handle {
         Ok(confirmed)
     }
 
-    /// Waits until each entry that this member's log has at this moment is either applied or replaced by another leader.
+    /// Waits until every entry now in the local Raft log has been applied, or overwritten by another leader.
     pub async fn apply_log(&self) -> Result<(), Error> {
         let last = self.0.core.raft.metrics().borrow_watched().last_log_index.map_or(0, |index| index + 1);
         self.wait_applied(last).await
@@ -97,14 +97,14 @@ impl Handle {
     }
 }
 
-/// Requests of this member's clients.
+/// Submits this member's proposals and tracks their outcomes.
 pub(crate) struct Proposals {
     core: Arc<Core>,
     forwarded: Arc<Forwarded>,
     forwarder: Forwarder,
     request_ids: RequestIds,
     pub counts: Counts,
-    /// Most bytes that an encoded request may have.
+    /// Maximum size of an encoded request.
     max_request_bytes: usize,
 }
 
@@ -122,7 +122,7 @@ impl Counts {
     }
 }
 
-/// A proposal that isn't decided yet. If it is dropped before that, it counts as failed, because its caller ran out of time.
+/// Guard that counts a proposal as pending. Dropping it without an outcome, as on a timeout, counts it as failed.
 pub(crate) struct PendingProposal<'a> {
     counts: &'a Counts,
     is_decided: bool,
@@ -143,7 +143,7 @@ impl Drop for PendingProposal<'_> {
     }
 }
 
-/// A request as it is written to the log.
+/// A request encoded for the Raft log.
 struct Prepared {
     id: u64,
     operation: Operation,
@@ -151,7 +151,7 @@ struct Prepared {
 }
 
 impl Proposals {
-    /// Starts to forward requests.
+    /// Creates the proposer and spawns its forwarding task.
     pub fn start(core: &Arc<Core>, forwarded: Arc<Forwarded>, max_request_bytes: usize) -> Self {
         Self {
             core: core.clone(),
@@ -165,7 +165,7 @@ impl Proposals {
 
     pub(crate) async fn propose(&self, mut request: Box<pb::InternalRaftRequest>) -> Result<apply::Response, Error> {
         let Prepared { id, operation, data } = self.prepare(&mut request)?;
-        // Its values would otherwise stay in memory twice until the decision.
+        // Don't hold both the decoded and the encoded request while waiting.
         drop(request);
         self.timed(operation, pin!(self.decide(id, data))).await
     }
@@ -191,8 +191,8 @@ impl Proposals {
         Ok(Prepared { id, operation: Operation::of(request), data: Bytes::from(request.encode_to_vec()) })
     }
 
-    /// Limits the time for a decision, and reports how long it took. Borrows the decision, because an async function needs twice
-    /// the space of a future that it owns.
+    /// Awaits a proposal under the request timeout, and records its latency. Borrows the future, because an async
+    /// function needs twice the space for one it owns.
     async fn timed(
         &self,
         operation: Operation,
@@ -232,7 +232,8 @@ impl Proposals {
             };
             match outcome {
                 Some(outcome) => return outcome.map_err(Error::Refused),
-                // No log has the request. So this tries again with the next leader, or with the same one when it is ready.
+                // The request was never appended, so it is safe to retry with the next leader, or the same one once it
+                // is ready.
                 None => self.pause(&mut status).await?,
             }
         }
@@ -274,7 +275,7 @@ impl Proposals {
                         (&mut applied.outcome).await.map(Some).map_err(|_| Error::Stopped)
                     }
                 },
-                // The call failed, and the leader may have appended the request. If so, this member will apply it. But once
+                // The RPC failed, and the leader may have appended the request. If so, this member will apply it. But once
                 // this member has applied entries of a later term, the outcome stays unknown.
                 None => tokio::select! {
                     biased;
@@ -328,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proposal_whose_caller_disconnects_counts_as_failed_and_not_as_pending() {
+    fn cancelled_proposal_counts_as_failed_not_pending() {
         let counts = Counts::default();
         let numbers = || (counts.pending.load(Ordering::Relaxed), counts.failed.load(Ordering::Relaxed));
         let left = counts.pending_proposal();

@@ -1,7 +1,7 @@
-//! Asks the voters whether they still follow this leader. Linearizable reads, lease renewals and membership changes depend on the response.
+//! Confirms leadership with a quorum, for read index, lease renewals and membership changes.
 //!
-//! openraft has one heartbeat in flight for each member. A question that waited for it would take two round trips instead of one, so
-//! questions are calls of their own.
+//! openraft keeps only one heartbeat in flight per member. Queueing behind it would cost two round trips instead of
+//! one, so confirmations are separate RPCs.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,15 +19,16 @@ use crate::handle::{Core, Error};
 use crate::transport::{Traffic, wire};
 use crate::types::{self, TypeConfig, Vote};
 
-/// Most questions in flight to one member. Each member asks the leader for one read index at a time, so only a slow member reaches this.
+/// Maximum number of leadership confirmations in flight to one peer. Each member requests one read index at a time, so
+/// only a slow peer reaches it.
 const QUESTIONS_IN_FLIGHT: usize = 16;
 
-/// Permits for questions, by member id.
+/// Semaphores that limit the leadership confirmations in flight, by member ID.
 #[derive(Default)]
 pub struct Questions(Mutex<HashMap<u64, Arc<Semaphore>>>);
 
 impl Questions {
-    /// Returns the permits of each of these members, and forgets those of other members that have no question in flight.
+    /// Returns the semaphore of each of `members`, and drops the unused semaphores of all other members.
     fn permits(&self, members: &BTreeSet<u64>) -> Vec<(u64, Arc<Semaphore>)> {
         let mut known = self.0.lock();
         known.retain(|id, permits| members.contains(id) || Arc::strong_count(permits) > 1);
@@ -36,7 +37,7 @@ impl Questions {
     }
 }
 
-/// Returns whether `members` has more than half of each set of voters. During a joint change, there are two sets.
+/// Returns whether `members` has more than half of each set of voters. During joint consensus, there are two sets.
 pub fn is_quorum(members: &BTreeSet<u64>, voters: &[BTreeSet<u64>]) -> bool {
     voters.iter().all(|voters| 2 * voters.intersection(members).count() > voters.len())
 }
@@ -48,7 +49,8 @@ impl Core {
         let look =
             |state: &openraft::RaftState<TypeConfig>| (*state.vote_ref(), state.membership_state.effective().clone());
         let applied = self.applied.borrow().index;
-        // The lease proves nothing here. It keeps a leader silent that has lost its quorum or transfers its leadership.
+        // Safety doesn't rely on the leader lease. It only stops a leader from sending confirmations after it has lost
+        // its quorum or started a leadership transfer.
         let (position, state) =
             tokio::join!(self.read_position(ReadPolicy::LeaseRead), self.raft.with_raft_state(look));
         let position = match position {
@@ -74,7 +76,7 @@ impl Core {
         }
     }
 
-    /// Returns whether a quorum of `voters` confirms, within an election timeout, that it has `vote`. That is this leader's own vote.
+    /// Returns whether a quorum of `voters` accepts a heartbeat with this leader's `vote` within an election timeout.
     pub(crate) async fn is_followed_by_quorum(&self, vote: Vote, voters: &[BTreeSet<u64>]) -> bool {
         let mut following = BTreeSet::from([self.identity.member_id]);
         if is_quorum(&following, voters) {
@@ -101,7 +103,8 @@ impl Core {
         let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         let request = self.transport.request(target, wire::append_request(heartbeat));
         let limit = self.transport.timing().call;
-        // The call continues when the others have been a quorum: HTTP/2 servers close a connection with many cancelled calls.
+        // Spawned, so that reaching a quorum doesn't cancel the RPC: HTTP/2 servers close connections with many stream
+        // resets.
         let call = tokio::spawn(async move {
             let _permit = permit;
             let response = tokio::time::timeout(limit, client.append_once(request)).await.ok()?.ok()?;
@@ -116,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_has_more_than_half_of_each_set_of_voters() {
+    fn joint_quorum_needs_majority_of_each_voter_set() {
         let voters = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4])];
         for (members, expected) in
             [(vec![1, 2, 3, 4], true), (vec![1, 2, 4], true), (vec![1, 2, 5], false), (vec![1, 4, 5], false)]
@@ -126,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_permits_of_a_former_voter_are_kept_only_while_they_are_in_use() {
+    fn semaphore_of_former_voter_is_kept_only_while_in_use() {
         let questions = Questions::default();
         let in_use = questions.permits(&BTreeSet::from([1, 2])).remove(0);
         questions.permits(&BTreeSet::from([3]));

@@ -1,4 +1,4 @@
-//! Linearizable reads by ReadIndex. Many reads share one round with the other members.
+//! Linearizable reads by read index. Concurrent reads are batched into one round.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,9 +11,9 @@ use crate::handle::{Core, Error};
 use crate::status::Status;
 use crate::transport::Traffic;
 
-/// Most reads that may wait for the next round.
+/// Maximum number of reads queued for the next read index round.
 const QUEUE: usize = 64 << 10;
-/// Time after which a round without a leader starts again, and from which a failed round is logged, as in etcd.
+/// How long a round waits for a leader before it is retried, as in etcd. Slower failed rounds log a warning.
 const RETRY: Duration = Duration::from_millis(500);
 
 type Answer = Result<(), Error>;
@@ -30,7 +30,7 @@ impl Reads {
         (Self { queue }, Waiting(waiting))
     }
 
-    /// Waits for the next round. The caller has to limit the time.
+    /// Waits for the next read index round. The caller must apply a timeout.
     pub async fn barrier(&self) -> Answer {
         let (done, confirmed) = oneshot::channel();
         self.queue.send(done).await.map_err(|_| Error::Stopped)?;
@@ -61,11 +61,11 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
                 let begun = Instant::now();
                 let answer: fn() -> Answer = match confirm(&core, is_stuck.clone()).await {
                     Ok(()) => || Ok(()),
-                    // The reader can ask another member.
+                    // Fail fast, so that the client can try another member.
                     Err(Error::DiskFull) => || Err(Error::DiskFull),
                     Err(Error::Stopped) => return,
                     Err(error) => {
-                        // An earlier error is a response, for example that another member leads.
+                        // A fast failure, such as "not leader", doesn't deserve a warning.
                         if begun.elapsed() >= RETRY {
                             is_slow = true;
                             tracing::warn!(
@@ -80,7 +80,7 @@ pub fn serve(core: &Arc<Core>, is_stuck: watch::Receiver<bool>, mut waiting: Wai
                         let mut status = core.status.clone();
                         status.mark_unchanged();
                         if let Ok(Err(_)) = tokio::time::timeout(Duration::from_millis(20), status.changed()).await {
-                            // Raft has ended.
+                            // Raft has shut down.
                             return;
                         }
                         continue;
@@ -106,7 +106,7 @@ async fn confirm(core: &Core, is_stuck: watch::Receiver<bool>) -> Answer {
     let index = tokio::select! {
         biased;
         index = ask_for_index(core, leader) => index?,
-        // The next leader answers sooner than one that is silent.
+        // Retry with the new leader instead of waiting for an unresponsive one.
         changed = status.wait_for(|status| (status.leader, status.term) != (leader, term)) => {
             return Err(changed.map_or(Error::Stopped, |_| Error::LeaderFailed));
         }
@@ -127,8 +127,10 @@ async fn ask_for_index(core: &Core, leader: u64) -> Result<u64, Error> {
     }
 }
 
-/// Waits until this member has applied the index that the leader of `term` has returned. Fails when the term ends: a new leader returns the
-/// index of its first entry before that is committed, and the next leader may not have the entry. Also fails if the store is stuck.
+/// Waits until this member has applied the read index returned by the leader of `term`.
+///
+/// Fails if the term changes: a new leader returns the index of its first entry before it is committed, and the next
+/// leader may not have that entry. Also fails if the store is stalled on a full disk.
 async fn wait_applied(
     index: u64,
     term: u64,
@@ -168,7 +170,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_read_waits_only_for_an_entry_that_this_member_can_still_apply() {
+    async fn wait_for_read_index_fails_on_term_change_or_full_disk() {
         let applied = watch::Sender::new(Position::new(4, 100));
         let status = watch::Sender::new(Status { leader: 1, term: 5, ..Status::default() });
         let is_stuck = watch::Sender::new(false);

@@ -16,24 +16,23 @@ const UNFLUSHED_ENTRIES: u64 = 200_000;
 /// A member is busy if it has applied at least this many entries since the last check. Otherwise only `--snapshot-count`
 /// decides.
 const BUSY_ENTRIES: u64 = 5_000;
-/// Pause between two checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A member's progress at one moment.
+/// The inputs of the snapshot decision.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     /// Index of the last applied entry.
     pub applied: u64,
     /// Index of the last entry in the newest snapshot.
     pub snapshot: u64,
-    /// Whether another member gets a snapshot or has just got one. It then needs the log entries after it.
+    /// Whether a follower is receiving or has just received a snapshot, and so needs the entries after it.
     pub is_log_needed: bool,
 }
 
 #[derive(Debug)]
 pub struct Cadence {
     snapshot_count: u64,
-    /// The last applied entry at the last check.
+    /// The applied index at the previous check.
     looked_at: Option<u64>,
 }
 
@@ -49,12 +48,12 @@ impl Cadence {
         self.looked_at = Some(applied);
         let waiting = applied.saturating_sub(snapshot);
         let is_enough = waiting >= self.snapshot_count && (!is_busy || waiting >= UNFLUSHED_ENTRIES);
-        // A snapshot would purge the log entries that the other member needs next.
+        // A snapshot would purge the entries that the follower needs next.
         is_enough && !is_log_needed
     }
 }
 
-/// Starts a task that takes snapshots until Raft ends.
+/// Starts a task that takes snapshots until Raft shuts down.
 pub fn start(core: &Arc<Core>, snapshot_count: u64) {
     let (mut applied, core, mut cadence) = (core.applied.clone(), Arc::downgrade(core), Cadence::new(snapshot_count));
     tokio::spawn(async move {

@@ -29,19 +29,18 @@ struct Owned {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     source: u64,
-    /// Content of a received snapshot after its check, until it is installed.
+    /// The verified contents of a received snapshot, held until it is installed.
     prepared: Mutex<Option<Prepared>>,
 }
 
 impl Folder {
-    /// Returns a snapshot without files to send. It says that the store itself is durable, so that the log can be
-    /// purged.
+    /// Returns a snapshot without files. It only marks the store as flushed, so that the Raft log can be purged.
     pub fn in_place() -> Self {
         Self(None)
     }
 
-    /// Returns a snapshot whose files are in `path` on a disk. `source` identifies the store that made them. Tables with the same
-    /// name and source are identical.
+    /// Takes ownership of the snapshot directory `path`. `source` identifies the originating store: SST files with the
+    /// same name and source are identical.
     pub fn owned(disk: Arc<dyn Disk>, path: PathBuf, source: u64) -> Self {
         Self(Some(Arc::new(Owned { disk, path, source, prepared: Mutex::default() })))
     }
@@ -74,15 +73,14 @@ impl Folder {
 
 impl fmt::Debug for Owned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Owned").field("path", &self.path).field("source", &self.source).finish_non_exhaustive()
+        f.debug_struct("OwnedDir").field("path", &self.path).field("source", &self.source).finish_non_exhaustive()
     }
 }
 
 impl Drop for Owned {
     fn drop(&mut self) {
         let (disk, path) = (self.disk.clone(), std::mem::take(&mut self.path));
-        // The last clone may be dropped on a thread that answers heartbeats, and removing gigabytes takes long. So
-        // another thread does this.
+        // Deleting gigabytes is slow, and must not block a runtime thread that serves heartbeats.
         match tokio::runtime::Handle::try_current() {
             Ok(_) => drop(threads::spawn_blocking(move || remove(&*disk, &path))),
             Err(_) => remove(&*disk, &path),
@@ -109,7 +107,7 @@ impl Builder {
         Self { store, dir, newest }
     }
 
-    /// Creates a directory of files to send to a follower.
+    /// Creates a RocksDB checkpoint to send to a follower.
     pub(crate) async fn checkpoint(&self) -> io::Result<Snapshot> {
         let store = self.store.clone();
         let folder = checkpoint_folder(&self.dir);
@@ -150,7 +148,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Runs `work` on a thread that may wait for a disk, and returns its result.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

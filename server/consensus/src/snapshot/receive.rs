@@ -1,7 +1,7 @@
 //! Receives a snapshot. All of its files are complete, checked and synced in their own directory before anything is installed.
 //!
-//! If a transfer is interrupted, its complete tables stay in a directory beside the store, and the next transfer from the same source
-//! reuses them. RocksDB never changes a table, so its name and source identify its content.
+//! If a transfer is interrupted, its complete SST files stay in a directory beside the store, and the next transfer from the same source
+//! reuses them. RocksDB never changes an SST file, so its name and source identify its content.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,57 +25,56 @@ use super::checkpoint::{Folder, Snapshot, SnapshotMeta, blocking};
 use crate::transport::wire;
 use crate::types::{StoredMembership, Vote};
 
-/// Prefix of the directories of transfers under way.
+/// Name prefix of the staging directories of incoming snapshots.
 const INCOMING: &str = "incoming-";
-/// Directory that keeps the tables of an interrupted transfer, and the file in it that names their source.
+/// Directory with the SST files of an interrupted transfer, and the file in it that identifies their source store.
 const KEPT: &str = "incoming-kept";
 const SOURCE: &str = "source";
-/// Age after which kept tables are deleted, because their transfer wasn't repeated.
+/// How long the SST files of an interrupted transfer are kept for resuming it.
 const KEPT_TIME: Duration = Duration::from_secs(3600);
-/// Suffix of RocksDB's tables, which never change.
 const TABLE: &str = ".sst";
 /// Suffix of incomplete files.
 const PART: &str = ".part";
 
-/// Bytes to write before each sync. While they are synced, other syncs on the same disk have to wait, such as those of writes.
+/// Bytes written between two fsyncs. A larger fsync would stall WAL fsyncs on the same disk.
 const SYNC_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("a snapshot must begin with its head")]
+    #[error("a snapshot must start with its header")]
     NoHead,
-    #[error("the snapshot's file name {0:?} is not a plain name, or not the only one")]
+    #[error("the snapshot's file name {0:?} is invalid or a duplicate")]
     Name(String),
-    #[error("a piece of the snapshot is out of order or too long (file {file}, offset {offset})")]
+    #[error("a chunk of the snapshot is out of order or too long (file {file}, offset {offset})")]
     Order { file: u32, offset: u64 },
-    #[error("a piece of the snapshot file {name} at offset {offset} does not match its checksum")]
+    #[error("a chunk of the snapshot file {name} at offset {offset} does not match its checksum")]
     Checksum { name: String, offset: u64 },
     #[error("the snapshot ended before all of its files were complete")]
     Incomplete,
     #[error("the sender stopped")]
     Sender(#[source] Status),
-    /// The files were damaged before they were sent, because each piece has the right checksum.
-    #[error("the snapshot's files are damaged at their sender")]
+    /// The files were already corrupt on the sender, since every chunk matched its checksum.
+    #[error("the snapshot's files are corrupt on the sender")]
     Damaged(#[source] store::Error),
     #[error("failed to read the received snapshot")]
     Store(#[source] store::Error),
     #[error("failed to write the received snapshot")]
     Io(#[from] io::Error),
-    #[error("the snapshot's head can't be read")]
+    #[error("the snapshot's header can't be read")]
     Head(#[from] wire::Error),
 }
 
-/// A transfer whose head has been received.
+/// An incoming snapshot whose header has been received.
 pub struct Incoming<S> {
     pieces: S,
     head: peer::SnapshotHead,
     place: Place,
-    /// Numbers of the files that needn't be sent.
+    /// Indexes of the files reused from an interrupted transfer, which the sender skips.
     kept: Vec<u32>,
     begun: Instant,
 }
 
-/// The directory of a transfer. If it is dropped before the transfer is complete, its complete tables are kept for the next one.
+/// Staging directory of an incoming snapshot. If dropped early, its complete SST files are kept for resuming.
 struct Place {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -89,8 +88,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// Reads and checks all rows. This refuses an unreadable snapshot before it reaches Raft, which would end if it couldn't install
-    /// one.
+    /// Verifies every row before the snapshot reaches Raft, where a failed installation would be fatal.
     pub async fn check(&self, store: &Store) -> Result<(), Error> {
         self.snapshot.snapshot.prepare(store.clone()).await.map_err(|error| match error.is_loss() {
             true => Error::Damaged(error),
@@ -99,8 +97,8 @@ impl Received {
     }
 }
 
-/// Reads the head, and finds the files that are left from an earlier transfer. `dir` contains the directories of transfers, on the disk of the
-/// store.
+/// Reads the snapshot header and looks for reusable files of an interrupted transfer. `dir` is the parent of the
+/// staging directories, on the store's disk.
 pub async fn begin<S>(mut pieces: S, disk: Arc<dyn Disk>, dir: &Path) -> Result<Incoming<S>, Error>
 where
     S: Stream<Item = Result<peer::SnapshotChunk, Status>> + Unpin,
@@ -223,21 +221,20 @@ async fn write(
     Ok(())
 }
 
-/// A file that grows. Other threads write and sync it, while the next pieces arrive.
+/// Pipelined file writer: writes and fsyncs run on blocking threads while the next chunks arrive.
 struct Target {
     file: Arc<dyn File>,
-    /// End of what was passed to the disk.
+    /// End offset of the writes issued so far.
     offset: u64,
-    /// End of what was passed to the last sync.
+    /// End offset covered by the last fsync issued.
     synced: u64,
     writing: Task,
     syncing: Task,
 }
 
-/// Work on another thread. `None` if there is nothing to wait for.
+/// A background write or fsync, if one is in flight.
 type Task = Option<JoinHandle<io::Result<()>>>;
 
-/// Waits for the end of a task.
 async fn settle(task: &mut Task) -> io::Result<()> {
     match task.take() {
         Some(task) => task.await.map_err(io::Error::other)?,
@@ -257,7 +254,7 @@ impl Target {
         self.offset += piece.len() as u64;
         self.writing = Some(threads::spawn_blocking(move || file.write_all_at(&piece, offset)));
         if self.offset - self.synced >= SYNC_BYTES {
-            // Waits for the previous sync, so that no more than this amount waits for the disk.
+            // Wait for the previous fsync, to bound the amount of unsynced data.
             settle(&mut self.syncing).await?;
             settle(&mut self.writing).await?;
             let file = self.file.clone();
@@ -268,8 +265,7 @@ impl Target {
     }
 }
 
-/// The remaining work for written files. They are synced at the same time, because syncing a small file takes as long as syncing a large
-/// one.
+/// The final fsync and rename of each written file. They run concurrently, because fsync is slow even for small files.
 #[derive(Default)]
 struct Ends {
     tasks: JoinSet<io::Result<()>>,
@@ -282,7 +278,7 @@ impl Ends {
         self.tasks.spawn(end);
     }
 
-    /// Waits for the syncs if more than `SYNC_BYTES` wait for the disk.
+    /// Applies backpressure: waits for the fsyncs if more than `SYNC_BYTES` are unsynced.
     async fn make_room(&mut self) -> io::Result<()> {
         if self.bytes > SYNC_BYTES { self.all().await } else { Ok(()) }
     }
@@ -297,9 +293,9 @@ impl Ends {
 }
 
 impl Place {
-    /// Creates a new directory, or reuses the kept one if it has the same source.
+    /// Creates a staging directory, or resumes the one of an interrupted transfer from the same source.
     fn claim(disk: Arc<dyn Disk>, dir: &Path, source: u64) -> io::Result<Self> {
-        // Each start puts the directories of earlier processes aside, so a number that this process hasn't used is free.
+        // Startup clears all old staging directories, so a per-process counter gives unique names.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let folder = dir.join(format!("{INCOMING}{number}"));
@@ -315,7 +311,7 @@ impl Place {
         Ok(Self { disk, dir: dir.to_owned(), folder, is_complete: false })
     }
 
-    /// Returns the numbers of the listed files that are complete in this directory. Removes all other files.
+    /// Returns the indexes of the SST files in `files` that are already complete. Deletes all other snapshot files.
     fn retain_complete(&self, files: &[peer::SnapshotFile]) -> io::Result<Vec<u32>> {
         let mut kept = Vec::new();
         for name in self.disk.list(&self.folder)? {
@@ -367,7 +363,7 @@ fn is_table(name: &str) -> bool {
     name.ends_with(TABLE)
 }
 
-/// Keeps a transfer's directory for the next one, if it contains complete tables. Otherwise removes it.
+/// Keeps a staging directory for resuming if it has complete SST files, and deletes it otherwise.
 fn put_aside(disk: &dyn Disk, dir: &Path, folder: &Path) -> io::Result<()> {
     let names = disk.list(folder)?;
     if !names.iter().any(|name| is_table(name)) || !names.iter().any(|name| name == SOURCE) {
@@ -378,12 +374,12 @@ fn put_aside(disk: &dyn Disk, dir: &Path, folder: &Path) -> io::Result<()> {
     disk.rename(folder, &kept)
 }
 
-/// Returns whether a directory with this name belongs to a transfer under way.
+/// Returns whether `name` is the staging directory of an incoming snapshot.
 pub fn is_incoming(name: &str) -> bool {
     name.starts_with(INCOMING) && name != KEPT
 }
 
-/// Keeps the tables that the previous process has received. To be called at the start of the process.
+/// Cleans up staging directories at startup, keeping recent SST files for resuming.
 pub fn tidy(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let kept = dir.join(KEPT);
     for name in disk.list(dir)? {
@@ -393,7 +389,7 @@ pub fn tidy(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
             disk.remove_dir_all(&kept)?;
         }
     }
-    // The tables may fill the disk, and the store needs space to open.
+    // The SST files may have filled the disk, and the store needs free space to open.
     if disk.has_room(dir, 0) { Ok(()) } else { disk.remove_dir_all(&kept) }
 }
 
@@ -441,12 +437,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_interrupted_transfer_continues_with_the_missing_files() {
+    async fn interrupted_snapshot_transfer_resumes_with_missing_files() {
         let dir = tempfile::tempdir().unwrap();
         let (kept, cut) = transfer(dir.path(), vec![head(7), data(0)]).await;
         assert!(kept.is_empty() && matches!(cut, Err(Error::Incomplete)));
         assert_eq!(names(dir.path()), [KEPT]);
-        // All files except complete tables are sent again.
+        // Only complete SST files are reused.
         tidy(&RealDisk::default(), dir.path()).unwrap();
         let capture = Capture::begin();
         let (kept, whole) = transfer(dir.path(), vec![head(7), data(1), data(2)]).await;
@@ -464,7 +460,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_from_another_source_are_not_reused() {
+    async fn sst_files_from_different_source_are_not_reused() {
         let dir = tempfile::tempdir().unwrap();
         let (_, cut) = transfer(dir.path(), vec![head(7), data(0)]).await;
         assert!(cut.is_err());
@@ -473,7 +469,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_byte_that_changed_on_the_way_is_noticed_and_nothing_of_its_file_is_kept() {
+    async fn corrupt_chunk_fails_transfer_and_discards_its_file() {
         let dir = tempfile::tempdir().unwrap();
         let mut altered = data(0);
         if let Some(Chunk::Data(data)) = &mut altered.chunk {
@@ -485,7 +481,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_that_a_killed_process_was_receiving_are_kept_for_the_next_transfer() {
+    async fn snapshot_transfer_resumes_after_receiver_crash() {
         let dir = tempfile::tempdir().unwrap();
         let left = dir.path().join("incoming-1-2");
         fs::create_dir(&left).unwrap();
@@ -500,7 +496,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_disk_keeps_no_tables_of_a_transfer_over_a_start() {
+    async fn startup_deletes_partial_snapshot_when_disk_is_full() {
         let (disk, dir) = (MemoryDisk::default(), Path::new("/member"));
         disk.create_dir(dir).unwrap();
         let (_, cut) = transfer_to(Arc::new(disk.clone()), dir, vec![head(7), data(0)]).await;
@@ -513,7 +509,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_that_leave_the_folder_or_come_twice_are_refused() {
+    async fn unsafe_or_duplicate_snapshot_file_names_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["../store", "..", "", "a/b", SOURCE, "CURRENT", "000001.sst.part"] {
             let mut bad = head(7);

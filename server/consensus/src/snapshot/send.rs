@@ -1,5 +1,5 @@
-//! Sends a snapshot: its head, then its files in pieces, each with a checksum. Files that the receiver has from an earlier attempt
-//! aren't sent again.
+//! Sends a snapshot: a header, then the files in checksummed chunks. Skips files that the receiver has from an earlier
+//! attempt.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -28,9 +28,9 @@ use crate::types::{TypeConfig, Vote};
 
 type C = TypeConfig;
 
-/// Most bytes of file content in one message.
+/// Maximum file data per message.
 const PIECE_BYTES: usize = 512 << 10;
-/// Most pieces to read from disk before they can be sent.
+/// Maximum number of chunks read from disk but not yet sent.
 const PIECES_AHEAD: usize = 4;
 
 pub async fn send(
@@ -54,8 +54,8 @@ pub async fn send(
         source: snapshot.snapshot.source(),
         hears_of_installing: true,
     };
-    // Keeps the log from being purged during the transfer, and for some time after it. After a failure, the next attempt sends a newer
-    // snapshot, so the entries aren't needed. A member that is away would otherwise keep all of them.
+    // Blocks Raft log purging during the transfer, and for a while after it succeeds. After a failure the entries
+    // aren't needed, because the retry sends a newer snapshot. An offline member would otherwise block purging forever.
     let sending = transport.sending_snapshot();
     let (begun, bytes) = (Instant::now(), files.iter().map(|file| file.size).sum::<u64>());
     let (from, to, size) = (format!("{:x}", transport.own_id()), format!("{target:x}"), format_size(bytes));
@@ -86,13 +86,12 @@ pub async fn send(
         failed(status)
     };
     let response = answer(&mut answers, progressed, stall, refused).await;
-    // The reader needs the directory until it has ended, no matter what the receiver answers. Dropping `answers` ends the call, and so
-    // the reader.
+    // The directory must outlive the reader. Dropping the response stream cancels the RPC, which stops the reader.
     drop(answers);
     let read = reader.await;
     drop(snapshot);
     match read {
-        // If the call has ended before, its status says why.
+        // The reader also returns `Ok` if the RPC failed early. That error is in `response`.
         Ok(Ok(())) => {}
         Ok(Err(error)) => return Err(StreamingError::Network(NetworkError::new(&error))),
         Err(error) => return Err(StreamingError::Network(NetworkError::new(&error))),
@@ -104,7 +103,7 @@ pub async fn send(
     Ok(SnapshotResponse::new(vote))
 }
 
-/// Waits for the receiver's final answer. There is no limit, as long as pieces are sent or the receiver reports that it is working.
+/// Waits for the receiver's final response. Times out only if no chunk is sent and no keepalive arrives for `stall`.
 async fn answer(
     answers: &mut Streaming<peer::SnapshotAnswer>,
     mut progressed: watch::Receiver<()>,
@@ -115,7 +114,7 @@ async fn answer(
     loop {
         let sign_of_life = async {
             tokio::select! {
-                // Dropping this future loses no message, because a message is either complete or not received yet.
+                // Cancel safe: a message is either returned whole or left in the stream.
                 message = answers.message() => Some(message),
                 moved = progressed.changed(), if is_sending => {
                     is_sending = moved.is_ok();
@@ -144,22 +143,22 @@ fn failed(status: Status) -> StreamingError<C> {
 }
 
 fn no_answer() -> StreamingError<C> {
-    StreamingError::Network(NetworkError::from_string("the receiver of the snapshot sent an unexpected answer"))
+    StreamingError::Network(NetworkError::from_string("the receiver of the snapshot sent an unexpected response"))
 }
 
 fn stalled(bound: Duration) -> StreamingError<C> {
     StreamingError::Network(NetworkError::from_string(format!("the snapshot made no progress for {bound:?}")))
 }
 
-/// Reads the files that the receiver lacks, piece by piece.
+/// Iterates over the chunks of the files that the receiver lacks.
 struct Reading {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    /// The files that aren't read completely, with their numbers.
+    /// The files still to read, with their indexes in the header.
     missing: VecDeque<(u32, peer::SnapshotFile)>,
-    /// The first of these files, if it is open.
+    /// The file at the front of `missing`, once opened.
     source: Option<Arc<dyn File>>,
-    /// End of what was read of it.
+    /// Read offset in the current file.
     offset: u64,
     progress: watch::Sender<()>,
 }
@@ -168,7 +167,7 @@ impl Iterator for Reading {
     type Item = io::Result<peer::SnapshotChunk>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        // The previous piece is on its way.
+        // The previous chunk has been queued, which counts as progress.
         self.progress.send_replace(());
         while self.missing.front()?.1.size == self.offset {
             self.missing.pop_front();

@@ -14,7 +14,7 @@ use quorate_wal::{self as wal, EntryKind, HardState, Wal, receipt};
 use crate::membership::convert;
 use crate::types::{self, Entry, LogId, Proposal, TypeConfig, Vote};
 
-/// Most bytes of entries in one append message to a follower, as in etcd.
+/// Maximum size of the entries in one append message, as in etcd.
 const APPEND_LIMIT_BYTES: usize = 1 << 20;
 
 /// The log and the votes of this member. Clones share the WAL and serve as openraft's log readers.
@@ -30,7 +30,7 @@ impl LogStore {
         Self { wal, store: None }
     }
 
-    /// Lets debug builds check that only entries are purged that `store` has flushed.
+    /// Lets debug builds assert that `store` has flushed an entry before it is purged.
     pub fn beside(self, store: Store) -> Self {
         Self { store: Some(store), ..self }
     }
@@ -42,7 +42,7 @@ impl LogStore {
         entries.into_iter().map(from_wal).collect()
     }
 
-    /// Reads entries as [`read`](Self::read) does. If they aren't in memory, reads them on a thread that may wait for the disk.
+    /// Like [`read`](Self::read), but uses a blocking thread unless the entries are cached in memory.
     pub async fn read_aside(&self, first: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
         if self.wal.is_recent(first) {
             return self.read(first, end, limit_bytes);
@@ -78,8 +78,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let first = start + 1;
         match self.read_aside(first, end + 1, APPEND_LIMIT_BYTES).await {
-            // A stream to a follower may outlive this member's leadership, and its entries may be purged meanwhile. openraft ends after an
-            // error. Without entries, it notices the new leader and ends only the stream.
+            // A replication stream may outlive this member's leadership, and its entries may be purged meanwhile. An
+            // error would be fatal to openraft. Given no entries, it notices the new leader and closes only the stream.
             Err(_) if first < self.wal.first_index() => Ok(Vec::new()),
             read => read,
         }
@@ -107,8 +107,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             commit: before.commit,
             vote_committed: vote.committed,
         };
-        // If this vote is already on disk, the only change is that the candidate has won. A crash may lose that: this member still
-        // votes for no other candidate in this term. So there is no need to wait for a sync, and an election takes one sync less.
+        // If this vote is already durable, only its committed flag changes. Losing the flag in a crash is safe, because
+        // the member still can't vote for anyone else in this term. Not waiting saves one fsync per election.
         let is_given = (before.term, before.vote) == (state.term, state.vote);
         debug_assert!(
             state.term > before.term || is_given || vote.committed,
@@ -157,9 +157,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         );
         self.wal
             .purge_through(position, move |result| {
-                // No caller waits for a purge. If it fails, the log has failed, which ends the process.
+                // Nothing awaits a purge. An error here means that the WAL has failed, which stops the process.
                 if let Err(error) = result {
-                    tracing::error!(%position, %error, "failed to purge the log");
+                    tracing::error!(%position, %error, "failed to purge the WAL");
                 }
             })
             .await
@@ -222,7 +222,7 @@ mod tests {
     use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
     #[tokio::test]
-    async fn log_and_state_machine_keep_openrafts_contract() {
+    async fn storage_passes_openraft_test_suite() {
         let capture = Capture::begin();
         Suite::test_all(Real).await.unwrap();
         let lines = capture.lines();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_whose_entries_are_purged_gets_no_error() {
+    async fn reading_purged_entries_for_replication_returns_empty() {
         let (_dir, FromAnywhere { mut log, .. }, _machine) = Real.build().await.unwrap();
         log.purge(LogId::new(CommittedLeaderId::new(3), 350)).await.unwrap();
         assert!(log.limited_get_log_entries(251, 300).await.unwrap().is_empty());
@@ -253,7 +253,7 @@ mod tests {
         }
     }
 
-    /// A log that can begin at any index. The missing entries before it are added and hidden.
+    /// A Raft log that can start at any index, padded with hidden blank entries.
     #[derive(Clone)]
     struct FromAnywhere {
         log: LogStore,
@@ -335,7 +335,7 @@ mod tests {
 
         async fn purge(&mut self, through: LogId) -> io::Result<()> {
             if through.index + 1 >= self.first.load(Ordering::Relaxed) {
-                // The added entries are purged.
+                // This purge removes all padding entries.
                 self.first.store(0, Ordering::Relaxed);
             }
             self.log.purge(through).await

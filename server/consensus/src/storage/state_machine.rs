@@ -24,10 +24,10 @@ use crate::observer::Observer;
 use crate::snapshot::checkpoint::{Builder, Folder, Snapshot, SnapshotMeta};
 use crate::types::{self, Entry, LogId, Proposal, Reply, StoredMembership, TypeConfig};
 
-/// Most entries in one batch. Each batch is written to RocksDB at once, and then published to watchers at once.
+/// Maximum number of entries per apply batch. A batch is written to RocksDB, and published to watchers, as a unit.
 const APPLY_BATCH_ENTRIES: usize = 4096;
 
-/// Requests that this member forwarded to the leader, by request id. Each gets its outcome when this member applies its
+/// Requests that this member forwarded to the leader, by request ID. Each gets its outcome when this member applies its
 /// entry.
 #[derive(Default)]
 pub struct Forwarded {
@@ -65,9 +65,9 @@ impl Forwarded {
 
 pub struct StateMachine {
     store: Store,
-    /// Thread that changes the store. If the disk is slow, only this thread waits, and not those that answer heartbeats and clients.
+    /// The apply thread. A slow disk blocks only this thread, not the ones serving heartbeats and clients.
     applier: Keeper<Writer>,
-    /// Ids of the cluster's members, as of the last decoded entry.
+    /// IDs of the cluster's members, as of the last decoded entry.
     members: BTreeSet<u64>,
     forwarded: Arc<Forwarded>,
     applied: watch::Sender<Position>,
@@ -85,7 +85,6 @@ impl StateMachine {
         Ok(Self { store, applier, members, forwarded, applied, snapshot_dir, snapshot: Arc::default(), observer: None })
     }
 
-    /// Begins to report measurements to `observer`.
     pub fn observe(&mut self, observer: Arc<dyn Observer>) {
         self.observer = Some(observer);
     }
@@ -123,7 +122,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies entries. Returns the request id and the outcome of each. The entries are decoded on the store's thread too: thousands of
+    /// Applies entries. Returns the request ID and the outcome of each. The entries are decoded on the store's thread too: thousands of
     /// them, or long transactions, would hold up heartbeats and clients.
     async fn write(&mut self, entries: Vec<Entry>) -> io::Result<Vec<(u64, apply::Outcome)>> {
         let mut members = std::mem::take(&mut self.members);
@@ -134,15 +133,15 @@ impl StateMachine {
             let outcomes = writer.apply(batch).map_err(io::Error::other)?;
             Ok::<_, io::Error>((members, ids.into_iter().zip(outcomes).collect::<Vec<_>>()))
         };
-        // After an error, the process ends, and the members aren't needed any more.
+        // `self.members` stays empty on error, which is fine because apply errors are fatal.
         let (members, outcomes) = self.applier.run(write).await??;
         self.members = members;
         Ok(outcomes)
     }
 }
 
-/// Returns the request id (0 for blank and membership entries) and the entry in the store's form. `members` are the ids of
-/// the cluster's members before this entry, and is updated by it.
+/// Decodes an entry for the store, and returns it with its request ID (0 for blank and membership entries). A
+/// membership entry also updates `members`, the current member IDs.
 fn decode(entry: Entry, members: &mut BTreeSet<u64>) -> io::Result<(u64, apply::Entry)> {
     let position = types::position(&entry.log_id);
     let (id, payload) = match entry.payload {
@@ -247,7 +246,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 error = &error as &dyn std::error::Error,
                 "failed to copy the store for a member that needs a snapshot; trying again"
             );
-            // openraft ends after an error. But if a snapshot has no files, only its transfer fails.
+            // An error would be fatal to openraft, whereas a snapshot without files fails only this transfer.
             Snapshot { meta: newest, snapshot: Folder::in_place() }
         })))
     }

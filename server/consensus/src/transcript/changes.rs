@@ -1,4 +1,4 @@
-//! Changes of the members, which member 1 makes as the leader. `--strict-reconfig-check` is on.
+//! Transcript commands for membership changes. Member 1 is the leader, and `--strict-reconfig-check` is on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -25,11 +25,11 @@ pub struct Changes {
     nodes: BTreeMap<u64, Peer>,
     removed: BTreeSet<u64>,
     started: BTreeSet<u64>,
-    /// Members that answer the leader, and since when.
+    /// Members connected to the leader, with the time they connected.
     answering: BTreeMap<u64, Instant>,
     /// Number of entries that each learner has.
     matched: BTreeMap<u64, u64>,
-    /// Members that hear no leader.
+    /// Members without leader contact.
     lonely: BTreeMap<u64, Lonely>,
 }
 
@@ -52,10 +52,10 @@ impl Scene for Changes {
                 self.answering = self.voters.iter().map(|id| (*id, self.now)).collect();
             }
             ["member", id, "starts"] => self.start(number(id)),
-            ["member", id, "ends"] => {
+            ["member", id, "exits"] => {
                 self.answering.remove(&number(id));
             }
-            ["member", id, "hears", "no", "leader"] => self.leave_alone(number(id), self.begun, false),
+            ["member", id, "loses", "leader", "contact"] => self.leave_alone(number(id), self.begun, false),
             ["member", id, "has", entries, "of", "100", "entries"] => {
                 self.matched.insert(number(id), number(entries));
             }
@@ -99,7 +99,7 @@ impl Changes {
         self.answering.insert(id, self.now);
     }
 
-    /// Lets a member, which has run since `started`, hear no leader any more.
+    /// Cuts a member off from the leader. `started` is the member's start time.
     fn leave_alone(&mut self, id: u64, started: Instant, is_being_removed: bool) {
         let lonely = Lonely { removal: Removal::new(ELECTION, started), since: self.now, is_being_removed };
         self.lonely.insert(id, lonely);
@@ -114,7 +114,7 @@ impl Changes {
         self.matched.get(&id).is_some_and(|matched| has_nearly_all(*matched, LAST))
     }
 
-    /// Asks the leader for a change of one member.
+    /// Submits a membership change for member `id` to the leader.
     fn change(&mut self, id: u64, change: &Change) -> Vec<String> {
         let membership = self.membership();
         let mut view = strict::View::new(LEADER, &membership, self.started.clone());
@@ -141,7 +141,7 @@ impl Changes {
         match change.next_step(LEADER, &membership) {
             Step::Done => Vec::new(),
             Step::HandOver => {
-                vec![format!("member {LEADER} hands over the leadership, and the next leader removes it")]
+                vec![format!("member {LEADER} transfers leadership, and the next leader removes it")]
             }
             Step::Write(step) => self.write(step),
         }
@@ -150,13 +150,13 @@ impl Changes {
     fn write(&mut self, step: ChangeMembers<u64, Peer>) -> Vec<String> {
         match step {
             ChangeMembers::AddNodes(nodes) => {
-                let joined = nodes.keys().map(|id| format!("member {id} joins without a vote")).collect();
+                let joined = nodes.keys().map(|id| format!("member {id} joins as a non-voter")).collect();
                 self.nodes.extend(nodes);
                 joined
             }
             ChangeMembers::AddVoterIds(ids) => {
                 self.voters.extend(&ids);
-                ids.iter().map(|id| format!("member {id} gets its vote")).collect()
+                ids.iter().map(|id| format!("member {id} becomes a voter")).collect()
             }
             ChangeMembers::RemoveVoters(ids) | ChangeMembers::RemoveNodes(ids) => {
                 ids.iter().for_each(|id| self.remove(*id));
@@ -197,9 +197,9 @@ impl Changes {
             let view = removal::View { is_removed: false, is_being_removed, leads: false, silence };
             let asks = lonely.removal.decide(view, self.now) == removal::Action::Ask;
             if asks {
-                decisions.push(format!("member {id} asks the others whether they have removed it"));
+                decisions.push(format!("member {id} probes its peers to check for removal"));
             }
-            // A removed member ends when it gets the response.
+            // A removed member exits once its probe confirms the removal.
             !(asks && self.removed.contains(id))
         });
         decisions

@@ -1,4 +1,4 @@
-//! Voters that look at their leader. The transcript decides which member wins an election.
+//! Transcript commands for election timeouts. The transcript dictates which member wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +37,7 @@ enum Process {
     Ended,
 }
 
-/// Returns the random number of a member: always the lowest for member 1, and the highest for member 3.
+/// Returns a member's fixed jitter: lowest for member 1, highest for member 3.
 fn draw(id: u64) -> Random {
     (id - 1) as f64 / 2.0
 }
@@ -58,15 +58,15 @@ impl Scene for Elections {
                 let ids: Vec<u64> = self.members.keys().copied().collect();
                 ids.into_iter().for_each(|id| self.give(id, vote));
             }
-            ["member", id, "hands", "over"] => self.member(id).handover = Some(self.now),
+            ["member", id, "transfers", "leadership"] => self.member(id).handover = Some(self.now),
             ["member", id, "pauses"] => self.member(id).process = Process::Paused,
-            ["member", id, "runs", "again"] => {
+            ["member", id, "resumes"] => {
                 let now = self.now;
                 let member = self.member(id);
                 (member.process, member.next_look) = (Process::Running, now);
             }
-            ["member", id, "ends"] => self.member(id).process = Process::Ended,
-            ["member", id, "is", "cut", "off"] => self.member(id).is_cut_off = true,
+            ["member", id, "exits"] => self.member(id).process = Process::Ended,
+            ["member", id, "is", "partitioned"] => self.member(id).is_cut_off = true,
             _ => panic!("unknown command: {command:?}"),
         }
         Vec::new()
@@ -147,12 +147,12 @@ impl Elections {
         member.next_look = self.now + pause;
         let leader = member.vote.leader_id.voted_for;
         let gives_up =
-            gives_up.then(|| format!("member {id} stops following member {leader}, whose process has ended"));
-        let stands = stands.then(|| format!("member {id} stands for election"));
+            gives_up.then(|| format!("member {id} stops following member {leader}, whose process has exited"));
+        let stands = stands.then(|| format!("member {id} campaigns"));
         let resigns = resigns.then(|| {
             self.term += 1;
             self.give(id, types::vote(self.term, 0, false).unwrap());
-            format!("member {id} ends its term")
+            format!("member {id} steps down")
         });
         [resigns, gives_up, stands].into_iter().flatten().collect()
     }

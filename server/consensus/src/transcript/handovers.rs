@@ -1,4 +1,4 @@
-//! Transfers of the leadership, which begin at member 1.
+//! Transcript commands for leadership transfers from member 1.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -34,11 +34,11 @@ impl Scene for Handovers {
                 self.other(id).has_full_disk = true;
                 None
             }
-            ["member", id, "ends"] => {
+            ["member", id, "exits"] => {
                 self.other(id).answers = false;
                 None
             }
-            ["member", "1", "hands", "over"] => Some(self.hand_over()),
+            ["member", "1", "transfers", "leadership"] => Some(self.hand_over()),
             ["member", id, "wins"] => self.elect(number(id)),
             _ => panic!("unknown command: {command:?}"),
         };
@@ -53,11 +53,11 @@ impl Handovers {
 
     fn hand_over(&mut self) -> String {
         let Some(target) = choose_successor(self.others.values().copied()) else {
-            return "no member can take over".to_owned();
+            return "there is no transferee".to_owned();
         };
         let vote = types::vote(self.term, self.leader, true).unwrap();
         self.handover = Some(Handover { vote, target, begun: Instant::now() });
-        format!("member {target} is asked to take over")
+        format!("member {target} is the transferee")
     }
 
     fn elect(&mut self, winner: u64) -> Option<String> {

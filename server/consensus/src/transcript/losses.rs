@@ -1,4 +1,4 @@
-//! Members that return with less data than they had, and a leader that remembers more.
+//! Transcript commands for members that restart after data loss.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::integrity::beats::Reports;
 
 #[derive(Default)]
 pub struct Losses {
-    /// What each member has acknowledged.
+    /// The last entry acknowledged by each member.
     acknowledged: BTreeMap<u64, Acknowledged>,
     led: Led,
     said: Reports,
@@ -26,7 +26,7 @@ impl Scene for Losses {
                 self.acknowledged.entry(number(id)).or_default().note(number(term), number(index));
             }
             ["member", id, "leads", "in", "term", term] => self.led.note(number(id), number(term)),
-            ["member", id, "returns", "with", "entry", last, "and", "term", term] => {
+            ["member", id, "restarts", "with", "entry", last, "and", "term", term] => {
                 return self.check(number(id), number(term), number(last));
             }
             ["member", id, "requests", "votes", "for", "term", term] => {
@@ -34,7 +34,7 @@ impl Scene for Losses {
                 return forgotten.iter().map(|refusal| format!("refused: {refusal}")).collect();
             }
             ["the", "leader", "has", last, "entries"] => self.last = number(last),
-            ["member", id, "answers", "that", "it", "has", "applied", "entry", applied] => {
+            ["member", id, "reports", "applied", "index", applied] => {
                 let answer = BeatAnswer { applied: number(applied), ..BeatAnswer::default() };
                 if self.said.hear(number(id), &answer, self.last).is_ahead {
                     return vec![format!(
@@ -49,7 +49,7 @@ impl Scene for Losses {
 }
 
 impl Losses {
-    /// Compares a member's data with everything that the others remember.
+    /// Checks a member's term and last index against its peers' records.
     fn check(&self, id: u64, term: u64, last: u64) -> Vec<String> {
         let remembered = self.acknowledged.get(&id).copied().into_iter().chain(self.led.newest(id));
         let losses = remembered.filter_map(|remembered| remembered.loss(term, last));

@@ -1,14 +1,14 @@
-//! Checks the transcripts in `testdata/`: they show in plain words what members decide.
+//! Data-driven tests: the transcripts in `testdata/` are golden files of the members' decisions.
 //!
-//! A line at the margin is a command, and the indented lines after it are the decisions that follow. `#` begins a comment. `make fix`
-//! writes the decisions again. Each module here understands the commands of some transcripts, and passes them to the code that decides:
+//! An unindented line is a command, and the indented lines after it are the decisions that follow. `#` begins a comment. `make fix`
+//! regenerates the decisions. Each module here understands the commands of some transcripts, and passes them to the code that decides:
 //!
-//! - [`elections`] plays `election::rules`
-//! - [`changes`] plays `reconfigure`, `strict`, `promotion` and `removal`
-//! - [`handovers`] plays `transfer`
-//! - [`snapshots`] plays `snapshot::cadence`
-//! - [`losses`] plays `acknowledged` and `beats`
-//! - [`restarts`] plays `other_logs`
+//! - [`elections`] drives `election::policy`
+//! - [`changes`] drives `reconfigure`, `strict`, `promotion` and `removal`
+//! - [`handovers`] drives `transfer`
+//! - [`snapshots`] drives `snapshot::schedule`
+//! - [`losses`] drives `acknowledged` and `heartbeat_state`
+//! - [`restarts`] drives `vote_gate`
 
 mod changes;
 mod elections;
@@ -20,14 +20,14 @@ mod snapshots;
 use std::path::Path;
 use std::time::Duration;
 
-/// A part of a cluster. Time passes and messages arrive only as a transcript says.
+/// A model of one aspect of a cluster. Time advances and messages arrive only through transcript commands.
 trait Scene {
     /// Executes a command, and returns the decisions that follow.
     fn play(&mut self, command: &[&str]) -> Vec<String>;
 }
 
 #[test]
-fn transcripts_show_what_members_decide() {
+fn decisions_match_golden_transcripts() {
     let scenes: [(&str, Box<dyn Scene>); 10] = [
         ("first_election", Box::new(elections::Elections::default())),
         ("dead_leader", Box::new(elections::Elections::default())),

@@ -1,4 +1,4 @@
-//! A member that has just started, and what the other voters say about their logs.
+//! Transcript commands for the vote delay after startup.
 
 use std::time::{Duration, Instant};
 
@@ -24,14 +24,14 @@ impl Restarts {
 impl Scene for Restarts {
     fn play(&mut self, command: &[&str]) -> Vec<String> {
         match command {
-            ["member", _, "starts", "beside", "members", others @ ..] => {
+            ["member", _, "starts", "with", "peers", others @ ..] => {
                 self.others = OtherLogs::new(self.now, ELECTION, others.iter().map(|id| number(id)));
             }
             ["after", time] => self.now += duration(time),
-            ["member", id, "says", "that", "its", "log", "ends", "at", "entry", last] => {
+            ["member", id, "reports", "last", "index", last] => {
                 self.others.hear(number(id), Position::new(1, number(last)));
             }
-            ["member", _, "stands", "with", "entry", last] => {
+            ["member", _, "campaigns", "with", "last", "index", last] => {
                 let delay = self.others.delay(Position::new(1, number(last)), self.now);
                 let gets = if delay.is_zero() { "a vote".to_owned() } else { format!("no vote for {delay:?}") };
                 return vec![format!("it gets {gets}")];

@@ -1,4 +1,4 @@
-//! Snapshots of member 1, with a `--snapshot-count` of 10000.
+//! Transcript commands for the snapshot schedule of member 1, with `--snapshot-count=10000`.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ impl Scene for Snapshots {
                 self.sending.count -= 1;
                 self.sending.last_success = Some(self.now);
             }
-            ["member", _, "ends"] => self.sending.count -= 1,
+            ["member", _, "exits"] => self.sending.count -= 1,
             _ => panic!("unknown command: {command:?}"),
         }
         Vec::new()

@@ -12,10 +12,10 @@ use quorate_tls::net::dial::{self, Dial};
 
 use super::DEFAULT_PEER_PORT;
 
-/// Shortest time between two log lines about an unreachable member.
+/// Minimum interval between warnings about the same unreachable peer.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Peer URLs by member id, from the newest membership that this member knows.
+/// Peer URLs by member ID, from the newest membership that this member knows.
 #[derive(Clone, Default)]
 pub struct Addresses(Arc<Mutex<HashMap<u64, Known>>>);
 
@@ -24,7 +24,7 @@ struct Known {
     current: Vec<String>,
     /// The URLs before the last change. The member may be started there again.
     former: Vec<String>,
-    /// Time of the last log line that says that the member is unreachable.
+    /// When the peer was last logged as unreachable.
     missed: Option<Instant>,
 }
 
@@ -44,7 +44,7 @@ impl Addresses {
         self.0.lock().keys().copied().collect()
     }
 
-    /// Returns the member's URLs, the most likely first. Returns no URL if the id isn't a member's.
+    /// Returns the member's URLs, the most likely first. Returns no URL if the ID isn't a member's.
     pub fn of(&self, member: u64) -> Vec<String> {
         let known = self.0.lock();
         let Some(known) = known.get(&member) else { return Vec::new() };
@@ -52,7 +52,7 @@ impl Addresses {
         known.current.iter().chain(former).cloned().collect()
     }
 
-    /// Records whether the member was reached. Logs repeated failures only from time to time.
+    /// Records the result of a connection attempt. Failures are logged with a rate limit.
     fn note(&self, member: u64, outcome: Result<(), &io::Error>) {
         let mut known = self.0.lock();
         let Some(known) = known.get_mut(&member) else { return };
@@ -75,7 +75,7 @@ pub struct Way {
     pub given: Vec<String>,
     pub addresses: Addresses,
     pub dial: Dial,
-    /// Longest time for connecting to one address.
+    /// Connect timeout per URL.
     pub patience: Duration,
 }
 
@@ -85,7 +85,7 @@ impl Way {
         if known.is_empty() { self.given.clone() } else { known }
     }
 
-    /// Connects to the first address that answers.
+    /// Tries the peer's URLs in order, and returns the first connection that succeeds.
     pub async fn connect(&self) -> io::Result<dial::Stream> {
         let urls = self.urls();
         let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the member has no peer URL");
@@ -108,7 +108,7 @@ impl Way {
         let address = Address::parse(url, false)?.or_port(DEFAULT_PEER_PORT);
         match tokio::time::timeout(self.patience, self.dial.connect(&address)).await {
             Ok(connected) => Ok(connected?),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")),
+            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
         }
     }
 }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_is_reached_at_its_former_address_until_it_serves_at_the_new_one() {
+    async fn connector_falls_back_to_previous_peer_url() {
         let listener = async || {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}", listener.local_addr().unwrap());

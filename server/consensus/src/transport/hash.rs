@@ -1,4 +1,4 @@
-//! Requests hashes of the other members' key histories, to compare them with this member's.
+//! HashKV requests to peers, for the corruption check.
 
 use std::time::Duration;
 
@@ -8,8 +8,7 @@ use tonic::Status;
 use super::Traffic;
 use crate::handle::{FatalReason, Handle};
 
-/// Longest time for a hash, because reading a large history takes long. If the member is gone, the connection fails
-/// earlier.
+/// Generous, because hashing a large MVCC history is slow. If the peer is down, the connection fails sooner.
 const LIMIT: Duration = Duration::from_secs(600);
 
 impl Handle {
@@ -27,10 +26,10 @@ impl Handle {
             .map_err(|error| Status::unavailable(error.to_string()))?;
         let answer = client.hash_kv(self.peer_request(member_id, request));
         let answer = tokio::time::timeout(LIMIT, answer).await;
-        answer.map_err(|_| Status::deadline_exceeded("no hash was made in time"))?.map(tonic::Response::into_inner)
+        answer.map_err(|_| Status::deadline_exceeded("the hash request timed out"))?.map(tonic::Response::into_inner)
     }
 
-    /// Waits until the log is applied up to `index`. Returns false if that takes longer than a request may.
+    /// Waits until `index` is applied. Returns false after the request timeout.
     pub async fn catches_up(&self, index: u64) -> bool {
         let mut applied = self.0.core.applied.clone();
         let caught_up = applied.wait_for(|applied| applied.index >= index);

@@ -1,4 +1,4 @@
-//! Connections to the other members, their addresses, and whether they answer. [`network`] sends openraft's messages, [`peer`] answers
+//! The peer transport: connections, addresses and liveness. [`network`] sends openraft's messages, [`peer`] serves
 //! them, and [`wire`] converts them.
 
 pub(crate) mod addresses;
@@ -43,18 +43,20 @@ type C = TypeConfig;
 /// The port of a peer URL without one, as in etcd.
 pub const DEFAULT_PEER_PORT: u16 = 2380;
 
-/// An id that no member has. A call to it is meant for any member that listens at the address.
+/// An ID that no member has. As an RPC target, it means whichever member listens at the address.
 pub const NO_MEMBER: u64 = 0;
 
-/// Time for a member to install a snapshot and to get the log entries after it, as in etcd.
+/// How long entries are retained after a snapshot was sent, so that the follower can install it and catch up, as in
+/// etcd.
 const AFTER_SNAPSHOT: Duration = Duration::from_secs(30);
 
 pub const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
 pub const FROM_HEADER: &str = "x-server-from";
 pub const TO_HEADER: &str = "x-raft-to";
-/// Header of append streams and vote requests: what the receiver has acknowledged or led. Header of refusals: what the caller has led.
+/// Lets a member detect its own data loss. On appends and vote requests, it has the entry that the receiver last
+/// acknowledged or the term it last led. On rejections, it has the term that the caller last led.
 pub const ACKNOWLEDGED_HEADER: &str = "x-quorate-acknowledged";
-/// Header of refusals: the caller was removed from the cluster.
+/// Set on a rejection if the caller was removed from the cluster.
 pub const REMOVED_HEADER: &str = "x-quorate-removed";
 /// Header of refused membership changes: the name of a [`RefusalReason`](quorate_proto::peer::RefusalReason).
 pub const REASON_HEADER: &str = "x-quorate-reason";
@@ -68,10 +70,10 @@ pub struct Transport {
     process_id: ProcessId,
     timing: Timing,
     channels: Arc<Mutex<HashMap<(u64, Traffic), Channel>>>,
-    /// Members that answer heartbeats. The others are offline or were never called.
+    /// Peers that respond to heartbeats. The others are offline or were never contacted.
     active: watch::Sender<HashMap<u64, Active>>,
     addresses: Addresses,
-    /// Members at whose address another cluster's member has answered, with the id of that cluster.
+    /// Peers whose address is served by a member of another cluster, with that cluster's ID.
     cluster_id_mismatches: Arc<Mutex<HashMap<u64, u64>>>,
     sending: Arc<Mutex<Sending>>,
     integrity: Arc<Integrity>,
@@ -155,7 +157,7 @@ impl Transport {
         &self.integrity
     }
 
-    /// Returns the id of this member.
+    /// Returns the ID of this member.
     pub fn own_id(&self) -> u64 {
         self.identity.member_id
     }
@@ -168,7 +170,7 @@ impl Transport {
         &self.dial
     }
 
-    /// Begins to measure the transfer of a snapshot.
+    /// Starts recording metrics for a snapshot transfer.
     pub fn transfer(&self, member_id: u64, direction: Direction) -> Transfer {
         Transfer::begin(self.observer.clone(), member_id, direction)
     }
@@ -198,7 +200,7 @@ impl Transport {
         })
     }
 
-    /// Returns a channel to any member that listens at `url`. It isn't kept.
+    /// Returns an uncached channel to whichever member listens at `url`.
     pub fn channel_to_any(&self, url: &str) -> Result<Channel, Unreachable<C>> {
         self.open_channel(NO_MEMBER, &[url.to_owned()], Unobserved.meter(NO_MEMBER))
     }
@@ -220,8 +222,8 @@ impl Transport {
         let url = url.ok_or_else(|| Unreachable::from_string(format!("member {target:x} has no peer URL")))?;
         let address = Address::parse(&url, false)
             .map_err(|error| Unreachable::from_string(format!("peer URL {url}: {error}")))?;
-        // Members notice a dead one earlier than clients do, and buffer more. If a machine loses power and soon returns, only the reset
-        // after a ping tells this member that appends under way have no response. Until then, it sends no others.
+        // Peers use faster keepalives and larger windows than clients. If a host loses power and reboots quickly, only
+        // the TCP reset after a ping reveals that the appends in flight are lost. Replication stalls until then.
         Ok(grpc::endpoint(&address)
             .http2_keep_alive_interval(self.timing.connect)
             .keep_alive_timeout(self.timing.silence)
@@ -243,7 +245,7 @@ impl Transport {
         request
     }
 
-    /// Records whether a call to a member succeeded. Logs when the member begins or stops answering.
+    /// Records the result of an RPC, and logs when the peer becomes active or inactive.
     pub fn heard(&self, target: u64, reason: Option<&RPCError<C>>) {
         let peer_id = || format!("{target:x}");
         match reason {
@@ -266,11 +268,11 @@ impl Transport {
         }
     }
 
-    /// Records a response. Returns true if the member was away before.
+    /// Records a response. Returns true if the peer was inactive before.
     fn note_answer(&self, target: u64) -> bool {
         let now = Instant::now();
         let mut was_away = false;
-        // Wakes waiting tasks only if `answers` changes, not at each heartbeat.
+        // Notify waiters only when the peer becomes responsive, not on every heartbeat.
         self.active.send_if_modified(|active| match active.entry(target) {
             Entry::Occupied(mut entry) => {
                 now - std::mem::replace(&mut entry.get_mut().last_answer, now) >= self.timing.call
@@ -285,7 +287,7 @@ impl Transport {
         was_away
     }
 
-    /// Records a failed call. Returns true if the member counts as away since this call.
+    /// Records a failed RPC. Returns true if it made the peer inactive.
     fn note_failure(&self, target: u64, error: &RPCError<C>) -> bool {
         let is_away = |member: &Active| {
             matches!(error, RPCError::Unreachable(_)) || member.last_answer.elapsed() >= self.timing.silence
@@ -300,7 +302,8 @@ impl Transport {
         })
     }
 
-    /// Completes when the active members change, or one [answers](Self::answers) again. Counts from this call, not from the first poll.
+    /// Completes when the set of active peers changes, or a peer becomes responsive again. Subscribes when called, not
+    /// when first polled.
     pub fn activity_changed(&self) -> impl Future<Output = ()> {
         let mut active = self.active.subscribe();
         // Can't fail, because the future borrows the sender.
@@ -322,7 +325,7 @@ impl Transport {
         self.active.borrow().iter().map(|(id, member)| (*id, member.since)).collect()
     }
 
-    /// Returns whether the member answered a heartbeat within the last election timeout.
+    /// Returns whether the peer responded to a heartbeat within the last election timeout.
     pub fn answers(&self, id: u64) -> bool {
         self.active.borrow().get(&id).is_some_and(|member| member.last_answer.elapsed() < self.timing.call)
     }
@@ -350,7 +353,7 @@ impl Transport {
         });
     }
 
-    /// Processes the headers of a refusal. They may say that the other member belongs to another cluster.
+    /// Handles the metadata of a rejected RPC: a cluster ID mismatch, this member's removal, or its data loss.
     pub fn handle_refusal(&self, from: u64, status: &tonic::Status) {
         let cluster_id = status.metadata().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
         if let Some(cluster_id) = cluster_id.and_then(|value| u64::from_str_radix(value, 16).ok()) {
@@ -367,8 +370,8 @@ impl Transport {
         self.integrity.note_refusal(status);
     }
 
-    /// Creates a candidate's request. It includes the newest term that the receiver has led, so that the receiver can detect if it has
-    /// forgotten that.
+    /// Wraps a vote or pre-vote request. Adds the last term in which the receiver was leader, so that it can detect
+    /// data loss.
     pub fn candidates_request<T>(&self, target: u64, message: T) -> tonic::Request<T> {
         self.reminding_request(target, message, self.integrity.led.newest(target))
     }
@@ -395,7 +398,7 @@ impl Transport {
         request
     }
 
-    /// Returns another cluster's id, if members of other clusters answer at the addresses of more than half of `members`.
+    /// Returns the foreign cluster ID if more than half of `members` report a cluster ID mismatch.
     pub fn cluster_of_most(&self, members: &[u64]) -> Option<u64> {
         let cluster_id_mismatches = self.cluster_id_mismatches.lock();
         let foreign: Vec<u64> =
@@ -403,7 +406,7 @@ impl Transport {
         foreign.first().copied().filter(|_| foreign.len() * 2 > members.len())
     }
 
-    /// Reports how long a heartbeat's response took, or `None` if there was no response.
+    /// Records a heartbeat's round-trip time. `None` means that it failed.
     pub fn beat(&self, target: u64, took: Option<Duration>) {
         match took {
             Some(took) => self.observer.round_trip(target, took),
@@ -419,11 +422,11 @@ impl Transport {
 
     /// Returns the round trip time of the network to a member. Zero if the member doesn't respond.
     pub fn round_trip(&self, target: u64) -> Duration {
-        // The shorter one, because a busy CPU delays single answers.
+        // Use the minimum, because a busy CPU delays individual responses.
         self.active.borrow().get(&target).and_then(|member| member.round_trips.into_iter().min()).unwrap_or_default()
     }
 
-    /// Returns the ids of the other members.
+    /// Returns the IDs of the other members.
     pub fn others(&self) -> Vec<u64> {
         self.addresses.members().into_iter().filter(|id| *id != self.identity.member_id).collect()
     }

@@ -1,4 +1,4 @@
-//! Sends openraft's messages to other members, as calls of the peer protocol.
+//! The client side of the peer protocol: implements openraft's network traits.
 
 use std::time::{Duration, Instant};
 
@@ -27,18 +27,18 @@ use crate::types::{self, LogId, Peer, TypeConfig, Vote};
 
 type C = TypeConfig;
 
-/// Pauses between attempts to open an append stream. They stay short, because the quorum may need the member.
+/// Backoff for reopening an append stream. Short, because the quorum may depend on the follower.
 const REOPEN: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(100));
-/// Longest pause after a failed snapshot transfer.
+/// Maximum delay before a failed snapshot transfer is retried.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(10);
-/// Pause after the store couldn't be copied for a snapshot. Short, because the quorum may need the member that waits for it.
+/// Delay before a failed checkpoint is retried. Short, because the quorum may depend on the follower that needs it.
 const COPY_PAUSE: Duration = Duration::from_secs(1);
-/// Most append requests in flight to a follower nearby. With a higher limit, each request would only carry fewer entries: while some are in
-/// flight, the next one collects new entries.
+/// Pipelining window for a follower on a LAN. A larger window would only shrink the batches, since entries accumulate
+/// while the window is full.
 const APPENDS_IN_FLIGHT: usize = 4;
-/// Longest round trip to a follower nearby. Busy members take that long on any network.
+/// Round-trip times up to this count as LAN latency. Busy members take this long on any network.
 const NEARBY: Duration = Duration::from_millis(10);
-/// Most append requests in flight at any distance.
+/// Upper bound of the pipelining window at any latency.
 const APPENDS_IN_FLIGHT_MAX: usize = 512;
 
 impl RaftNetworkFactory<C> for Transport {
@@ -63,7 +63,7 @@ pub struct Network {
     target: u64,
     peer_urls: Vec<String>,
     traffic: Traffic,
-    /// Time from which the next heartbeat is expected after one interval.
+    /// Baseline for detecting late heartbeats: the next one is due one interval after it.
     last_heartbeat: Option<Instant>,
     /// Exists while attempts to open an append stream fail.
     reopen: Option<Backoff>,
@@ -75,11 +75,11 @@ impl Network {
     }
 
     fn client(&self) -> Result<PeerClient<Channel>, Unreachable<C>> {
-        // A new member is called before the transport knows the new membership.
+        // openraft contacts a new member before the transport learns its URLs from the membership.
         self.transport.client_at(self.target, &self.peer_urls, self.traffic)
     }
 
-    /// Waits for a call, and passes a refusal to the transport: it may say that this member was removed.
+    /// Awaits an RPC and passes any rejection to the transport, since it may report that this member was removed.
     async fn known<T>(
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
@@ -87,21 +87,21 @@ impl Network {
         call.await.inspect_err(|status| self.transport.handle_refusal(self.target, status))
     }
 
-    /// Waits after a failed snapshot transfer until the member answers again. openraft requests a new copy of the store for each attempt, and
-    /// this leader applies nothing while it makes one.
+    /// Waits after a failed snapshot transfer until the follower is responsive. Each attempt needs a new checkpoint,
+    /// which blocks the leader's applies.
     async fn pause_snapshots(&self) {
         let answers = async {
             while let (changed, false) = (self.transport.activity_changed(), self.transport.answers(self.target)) {
                 changed.await;
             }
         };
-        // The limit is for members that can't answer heartbeats, although they could take a snapshot.
+        // The timeout covers followers that fail heartbeats but could still accept a snapshot.
         let _ = tokio::time::timeout(SNAPSHOT_PAUSE, answers).await;
     }
 }
 
-/// Logs a heartbeat that follows the one before it so late that the members could elect another leader, as etcd does. Longer gaps are
-/// intended: without a quorum, a leader stops its heartbeats for a while.
+/// Logs etcd's warning about a late heartbeat. Ignores gaps of 1.5 election timeouts or more: a leader without a quorum
+/// suspends its heartbeats on purpose.
 fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duration) {
     let expected = 2 * interval;
     if gap > expected && gap < election * 3 / 2 {
@@ -115,8 +115,7 @@ fn log_if_late(target: u64, gap: Duration, interval: Duration, election: Duratio
     }
 }
 
-/// Converts a call's error. If the member was unreachable, openraft backs off. After other errors, it tries again at
-/// once.
+/// Converts a gRPC status for openraft, which backs off on `Unreachable` and retries other errors immediately.
 fn rpc_error(status: tonic::Status) -> RPCError<C> {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::FailedPrecondition | tonic::Code::Unimplemented => {
@@ -133,11 +132,11 @@ async fn within<T>(
     match tokio::time::timeout(bound, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(rpc_error(status)),
-        Err(_) => Err(RPCError::Network(NetworkError::from_string(format!("no answer within {bound:?}")))),
+        Err(_) => Err(RPCError::Network(NetworkError::from_string(format!("no response within {bound:?}")))),
     }
 }
 
-/// An append request under way: the term of its leader, the entry before its first one, and its last one.
+/// An append in flight: the leader's term, the previous log ID and the last log ID.
 type InFlight = (u64, Option<LogId>, Option<LogId>);
 
 /// Returns how many append requests may be in flight on a link. One more for each millisecond beyond [`NEARBY`], so that no write waits
@@ -146,7 +145,7 @@ fn window(round_trip: Duration) -> usize {
     APPENDS_IN_FLIGHT.saturating_add(round_trip.saturating_sub(NEARBY).as_millis() as usize).min(APPENDS_IN_FLIGHT_MAX)
 }
 
-/// Returns the messages of an append stream. Notes each in `sent` before it goes out.
+/// Returns the request side of an append stream. Records each request in `sent` before it is sent.
 fn send_requests<S>(
     input: S,
     sent: mpsc::Sender<InFlight>,
@@ -157,20 +156,20 @@ where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
     futures::stream::unfold((input, sent, transport, None), move |(mut input, sent, transport, last_sent)| async move {
-        // Waits until fewer requests than the window are in flight before it takes the next one, so that the request has all entries that
-        // have arrived by then.
+        // Wait for a free slot in the window before pulling the next request, so that it batches as many entries as
+        // possible.
         drop(sent.reserve_many(APPENDS_IN_FLIGHT_MAX + 1 - window(transport.round_trip(target))).await.ok()?);
         let place = sent.clone().reserve_owned().await.ok()?;
         let request = tokio::select! {
             biased;
-            // The results have ended, so no more entries are needed. They may be purged by now.
+            // The response stream is closed. Don't read more entries: they may have been purged.
             () = sent.closed() => None,
             request = input.next() => request,
         }?;
         let prev = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         place.send((request.vote.leader_id.term, prev, last));
-        // If the request continues the one before it, the member has that entry from this stream.
+        // Skip the split brain checksum if this same stream delivered the previous entry.
         let sum = match (transport.integrity().wal(), prev.filter(|_| prev != last_sent)) {
             (Some(log), Some(prev)) => fork::sum_at(log, types::position(&prev)).await,
             _ => None,
@@ -179,7 +178,7 @@ where
     })
 }
 
-/// Waits for a response. Looks after each `pause` whether waiting `is_harmful`, and then returns `None`.
+/// Awaits a response, polling `is_harmful` every `pause`. Returns `None` once that is true.
 async fn answer_unless<T>(
     answer: impl Future<Output = T>,
     pause: Duration,
@@ -195,8 +194,8 @@ async fn answer_unless<T>(
     }
 }
 
-/// Returns the results of an append stream, and notes what the member has acknowledged. Ends after the first request
-/// that wasn't accepted completely.
+/// Returns the response side of an append stream, and records the follower's acknowledgements. Ends after the first
+/// append that isn't fully accepted.
 pub(crate) fn read_results(
     responses: Streaming<AppendResponse>,
     in_flight: mpsc::Receiver<InFlight>,
@@ -205,13 +204,13 @@ pub(crate) fn read_results(
 ) -> impl Stream<Item = Result<StreamAppendResult<C>, RPCError<C>>> {
     futures::stream::unfold(Some((responses, in_flight, transport)), move |state| async move {
         let (mut responses, mut in_flight, transport) = state?;
-        // openraft purges no entries that are on their way. So a member that acknowledges nothing, because its disk is full or hangs, could
-        // fill the disk of this one.
+        // openraft doesn't purge entries in flight. A follower that stops acknowledging, because its disk is full or
+        // hung, could therefore fill the leader's disk.
         let is_full = || transport.integrity().beats().is_some_and(|beats| beats.is_full(transport.own_id()));
         let needs_space = || !in_flight.is_empty() && is_full();
         let patience = 10 * transport.timing().call;
         let Some(response) = answer_unless(responses.message(), patience, needs_space).await else {
-            let reason = "the member acknowledges nothing, and this one needs the space of its log";
+            let reason = "the follower acknowledges nothing, and the leader must purge its WAL to free space";
             return Some((Err(RPCError::Network(NetworkError::from_string(reason))), None));
         };
         let response = match response {
@@ -256,7 +255,7 @@ impl RaftNetworkV2<C> for Network {
         let mut message = wire::append_request(rpc);
         let beats = self.transport.integrity().beats().filter(|_| self.traffic == Traffic::Heartbeat);
         message.beat = beats.map(|beats| beats.call(self.target));
-        // A member that returns with another history must notice that before its response can depose this leader.
+        // A member that reconnects with a forked history must detect that before its response can depose this leader.
         if let Some(log) = self.transport.integrity().wal().filter(|_| !self.transport.answers(self.target)) {
             message.sum = fork::last_sum(log).await;
         }
@@ -264,12 +263,12 @@ impl RaftNetworkV2<C> for Network {
         let (begun, timing) = (Instant::now(), self.transport.timing());
         let last = self.last_heartbeat.take();
         let answered = within(option.hard_ttl(), self.known(self.client()?.append_once(request))).await;
-        // The next heartbeat waits for this answer. That delay is the link's, not this leader's.
+        // The next heartbeat waits for this response. Don't count that network delay as the leader being late.
         self.last_heartbeat = Some(begun + begun.elapsed().saturating_sub(timing.heartbeat));
         self.transport.heard(self.target, answered.as_ref().err());
         if self.traffic == Traffic::Heartbeat {
             self.transport.beat(self.target, answered.is_ok().then(|| begun.elapsed()));
-            // Not before the call: a slow log would delay a heartbeat that is late already.
+            // Log after the RPC, so that slow log output doesn't delay a late heartbeat further.
             if let Some(last) = last {
                 log_if_late(self.target, begun - last, timing.heartbeat, timing.call);
             }
@@ -294,8 +293,7 @@ impl RaftNetworkV2<C> for Network {
             return stream_append_sequential(self, input, option);
         }
         async move {
-            // openraft backs off between requests, but the stream opens before the first one. So the pause has to be
-            // here.
+            // openraft backs off between requests, but the stream opens before the first request, so back off here.
             match &mut self.reopen {
                 Some(backoff) => backoff.wait().await,
                 None => self.reopen = Some(REOPEN),
@@ -304,7 +302,7 @@ impl RaftNetworkV2<C> for Network {
             let requests = send_requests(input, sent, self.target, self.transport.clone());
             let request = self.transport.appends_request(self.target, requests);
             let mut client = self.client()?;
-            // The member sends the response's headers at once. If it hangs, the connection's keep-alive ends the call.
+            // No timeout: the follower sends the response headers immediately, and the keepalive detects a hang.
             let responses = self.known(client.append(request)).await.map_err(rpc_error)?.into_inner();
             self.reopen = None;
             Ok(read_results(responses, in_flight, self.target, self.transport.clone()).boxed())
@@ -336,7 +334,7 @@ impl RaftNetworkV2<C> for Network {
         let client = self.client()?;
         let sending = async {
             if snapshot.snapshot.place().is_none() {
-                // openraft requests the next copy when this returns.
+                // openraft requests a new checkpoint as soon as this returns.
                 tokio::time::sleep(COPY_PAUSE).await;
                 return Err(StreamingError::Unreachable(Unreachable::from_string("the store could not be copied")));
             }
@@ -385,12 +383,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_longer_link_has_more_appends_in_flight() {
+    fn append_window_grows_with_round_trip_time() {
         assert_eq!([10, 130, 5000].map(|ms| window(Duration::from_millis(ms))), [4, 124, 512]);
     }
 
     #[test]
-    fn a_late_heartbeat_is_logged_as_in_etcd() {
+    fn late_heartbeat_is_logged_like_etcd() {
         let lines = capture::lines(|| {
             for gap_ms in [100, 200, 350, 1800] {
                 log_if_late(0xab, Duration::from_millis(gap_ms), Duration::from_millis(100), Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! Answers calls from other members. The calling side is `transport`.
+//! The server side of the peer protocol. `network` is the client side.
 
 use std::path::Path;
 use std::time::Instant;
@@ -20,7 +20,7 @@ use crate::request::propose::Decision;
 use crate::snapshot::receive;
 use crate::types::{self, TypeConfig};
 
-/// Error of a call from another member.
+/// Why an RPC from a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error("the message is not valid")]
@@ -33,7 +33,7 @@ pub enum Refusal {
     Removed,
     #[error("the caller is not a member of the cluster")]
     Unknown,
-    /// Says what this member has lost.
+    /// This member has lost data, which the message describes.
     #[error("{0}")]
     DataLost(String),
     #[error("the member has led term {} and has forgotten it", .0.term)]
@@ -47,7 +47,7 @@ fn stopped(error: impl std::fmt::Display) -> Refusal {
 }
 
 impl Core {
-    /// Records a call from a leader or a former leader.
+    /// Records contact from a current or former leader, and its term.
     fn note_call(&self, request: &peer::AppendRequest) {
         *self.heard.lock() = Instant::now();
         if let Some(peer::Vote { term, node_id: Some(leader), .. }) = request.vote {
@@ -55,7 +55,7 @@ impl Core {
         }
     }
 
-    /// Reads a request for a vote or a pre-vote, and records where the log of its sender ends.
+    /// Decodes a vote or pre-vote request, and records the sender's last log position.
     fn read_vote_request(&self, request: peer::VoteRequest) -> Result<VoteRequest<TypeConfig>, wire::Error> {
         let request = wire::vote_request_from_wire(request)?;
         self.hear_log(request.vote.leader_id.voted_for, request.last_log_id.as_ref());
@@ -64,12 +64,12 @@ impl Core {
 }
 
 impl Handle {
-    /// Answers a leader's stream of appends in order. Several can be under way at once.
+    /// Serves a pipelined stream of appends, responding in order.
     pub fn append_stream(
         &self,
         requests: impl Stream<Item = peer::AppendRequest> + Send + 'static,
     ) -> impl Stream<Item = Result<peer::AppendResponse, Refusal>> + Send + 'static {
-        // A message that is refused ends the stream. Earlier messages are still answered.
+        // A rejected append closes the stream. Earlier appends still get their responses.
         let requests = futures::stream::unfold((requests.boxed(), self.clone()), |(mut requests, member)| async move {
             match member.read_append(requests.next().await?).await {
                 Ok(request) => Some((request, (requests, member))),
@@ -85,7 +85,7 @@ impl Handle {
         })
     }
 
-    /// Reads a leader's request. Stops this member if the leader has another history.
+    /// Decodes an append. Stops this member if its history has forked from the leader's.
     async fn read_append(&self, request: peer::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Refusal> {
         self.0.core.note_call(&request);
         let Core { wal, identity, .. } = &*self.0.core;
@@ -106,27 +106,27 @@ impl Handle {
     pub fn check_acknowledged(&self, said: Acknowledged) -> Result<(), Refusal> {
         let Core { wal, store, .. } = &*self.0.core;
         let term = wal.state().map_or(0, |state| state.term);
-        // The store has a snapshot before the log continues after it.
+        // While a snapshot is being installed, the store is ahead of the WAL.
         let Some(loss) = said.loss(term, wal.last().index.max(store.applied().index)) else { return Ok(()) };
         let reason = format!("{loss}: the directory was replaced by an older one, or the disk has lost writes");
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Replacement });
         Err(Refusal::DataLost(loss))
     }
 
-    /// Answers an append. Answers a heartbeat as soon as Raft has accepted its sender as the leader.
+    /// Serves a single append. Responds to a heartbeat as soon as Raft has accepted its sender as leader.
     ///
-    /// openraft answers an append only when all earlier entries are on disk. But a heartbeat only asks whether this member still follows.
-    /// With a slow disk the response would come too late, and the leader would lose its quorum.
+    /// openraft responds only once all earlier entries are durable, but a heartbeat only confirms leadership. Waiting
+    /// for a slow disk would cost the leader its quorum.
     pub async fn append_once(&self, request: peer::AppendRequest) -> Result<peer::AppendResponse, Refusal> {
         let beat = request.beat;
         let request = self.read_append(request).await?;
         let (leader, is_heartbeat) = (request.vote, request.entries.is_empty());
         let answered = self.0.core.raft.append_entries(request);
-        // Raft gets this question after the request, because the first poll below passes the request on.
+        // Raft handles this query after the append, because the biased `select!` below polls the append first.
         let follows = async {
             let (answer, follows) = oneshot::channel();
             let look = move |state: &openraft::RaftState<TypeConfig>| {
-                // The request may have been answered before, so that nothing waits for this.
+                // The receiver is gone if the append has already completed.
                 let _ = answer.send(*state.vote_ref() == leader);
             };
             self.0.core.raft.external_request(look).await.map_err(stopped)?;
@@ -156,11 +156,11 @@ impl Handle {
         self.declare_fatal(FatalReason { reason, remedy: Remedy::Decision });
     }
 
-    /// Refuses a caller that isn't a member any more, or never was.
+    /// Rejects RPCs from removed members.
     ///
-    /// Unknown members are accepted: this member may be the last to learn of a new one, and its vote may be needed. But after
-    /// `--force-new-cluster`, an unknown caller may have joined the former cluster. So that member refuses it while it leads and knows all
-    /// members.
+    /// Unknown callers are normally accepted: this member may be the last to learn of a new one, and its vote may be
+    /// needed. After `--force-new-cluster`, however, they may belong to the old cluster, so they are rejected while
+    /// this member is leader and thus knows the full membership.
     pub fn check_member(&self, id: u64) -> Result<(), Refusal> {
         if self.0.core.store.is_removed_member(id) {
             return Err(Refusal::Removed);
@@ -169,14 +169,14 @@ impl Handle {
             return Ok(());
         }
         let own_id = self.0.core.identity.member_id;
-        // Unlike openraft, the status forgets a leadership that has lost its quorum.
+        // Unlike openraft's metrics, the status reports no leader after quorum loss.
         let status = self.0.core.status.borrow();
         let is_alone = matches!(&status.members[..], [only] if only.id == own_id);
         let is_unknown = status.members.iter().all(|member| member.id != id);
         if is_unknown && (status.leader == own_id || is_alone) { Err(Refusal::Unknown) } else { Ok(()) }
     }
 
-    /// Refuses a vote to a member that has forgotten a term that it led. `term` is the one for which it requests votes.
+    /// Rejects a candidate for `term` that was already leader in that term or a later one, and so has lost data.
     pub fn check_term(&self, id: u64, term: u64) -> Result<(), Refusal> {
         let forgotten = self.0.core.integrity.led.forgotten_by(id, term);
         forgotten.map_or(Ok(()), |forgotten| Err(Refusal::TermForgotten(forgotten)))
@@ -203,7 +203,7 @@ impl Handle {
         }
     }
 
-    /// Changes the members. `nonce` identifies the process that asks.
+    /// Serves a peer's membership change request. `nonce` identifies the requesting process.
     pub async fn change_member_for_peer(&self, message: peer::MemberChange, nonce: Option<u64>) -> Result<(), Refusal> {
         let mut change = wire::member_change_from_wire(message)?;
         if let Change::Replace(replacement) = &mut change {
@@ -212,12 +212,12 @@ impl Handle {
         Ok(self.change_members_here(change).await?)
     }
 
-    /// Begins to measure the transfer of a snapshot from a member.
+    /// Starts recording metrics for an incoming snapshot.
     pub fn receiving_from(&self, member_id: u64) -> Transfer {
         self.0.core.transport.transfer(member_id, Direction::Receive)
     }
 
-    /// Reads the head of a snapshot. `dir` contains the directories of incoming snapshots.
+    /// Reads a snapshot's header. `dir` is the parent of the staging directories.
     pub async fn begin_snapshot<S>(&self, pieces: S, dir: &Path) -> Result<receive::Incoming<S>, Refusal>
     where
         S: Stream<Item = Result<peer::SnapshotChunk, tonic::Status>> + Unpin,
@@ -264,7 +264,7 @@ impl Handle {
     }
 }
 
-/// Tests of a member's responses and calls to other members, which don't run.
+/// Tests one real member against peers that are down or played by the test.
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
@@ -316,7 +316,7 @@ mod tests {
 
     struct Place {
         folder: TempDir,
-        /// Address of the other members. It accepts connections but never answers.
+        /// Stands in for all peers. Accepts connections but never responds.
         silent: TcpListener,
     }
 
@@ -334,7 +334,7 @@ mod tests {
             Self::new().others_url()
         }
 
-        /// Creates a log that contains the first membership.
+        /// Creates a WAL with the initial membership.
         fn create_log(&self, voters: &[u64]) -> Wal {
             let voters = voters.iter().map(|id| (*id, vec![self.others_url()], false)).collect();
             let data = membership_entry(voters).unwrap();
@@ -365,20 +365,20 @@ mod tests {
         }
     }
 
-    /// Creates the connections of a member whose short calls have this much time.
+    /// Creates a transport with the given RPC timeout.
     fn transport(call: Duration) -> Transport {
         let timing = Timing { call, ..Timing::new(LIMIT, LIMIT) };
         Transport::new(Identity { cluster_id: 1, member_id: OWN }, timing, Dial::default(), Arc::new(Unobserved))
     }
 
     #[tokio::test]
-    async fn a_member_whose_disk_hangs_answers_heartbeats() {
+    async fn follower_with_hung_disk_responds_to_heartbeats() {
         let place = Place::new();
         let leader = peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true };
         let wal = place.create_log(&[OWN, ANOTHER, 3]);
         LogStore::new(wal.clone()).save_vote(&wire::vote_from_wire(Some(leader)).unwrap()).await.unwrap();
         wal.close().await.unwrap();
-        // The log writes nothing, because the test never runs its writer.
+        // The WAL writer is never run, which simulates a hung disk.
         let (wal, _, _writer) = Wal::open_by_hand(&place.folder.path().join("wal"), wal::Options::default()).unwrap();
         let member = place.start(wal).await;
 
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_of_the_members_is_listed_only_when_it_is_committed() {
+    async fn member_list_shows_change_only_after_commit() {
         let place = Place::new();
         let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
         let vote = Some(peer::Vote { term: 5, node_id: Some(ANOTHER), committed: true });
@@ -424,9 +424,9 @@ mod tests {
         member.shutdown().await;
     }
 
-    /// The first membership is committed only with the leader's first entry, and openraft refuses the next one before that.
+    /// The initial membership commits only with the leader's first entry, and openraft rejects changes until then.
     #[tokio::test]
-    async fn a_change_of_the_members_waits_for_a_leader_that_has_just_been_elected() {
+    async fn membership_change_succeeds_right_after_election() {
         for _ in 0..3 {
             let place = Place::new();
             let member = place.start(place.create_log(&[OWN])).await;
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_counts_as_removed_only_after_its_removal() {
+    async fn removed_peer_is_rejected_but_unknown_peer_is_accepted() {
         const NEW: u64 = 9;
         const UNHEARD_OF: u64 = 10;
         let place = Place::new();
@@ -454,9 +454,9 @@ mod tests {
         member.shutdown().await;
     }
 
-    /// The candidate may have an older copy of its data directory.
+    /// The candidate's data directory may have been rolled back to an older copy.
     #[tokio::test]
-    async fn a_member_that_has_just_started_lets_the_voter_with_the_newest_log_stand_first() {
+    async fn starting_member_delays_vote_for_candidate_with_older_log() {
         let (place, begun) = (Place::new(), Instant::now());
         let member = place.start(place.create_log(&[OWN, ANOTHER, 3])).await;
         let request = |id, last| peer::VoteRequest {
@@ -473,11 +473,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leadership_is_never_transferred_to_a_new_voter_that_has_no_vote_yet() {
+    async fn leadership_transfer_to_unpromoted_voter_is_rejected() {
         const NEW: u64 = 9;
         let place = Place::new();
         let member = place.start(place.create_log(&[OWN])).await;
-        // A voter is added only if the present ones have started, which their names show.
+        // The strict reconfig check requires started voters, and a member counts as started once it has published its
+        // name.
         let named = membershippb::Attributes { name: "own".to_owned(), ..Default::default() };
         let named = membershippb::ClusterMemberAttrSetRequest { member_id: OWN, member_attributes: Some(named) };
         let named = pb::InternalRaftRequest { cluster_member_attr_set: Some(named), ..Default::default() };
@@ -494,7 +495,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_hangs_keeps_no_calls_from_its_successor() {
+    async fn proposal_forwarded_to_hung_leader_times_out_after_leader_change() {
         let place = Place::new();
         let transport = transport(Duration::from_millis(1));
         let hanging = Member { id: ANOTHER, peer_urls: vec![place.others_url()], is_learner: false };
@@ -523,7 +524,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_without_a_leader_learns_which_others_do_not_answer() {
+    async fn probe_reports_unreachable_peers() {
         let transport = transport(LIMIT);
         let member = |id| Member { id, peer_urls: vec![Place::refusing_url()], is_learner: false };
         let status = watch::Sender::new(Status { members: vec![member(OWN), member(ANOTHER)], ..Status::default() });
@@ -535,7 +536,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_without_a_quorum_is_logged_as_in_etcd() {
+    async fn read_without_quorum_is_logged_like_etcd() {
         let place = Place::new();
         let capture = Capture::begin();
         let member = place.start(place.create_log(&[OWN, ANOTHER])).await;
@@ -556,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_begin_and_stop_answering_are_logged_as_in_etcd() {
+    fn peer_active_and_inactive_are_logged_like_etcd() {
         let transport = transport(LIMIT);
         let lines = capture::lines(|| {
             transport.heard(ANOTHER, None);
@@ -568,9 +569,9 @@ mod tests {
         assert!(lines[1].starts_with(inactive), "{lines:?}");
     }
 
-    /// Heartbeats to other members must not wait for the log.
+    /// Slow log output must not block heartbeats to other peers.
     #[test]
-    fn other_members_can_answer_while_the_log_says_that_one_does() {
+    fn peer_activity_lock_is_not_held_while_logging() {
         let transport = transport(LIMIT);
         let other = transport.clone();
         let lines = capture::during_lines(
@@ -584,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_got_a_snapshot_keeps_the_log_from_being_purged() {
+    fn only_ongoing_or_successful_snapshot_send_blocks_log_purge() {
         let transport = transport(LIMIT);
         let sending = transport.sending_snapshot();
         assert!(transport.needs_entries_after_snapshot());
@@ -595,7 +596,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_copy_of_the_store_is_made_for_a_member_that_is_away() {
+    async fn snapshot_retry_waits_until_follower_responds() {
         let folder = tempfile::tempdir().unwrap();
         let copy = folder.path().join("copy");
         std::fs::create_dir(&copy).unwrap();
@@ -607,7 +608,7 @@ mod tests {
         let leader = types::vote(2, OWN, true).unwrap();
         let capture = Capture::begin();
 
-        // openraft makes the next copy when this returns.
+        // openraft creates a new checkpoint as soon as this returns.
         let sending = network.full_snapshot(leader, snapshot, std::future::pending(), RPCOption::new(LIMIT));
         tokio::pin!(sending);
         let sent = tokio::time::timeout(Duration::from_millis(300), &mut sending).await;
@@ -619,14 +620,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_cannot_copy_its_store_tries_again_later() {
+    async fn failed_checkpoint_is_retried_after_delay() {
         let folder = tempfile::tempdir().unwrap();
         let no_folder = folder.path().join("file");
         std::fs::write(&no_folder, "").unwrap();
         let (store, writer) = Store::open(&folder.path().join("store"), store::Options::default()).unwrap();
         let mut machine = StateMachine::new(store, writer, Arc::default(), no_folder).unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-        // After an error, openraft would end.
+        // An error here would be fatal to openraft.
         let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
 
         let mut transport = transport(LIMIT);
@@ -640,7 +641,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_without_space_gives_up_a_member_that_acknowledges_nothing() {
+    async fn leader_with_full_disk_aborts_stalled_append_stream() {
         let (store, _writer) = Store::open_on(Arc::new(Memory::default()), store::Options::default()).unwrap();
         let beats = Arc::new(Beats::new(OWN, store, || 1));
         let place = Place::new();
