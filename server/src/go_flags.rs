@@ -1,5 +1,4 @@
-//! Prepares the arguments of `etcd gateway`, `etcd grpc-proxy` and `etcd discovery` for clap, so that they can be written as for
-//! Go's flag library.
+//! Rewrites Go-style flags of `etcd gateway`, `etcd grpc-proxy` and `etcd discovery` into syntax that clap accepts.
 
 use clap::{Arg, ArgAction, Command};
 use quorate_config::flag::value::parse_bool;
@@ -23,7 +22,7 @@ pub fn prepare(program: &Command, arguments: &[String]) -> Vec<String> {
             flags.retain(|earlier: &String| earlier.split('=').next() != Some(name));
         }
         if flag.get_action().takes_values() {
-            // A missing value stays missing, so that clap says so.
+            // Leave a missing value for clap to report.
             let value = value.or_else(|| words.next().map(String::as_str));
             let value = value.map(|value| match flag.get_value_delimiter() {
                 Some(comma) => tidy(value, comma),

@@ -1,11 +1,11 @@
 //! Quorate's server: an etcd-compatible key-value store, replicated by Raft. This crate is internal to Quorate's binaries.
 //!
-//! [`program`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or damaged data. [`node`] starts and
+//! [`program`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or corrupt data. [`node`] starts and
 //! connects the crates that do the work:
 //!
 //! - [`quorate_api`] receives requests.
 //! - [`quorate_consensus`] orders them, and confirms linearizable reads.
-//! - [`quorate_wal`] keeps the log on disk.
+//! - [`quorate_wal`] keeps the Raft log on disk.
 //! - [`quorate_store`] applies committed entries, and serves reads and watches.
 //! - [`quorate_jobs`] runs background tasks.
 

@@ -1,4 +1,4 @@
-//! The program `etcd`: reads the configuration, runs the member, and exits.
+//! The `etcd` binary: reads the configuration, runs the member, and sets the exit status.
 
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -17,7 +17,7 @@ use quorate_telemetry::{self as telemetry, command_line};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Log target of this file. Its lines have the same level as those of the server's library.
+/// Log target for this file, chosen so that the server library's level filter applies.
 const LOG: &str = "quorate_server::main";
 
 /// mimalloc needs less memory and time than the C library's allocator if there are many small buffers.
@@ -28,10 +28,10 @@ fn main() -> ExitCode {
     quorate_tls::look_up_without_libraries();
     refuse_huge_pages();
     memory::return_blocks(MEMTABLE_BLOCK_BYTES);
-    // If this fails, the process can only serve fewer connections.
+    // Best effort: a failure only lowers the connection limit.
     let _ = open_files::raise_limit();
     if let Some(commit) = option_env!("QUORATE_GIT_SHA") {
-        // Nothing else sets it.
+        // Can't fail: this is the only place that sets it.
         let _ = config::COMMIT.set(commit);
     }
     let sources = Sources::of_process();
@@ -83,8 +83,8 @@ fn refuse(notices: &[Notice], error: &ConfigError) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Ends the process at once. A normal exit would destroy RocksDB's global state while tasks still use the store, and
-/// abort. All durable data is already on the disk.
+/// Exits without running exit handlers, which would destroy RocksDB's globals while tasks still use the store, and
+/// abort. All durable data is already on disk.
 fn leave(status: i32) -> ! {
     // SAFETY: no code runs after this call, and the kernel frees everything that the process holds.
     unsafe { libc::_exit(status) }
@@ -107,7 +107,7 @@ fn serve_program(program: Program, threads: usize) -> i32 {
     match runtime(threads).map_err(Failure::from).and_then(|runtime| runtime.block_on(run)) {
         Ok(signal) => end_as(signal),
         Err(error) => {
-            tracing::error!(target: LOG, error = error.as_ref(), fatal = true, "the program failed");
+            tracing::error!(target: LOG, error = error.as_ref(), fatal = true, "the command failed");
             FAILURE
         }
     }
@@ -147,8 +147,8 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
             SUCCESS
         }
         Ok((node::Ended::Failed(reason), _)) => {
-            tracing::error!(target: LOG, reason, fatal = true, "the member ended because a part of it failed");
-            leave_last_words(&format!("the member ended because a part of it failed: {reason}"));
+            tracing::error!(target: LOG, reason, fatal = true, "the member exited because a component failed");
+            leave_last_words(&format!("the member exited because a component failed: {reason}"));
             FAILURE
         }
         Ok((node::Ended::Lost { reason, .. }, _)) => {
@@ -169,12 +169,11 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
     }
 }
 
-/// Replaces this process by a new one with the same arguments, so that nothing continues to use the old data. Returns
-/// only if that fails.
+/// Re-executes the binary with the same arguments, so that nothing keeps using the old data. Returns only on failure.
 fn start_anew() -> i32 {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "etcd".into());
-    // Runs the same program again, even if its file was replaced or deleted.
+    // `/proc/self/exe` works even if the binary was replaced or deleted.
     let error = std::process::Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
     tracing::error!(target: LOG, %error, fatal = true, "failed to restart the member; start it again");
     leave_last_words(&format!("failed to restart the member; start it again: {error}"));
@@ -204,7 +203,8 @@ async fn run(config: Config, log: telemetry::Handle) -> Result<(node::Ended, Sig
     Ok((ended?, signal))
 }
 
-/// Signals that end a process by default, but not a program in Go. Scripts may send them to etcd, for example to rotate its logs.
+/// Signals that kill a process by default, but that the Go runtime ignores. Scripts may send them to etcd, for example
+/// on log rotation.
 const HARMLESS: [i32; 9] = [
     libc::SIGUSR1,
     libc::SIGUSR2,
@@ -217,12 +217,12 @@ const HARMLESS: [i32; 9] = [
     libc::SIGXFSZ,
 ];
 
-/// Runs a future with a token to stop it. SIGINT and SIGTERM cancel the token. Returns the future's output and the signal.
+/// Runs a future with a graceful shutdown token, which SIGINT and SIGTERM cancel. Returns its output and the signal.
 async fn until_signal<F: Future>(
     start: impl FnOnce(CancellationToken) -> F,
 ) -> Result<(F::Output, SignalKind), Failure> {
     for harmless in HARMLESS {
-        // tokio keeps its signal handler after this drop, so the signal doesn't end the process.
+        // tokio keeps its handler installed after the drop, so the signal stays ignored.
         drop(signal(SignalKind::from_raw(harmless))?);
     }
     let mut interrupts = signal(SignalKind::interrupt())?;
@@ -254,7 +254,7 @@ fn signal_name(kind: SignalKind) -> &'static str {
     if kind == SignalKind::interrupt() { "interrupt" } else { "terminated" }
 }
 
-/// Creates the runtime for serving, and starts the thread that returns its freed memory.
+/// Creates the tokio runtime, and starts the thread that returns freed memory to the OS.
 fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     // If this thread can't start, the allocator returns memory by itself.
     let _ = memory::give_back();
@@ -265,7 +265,7 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     builder.worker_threads(threads).enable_all().build()
 }
 
-/// Ends the process on any panic. Otherwise, tasks that still run could serve a state that isn't updated any more.
+/// Makes any panic exit the process. Otherwise, the surviving tasks could serve stale state.
 fn end_on_panic() {
     telemetry::log_panics();
     let log = std::panic::take_hook();
@@ -276,7 +276,7 @@ fn end_on_panic() {
     }));
 }
 
-/// Ends the process by the signal that it received, as etcd does. The first process of a container exits with status 0 instead.
+/// Re-raises the shutdown signal, as etcd does. PID 1 in a container exits with status 0 instead.
 fn end_as(signal: SignalKind) -> i32 {
     if std::process::id() == 1 {
         return SUCCESS;
@@ -285,13 +285,13 @@ fn end_as(signal: SignalKind) -> i32 {
         if signal == SignalKind::interrupt() { rustix::process::Signal::INT } else { rustix::process::Signal::TERM };
     restore_default(signal);
     if let Err(error) = rustix::process::kill_process(rustix::process::getpid(), signal) {
-        tracing::warn!(target: LOG, %error, "failed to end by the signal received");
+        tracing::warn!(target: LOG, %error, "failed to re-raise the received signal");
     }
     SUCCESS
 }
 
 fn restore_default(signal: rustix::process::Signal) {
-    // SAFETY: the default action of a signal runs no code of this program.
+    // SAFETY: `SIG_DFL` installs no handler, so none of our code runs in signal context.
     unsafe {
         libc::signal(signal.as_raw(), libc::SIG_DFL);
     }

@@ -9,8 +9,8 @@ use quorate_machine::background;
 /// takes milliseconds after a large response and would delay other requests.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Makes the C library return blocks of at least this size to the system when they are freed. By default, it keeps blocks of up to 32 MiB as
-/// soon as it has seen one. Call this before other threads start.
+/// Sets glibc's mmap threshold, so that freed blocks of at least `bytes` go back to the OS. By default, the threshold
+/// grows dynamically up to 32 MiB. Call this before other threads start.
 pub fn return_blocks(bytes: usize) {
     #[cfg(target_env = "gnu")]
     {
@@ -18,7 +18,8 @@ pub fn return_blocks(bytes: usize) {
         // SAFETY: the calls only set numbers, and no other thread is running yet. If they fail, the process needs more memory.
         unsafe {
             libc::mallopt(libc::M_MMAP_THRESHOLD, bytes);
-            // The library's own ratio. Without this, setting the other number would make it return much smaller pieces too.
+            // Keep glibc's own ratio between the two thresholds. Otherwise it would trim the heap in much smaller
+            // steps.
             libc::mallopt(libc::M_TRIM_THRESHOLD, bytes.saturating_mul(2));
         }
     }
@@ -26,12 +27,13 @@ pub fn return_blocks(bytes: usize) {
     let _ = bytes;
 }
 
-/// Starts a low-priority thread that does nothing else.
+/// Starts a low-priority thread that periodically returns mimalloc's free memory to the OS.
 pub fn give_back() -> io::Result<()> {
     background::spawn("memory", || {
         loop {
             thread::park_timeout(INTERVAL);
-            // SAFETY: any thread may call it at any time, also where another allocator is used.
+            // SAFETY: `mi_collect` may be called from any thread at any time, even if mimalloc isn't the global
+            // allocator.
             unsafe { libmimalloc_sys::mi_collect(true) };
         }
     })

@@ -1,29 +1,29 @@
-//! Limit for the files that this process may have open. Connections count as files.
+//! The open file limit (`RLIMIT_NOFILE`), and its split between the store and connections.
 
 use rustix::io;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit to the highest value that the process may set, as Go does for etcd. systemd and container engines start
-/// processes with a limit of 1024, for old programs that can't use more. The store alone may need as many.
+/// Raises the soft limit to the hard limit, as the Go runtime does for etcd. systemd and container runtimes default to
+/// 1024 for legacy applications, and the store alone may need that many.
 pub fn raise_limit() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
 }
 
-/// Files for the log, the other members and the process itself. etcd reserves the same number.
+/// File descriptors reserved for the WAL, peer connections and the process itself, as in etcd.
 const RESERVED: u64 = 150;
-/// Fewest open files that RocksDB accepts, and the most that it gets.
+/// Bounds of RocksDB's `max_open_files`. The minimum is the lowest value it accepts.
 const STORE_MIN: u64 = 20;
 const STORE_MAX: u64 = 1024;
 /// Number of databases that may be open at once: the store, a snapshot that was received, and a copy that is checked.
 const DATABASES: u64 = 3;
 
-/// How a member divides its limit. If clients could take the store's files, a flush would fail.
+/// The split of the open file limit. If clients could use up the store's share, a flush would fail.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// Most files that one RocksDB database keeps open.
+    /// Maximum number of open files per RocksDB database.
     pub store: i32,
-    /// Most connections, except those of other members.
+    /// Maximum number of connections, not counting peers.
     pub connections: u64,
 }
 
@@ -45,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_cannot_take_the_files_of_the_store() {
+    fn connection_limit_leaves_file_descriptors_for_store() {
         let shares = [200, 1024, 65_536].map(Shares::of).map(|shares| (shares.store, shares.connections));
         assert_eq!(shares, [(20, 12), (64, 682), (1024, 62_314)]);
     }
 
     #[test]
-    fn as_many_files_as_possible_may_be_open() {
+    fn soft_limit_is_raised_to_hard_limit() {
         let limit = getrlimit(Resource::Nofile);
         let lower = limit.maximum.map(|files| files - 1);
         setrlimit(Resource::Nofile, Rlimit { current: lower, ..limit }).unwrap();

@@ -1,10 +1,11 @@
-//! Tells whether a peer URL leads to this process. A copy of a member's data directory may run at other addresses.
+//! Checks whether a peer URL points to this process. If not, it may be running on a copy of the member's data
+//! directory.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use quorate_config::{Config, Url};
 
-/// Returns whether the others reach this process when they call a member with these URLs, as far as its flags show.
+/// Returns whether this process advertises or listens at any of `peer_urls`.
 pub async fn is_called_here(config: &Config, peer_urls: &[Url], listens_at: impl AsyncFn(&Url) -> bool) -> bool {
     for url in peer_urls {
         if config.advertise_peer_urls.contains(url) || listens_at(url).await {
@@ -14,7 +15,7 @@ pub async fn is_called_here(config: &Config, peer_urls: &[Url], listens_at: impl
     false
 }
 
-/// Returns whether this process listens at `url`. Also true if its host name has no address at present.
+/// Returns whether this process listens at `url`. Also true if the host name doesn't resolve.
 pub async fn listens_at(url: &Url, listening: &[Url]) -> bool {
     if url.is_socket() {
         return listening.contains(url);
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_an_address_that_this_process_listens_at_leads_back() {
+    async fn listens_at_requires_local_address_and_matching_port() {
         let parse = |url: &str| Url::parse(url).unwrap();
         let listening = [parse("http://0.0.0.0:2380")];
         for (url, expected) in

@@ -1,4 +1,4 @@
-//! The subcommands of `etcd`, which are chosen by the first argument. Without one, the program runs a member.
+//! The subcommands of `etcd`. Without one, the binary runs a member.
 
 use std::error::Error;
 use std::path::Path;
@@ -51,7 +51,7 @@ pub fn read(arguments: &[String]) -> Option<Result<Program, clap::Error>> {
 }
 
 /// Runs the subcommand until `stop` is cancelled.
-/// The future is boxed, so that it's compiled only in this crate, and not again in the program that runs it.
+/// The future is boxed, so that it's compiled only in this crate, and not again in the binary.
 pub fn run(program: Program, stop: CancellationToken) -> LocalBoxFuture<'static, Result<(), Box<dyn Error>>> {
     Box::pin(async move {
         match program {
@@ -67,8 +67,8 @@ pub fn run(program: Program, stop: CancellationToken) -> LocalBoxFuture<'static,
     })
 }
 
-/// Runs the discovery service. Without `--endpoints`, also runs a member in this process that stores the registrations.
-/// If one of them ends, the other one ends too.
+/// Runs the discovery service. Without `--endpoints`, an embedded member stores the registrations, and the two stop
+/// together.
 async fn discover(arguments: Serve, stop: CancellationToken) -> Result<(), Box<dyn Error>> {
     let socket = arguments.data_dir.join("client.sock");
     if !arguments.endpoints.is_empty() {
@@ -85,7 +85,7 @@ async fn discover(arguments: Serve, stop: CancellationToken) -> Result<(), Box<d
     tokio::select! {
         ended = &mut member => match ended? {
             node::Ended::Stopped => Ok(()),
-            ended => Err(format!("the member that keeps the registrations ended: {ended:?}").into()),
+            ended => Err(format!("the member that stores the registrations stopped: {ended:?}").into()),
         },
         served = service => {
             served?;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_may_come_before_the_subcommand() {
+    fn flags_may_precede_subcommand() {
         for line in [
             "gateway start --endpoints=a:1,b:2 --insecure-discovery",
             "gateway --endpoints=a:1,b:2 --insecure-discovery start",
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_listens_on_all_addresses_of_a_port_alone() {
+    fn gateway_listen_addr_without_host_binds_all_interfaces() {
         for (given, expected) in [(":1", "0.0.0.0:1"), ("a:1", "a:1")] {
             let line = format!("gateway start --listen-addr {given}");
             let Ok(Program::Gateway(GatewayCommand::Start(gateway))) = start(&line) else { panic!("{line}") };
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_replaces_a_default_or_counts_as_not_set() {
+    fn empty_flag_value_overrides_default_or_counts_as_unset() {
         let line = ["grpc-proxy", "start", "--cert=", "--advertise-client-url=", "--listen-cipher-suites", "a, b"];
         let Some(Ok(Program::GrpcProxy(GrpcProxyCommand::Start(proxy)))) = read(&line.map(str::to_owned)) else {
             panic!()
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_left_for_clap_to_name() {
+    fn invalid_flags_are_reported_by_clap() {
         for (line, kind) in [
             ("gateway --nonsense start", clap::error::ErrorKind::UnknownArgument),
             ("gateway start --insecure-discovery=maybe", clap::error::ErrorKind::TooManyValues),

@@ -1,4 +1,4 @@
-//! Starts a member for the first time.
+//! Determines a member's ID and initial cluster on its first start.
 
 use quorate_config::url::texts;
 use quorate_config::{Config, Discovery, InitialClusterState, Url};
@@ -8,12 +8,12 @@ use quorate_tls::net::dial::Dial;
 
 use super::{Error, InitialCluster, Peers, discovery, join, srv, static_list};
 
-/// The identity of a member.
+/// The IDs and initial membership that bootstrap has determined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identified {
     pub member_id: u64,
     pub cluster_id: u64,
-    /// Id and peer URLs of each member of a new cluster. `None` if the log has them.
+    /// ID and peer URLs of each member of a new cluster. `None` when joining or restarting.
     pub first_members: Option<Vec<(u64, Vec<String>)>>,
     /// Peer URLs of the other members, if this one has just joined them.
     pub joined: Option<Vec<String>>,
@@ -40,7 +40,7 @@ pub fn check_learners(store: &Store, max_learners: usize) -> Result<(), Error> {
     }
 }
 
-/// Determines this member's identity and the cluster's first members.
+/// Determines this member's identity and the initial membership.
 pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
     if config.name.contains([',', '=']) {
         return Err(Error::Name(config.name.clone()));
@@ -63,7 +63,7 @@ pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
     })
 }
 
-/// Returns the list of the first members, from the command line or a discovery service, and the cluster's token.
+/// Returns the initial cluster list, from flags, DNS or a discovery service, and the cluster token.
 async fn first_members(config: &Config) -> Result<(String, String), Error> {
     if let Some(domain) = &config.discovery_srv {
         return Ok((srv::list(config, domain).await?, config.initial_cluster_token.clone()));
@@ -85,12 +85,13 @@ async fn first_members(config: &Config) -> Result<(String, String), Error> {
     Ok((list, token.clone()))
 }
 
-/// Refuses to start a member whose id has already served clients. It has lost its data. With the same id, it could elect
-/// a leader that lacks acknowledged writes. Also refuses a cluster whose other members run etcd.
+/// Fails if this member ID has already served clients: it has lost its data, and could help elect a leader that lacks
+/// acknowledged writes. Also fails if the peers run etcd.
 async fn refuse_second_life(cluster: &InitialCluster, peers: Peers<'_>) -> Result<(), Error> {
     let others = cluster.members.iter().filter(|member| member.id != cluster.own);
     let urls: Vec<Url> = others.flat_map(|member| member.peer_urls.clone()).collect();
-    // Members that don't respond are ignored. Those that start at the same time accept the connection, and make this one wait for the limit.
+    // Ignore peers that don't respond. Use a short timeout, because peers that are also starting accept connections
+    // without responding.
     let answers = Peers { limit: peers.limit / 2, ..peers }.ask(&urls).await;
     peers.refuse_etcd(answers.iter().filter(|answer| answer.cluster_id == cluster.cluster_id)).await?;
     for answer in answers {

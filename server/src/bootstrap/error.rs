@@ -1,4 +1,4 @@
-//! Errors because of which a member can't begin.
+//! Bootstrap errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ pub enum Error {
     )]
     AlreadyBootstrapped(u64),
     #[error(
-        "cannot fetch cluster info from peer urls: no other member of --initial-cluster={0} answers; \
+        "cannot fetch cluster info from peer urls: no other member of --initial-cluster={0} responds; \
          joining with --initial-cluster-state=existing needs a running cluster"
     )]
     NoPeerAnswers(String),
@@ -53,14 +53,14 @@ pub enum Error {
         store.display()
     )]
     NewDatabase { database: PathBuf, store: PathBuf },
-    #[error("cannot import the data directory of etcd: its log {} is damaged; restore the member from a snapshot", path.display())]
+    #[error("cannot import the data directory of etcd: its WAL {} is corrupt; restore the member from a snapshot", path.display())]
     ImportLog { path: PathBuf, source: wal_format::Error },
-    #[error("cannot import the data directory of etcd: its log {} has no metadata", .0.display())]
+    #[error("cannot import the data directory of etcd: its WAL {} has no metadata", .0.display())]
     NoMetadata(PathBuf),
     #[error("cannot import the data directory of etcd: {} names no members", .0.display())]
     NoMembers(PathBuf),
     #[error(
-        "cannot import the data directory of etcd: its log {} ends at entry {last}, but its database only has entries through {applied}. \
+        "cannot import the data directory of etcd: its WAL {} ends at entry {last}, but its database only has entries through {applied}. \
          Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a snapshot of etcd by `etcdutl snapshot restore`",
         log.display()
     )]
@@ -68,16 +68,15 @@ pub enum Error {
     #[error("cannot import the data directory of etcd: its database {} can't be read", path.display())]
     Database { path: PathBuf, source: bbolt::Error },
     #[error(
-        "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start etcd here again. To move \
-         the cluster to Quorate, stop all members, and then start Quorate on each of them",
+        "the members at {} still run etcd, and Quorate can't be in one cluster with them. Nothing was changed: start etcd here again. To migrate the cluster to Quorate, stop all members, and then start Quorate on each of them",
         .0.join(", ")
     )]
     PeersRunEtcd(Vec<String>),
     #[error("the stored list of members is invalid")]
     Membership(#[source] consensus::MembershipError),
-    #[error("failed to write the log")]
+    #[error("failed to write the WAL")]
     Wal(#[from] wal::Error),
-    #[error("failed to write the first members to the log")]
+    #[error("failed to write the initial membership to the WAL")]
     FirstEntry { source: io::Error },
     #[error("failed to write the imported store")]
     Store(#[from] store::Error),

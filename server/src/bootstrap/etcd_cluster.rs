@@ -1,5 +1,7 @@
-//! The cluster to which a data directory of etcd belongs. Quorate and etcd can't be members of one cluster, so a converted member would
-//! never serve beside members that run etcd, and etcd couldn't start on its directory any more.
+//! Checks the peers before an etcd data directory is migrated.
+//!
+//! Quorate and etcd can't share a cluster. A member migrated while its peers run etcd would never serve, and etcd could
+//! no longer start on its data directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use super::{Error, static_list};
 use crate::own_address;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
-/// Shortest time between two log lines about waiting.
+/// Minimum interval between warnings while waiting for a quorum.
 const TELL_AGAIN: Duration = Duration::from_secs(30);
 
 pub struct EtcdCluster {
@@ -31,14 +33,14 @@ pub struct EtcdCluster {
 /// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
 pub async fn refuse_beside_etcd(config: &Config, dial: &Dial) -> Result<(), Error> {
     let Some(database) = data_folder::database_to_import(&config.data_dir) else { return Ok(()) };
-    // The import reports a log or a database that can't be read.
+    // An unreadable WAL or database is reported later, by the import.
     let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
     let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.node_id };
     let cluster = EtcdCluster { identity, members: members_in(&database).unwrap_or_default() };
     let own = cluster.members.iter().filter(|member| member.id == identity.member_id);
     let own = parse_urls(own.flat_map(|member| &member.peer_urls));
     let listens_at = async |url: &Url| own_address::listens_at(url, &config.listen_peer_urls).await;
-    // A copy at other addresses becomes a cluster of its own.
+    // A copy of the data directory at different peer URLs may become a separate cluster.
     if config.force_new_cluster && !own_address::is_called_here(config, &own, listens_at).await {
         return Ok(());
     }
@@ -46,14 +48,14 @@ pub async fn refuse_beside_etcd(config: &Config, dial: &Dial) -> Result<(), Erro
     peers.refuse_etcd(&cluster.ask(config, peers).await).await.map(drop)
 }
 
-/// Returns the members in a database of etcd.
+/// Reads the member list from etcd's bbolt database.
 pub fn members_in(database: &Path) -> Result<Vec<Listed>, bbolt::Error> {
     let reader = bbolt::Reader::open(database)?;
     let mut members = Vec::new();
     if let Some(bucket) = reader.bucket(Bucket::Members.name().as_bytes())? {
         let mut rows = bucket.rows();
         while let Some(row) = rows.next()? {
-            // The import reports an invalid row.
+            // Skip invalid rows: the import reports them later.
             members.extend(serde_json::from_slice::<Listed>(&row.value));
         }
     }
@@ -61,8 +63,8 @@ pub fn members_in(database: &Path) -> Result<Vec<Listed>, bbolt::Error> {
 }
 
 impl EtcdCluster {
-    /// Waits until a quorum of the voters runs Quorate, or is ready to import its data as this member is. Returns an error as soon as a member
-    /// answers as etcd.
+    /// Waits until a quorum of voters runs Quorate or is also waiting to import. Fails as soon as a peer turns out to
+    /// run etcd.
     pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
         let (peers, mut told) = (Peers::new(config, dial), None::<Instant>);
         let mut backoff = RETRY;
@@ -89,7 +91,8 @@ impl EtcdCluster {
         }
     }
 
-    /// Returns the responses of the other members of this cluster. The database of etcd 3.4 may have an outdated list, so the flags count too.
+    /// Fetches the peers' member lists. Also tries `--initial-cluster`, because the list in an etcd 3.4 database may be
+    /// stale.
     async fn ask(&self, config: &Config, peers: Peers<'_>) -> Vec<Answer> {
         let others = self.members.iter().filter(|member| member.id != self.identity.member_id);
         let mut urls = parse_urls(others.flat_map(|member| &member.peer_urls));
@@ -99,7 +102,8 @@ impl EtcdCluster {
         peers.ask_cluster(self.identity.cluster_id, &urls).await
     }
 
-    /// `running` are the URLs at which members of Quorate serve. A member that waits to import has only a process id.
+    /// Returns whether `member` runs Quorate: it either serves at one of the `running` URLs, or is waiting to import
+    /// and serves only its process ID.
     async fn runs_quorate(&self, member: &Listed, running: &[Url], peers: Peers<'_>) -> bool {
         if parse_urls(&member.peer_urls).iter().any(|url| running.contains(url)) {
             return true;

@@ -1,5 +1,5 @@
-//! Creates the first entry of a new cluster's log, which has the cluster's members. Each member writes the same entry, so it doesn't
-//! matter which one starts first.
+//! The first Raft log entry of a new cluster: its initial membership. All members write the same entry, so their start
+//! order doesn't matter.
 
 use quorate_config::{Config, InitialClusterState};
 use quorate_consensus as consensus;
@@ -17,8 +17,8 @@ pub fn first_entry(identified: &Identified) -> Result<Option<Entry>, Error> {
     Ok(Some(Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data }))
 }
 
-/// Writes the first entry into an empty log. Release 0.1 created the log and its first entry separately. After a crash in between, the
-/// member would wait forever.
+/// Writes the first entry if the WAL is empty. Release 82d7c89 created the WAL and this entry in separate steps, and
+/// after a crash between them, the member would wait forever.
 pub async fn complete(config: &Config, dial: &Dial, wal: &Wal, identified: &Identified) -> Result<(), Error> {
     if wal.last().index > 0 || wal.state().is_some() || config.initial_cluster_state == InitialClusterState::Existing {
         return Ok(());
@@ -30,7 +30,7 @@ pub async fn complete(config: &Config, dial: &Dial, wal: &Wal, identified: &Iden
         // The member may have joined a running cluster, whose leader will send it the log.
         Ok(_) => None,
         Err(error) => {
-            tracing::warn!(%error, "the log is empty, and the first members can't be determined; waiting for a leader");
+            tracing::warn!(%error, "the WAL is empty, and the initial members can't be determined; waiting for a leader");
             None
         }
     };

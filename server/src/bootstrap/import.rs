@@ -1,10 +1,11 @@
-//! Starts a member on a data directory made by etcd's tools: `etcdutl snapshot restore` creates a bbolt file and a short log.
+//! Migration from etcd: imports a data directory (bbolt file and WAL) written by etcd or `etcdutl snapshot restore`.
 //!
-//! The keys and the members are copied into a new store. A new log begins after the database's last entry, and has no entries itself. Members
-//! of an etcd that stopped one after the other have databases that end at different entries. A first entry in their logs would have an index
-//! at which another member has applied a write, and the leader would take the one for the other. Without it, the leader sends that write.
+//! Keys and members are copied into a new store. The new WAL starts after the database's last applied entry, and must
+//! be empty. etcd members that stopped at different times have different applied indexes, so an entry added here could
+//! share its index with a write that a peer has applied. The leader would treat the two as equal, and never replicate
+//! the write.
 //!
-//! The original files are kept. After a crash, the import starts again.
+//! The original files are kept. After a crash, the import starts over.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader};
@@ -26,11 +27,11 @@ use quorate_wal::{self as wal, PUT_ASIDE, Wal};
 use super::Error;
 use super::etcd_cluster::{EtcdCluster, members_in};
 
-/// Suffix of an empty database that etcd has left.
+/// Suffix added to an empty etcd database when it is moved aside.
 const BLANK: &str = "empty";
 
-/// An import that is prepared: the new store is complete, but under another name, and etcd's files are unchanged. Dropping it leaves a directory
-/// on which etcd can start.
+/// A prepared import: the new store is complete under a temporary name, and etcd's files are untouched. If it is
+/// dropped, etcd can still start on the directory.
 pub struct Import<'a> {
     note: Note<'a>,
     database: PathBuf,
@@ -44,12 +45,12 @@ pub struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// Copies `member/snap/db` to a new store, if the directory has this file and no store yet. Refuses another database beside a store that the
-    /// member has used: an administrator may have returned to etcd meanwhile.
+    /// Copies `member/snap/db` to a new store, unless there is one already. Fails if a new database has appeared next
+    /// to a store in use: the administrator may have rolled back to etcd meanwhile.
     pub fn prepare(folder: &'a DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
         let database = folder.etcd_database();
         if !database.exists() {
-            // The process that imported it may have ended before its last step.
+            // An earlier import may have crashed just before deleting its marker.
             folder.forget_import()?;
             return Ok(None);
         }
@@ -65,7 +66,7 @@ impl<'a> Import<'a> {
             }
             return finish(folder, &database).map(|()| None);
         }
-        // Earlier versions wrote the new log to a directory of its own, and then renamed both directories.
+        // Older releases wrote the new WAL to a separate directory, and then swapped the two.
         remove_folder(&with_suffix(wal_dir, "importing"))?;
         let renamed = with_suffix(wal_dir, PUT_ASIDE);
         let log = if renamed.exists() && !Wal::exists(wal_dir, options)? { &renamed } else { wal_dir };
@@ -85,13 +86,13 @@ impl<'a> Import<'a> {
         Ok(Some(import))
     }
 
-    /// Returns whether etcd may continue with this directory and the other members. That isn't so if an import has begun to change it, or if
-    /// it was restored from a snapshot and has never run.
+    /// Returns whether to wait for a quorum, because etcd could still rejoin its cluster with this directory. False if
+    /// an import has already changed it, or if it was restored from a snapshot and has never run.
     pub fn needs_quorum(&self) -> bool {
         self.found.last_request > 0 && self.note.read().is_none() && self.cluster.members.len() > 1
     }
 
-    /// Returns what this process answers at its peer URLs while it waits for a quorum.
+    /// Returns the process ID to serve at the peer URLs while waiting for a quorum.
     pub fn process_id(&self) -> ProcessId {
         ProcessId::new(self.cluster.identity)
     }
@@ -100,12 +101,13 @@ impl<'a> Import<'a> {
         self.cluster.wait_for_quorum(config, dial).await
     }
 
-    /// Replaces etcd's log by one that fits the new store, and gives that its name. After a crash, the import starts again.
+    /// Commits the import: replaces etcd's WAL, and renames the new store into place. After a crash, the import starts
+    /// over.
     pub fn complete(self) -> Result<(), Error> {
         let Self { note, database, wal_dir, options, found, applied, .. } = &self;
         let given = wal_dir.join(PUT_ASIDE);
         if note.read().is_none() {
-            // With `--wal-dir`, an earlier import into another data directory may have left them.
+            // With `--wal-dir`, these directories may be left from an import into a different data directory.
             remove_folder(&given)?;
             remove_folder(&with_suffix(&given, "part"))?;
             note.write(*found)?;
@@ -113,10 +115,10 @@ impl<'a> Import<'a> {
         put_aside(wal_dir, &given)?;
         // Removes what an interrupted import has written.
         Wal::remove(wal_dir, options)?;
-        // In the new log, this member has voted for itself in the term of the last entry. It can't have voted for another member.
+        // The new WAL records a vote for this member in the last entry's term, so it can't vote for anyone else in that
+        // term.
         Wal::write_after(wal_dir, found.metadata, *applied, options)?;
-        // Moves the store last, because its existence means that the import is complete. The log can be on another disk, so it must be
-        // durable before.
+        // Renaming the store is the commit point. The WAL may be on another disk, so it must be durable first.
         rename(&new_store(note.folder), &note.folder.store())?;
         tracing::info!("imported the database of etcd");
         finish(note.folder, database)
@@ -125,7 +127,7 @@ impl<'a> Import<'a> {
 
 impl Drop for Import<'_> {
     fn drop(&mut self) {
-        // The copy only takes space. If it stays, the next import removes it.
+        // Best effort: a leftover only wastes space until the next import deletes it.
         let _ = remove_folder(&new_store(self.note.folder));
     }
 }
@@ -134,15 +136,16 @@ fn new_store(folder: &DataFolder) -> PathBuf {
     with_suffix(&folder.store(), "importing")
 }
 
-/// Takes the last steps of an import whose store is complete.
+/// Cleans up after a committed import: moves etcd's database aside, and deletes the marker.
 fn finish(folder: &DataFolder, database: &Path) -> Result<(), Error> {
-    // With its original name, the database would be taken for one that etcd has written since then.
+    // Under its original name, the database would look as if etcd had run again since the import.
     rename(database, &with_suffix(database, PUT_ASIDE))?;
-    // Until here, the note says that the database beside the store is the imported one.
+    // Delete the marker last: until the rename, it identifies the database as already imported.
     Ok(folder.forget_import()?)
 }
 
-/// Returns whether a database has neither members nor keys. etcd creates such a one before it fails on a log of Quorate.
+/// Returns whether a database has neither members nor keys. etcd leaves such a file when it fails to start on a Quorate
+/// WAL.
 fn is_blank(database: &Path) -> bool {
     let has_no_rows = || -> Result<bool, bbolt::Error> {
         let reader = bbolt::Reader::open(database)?;
@@ -164,8 +167,8 @@ fn rename(from: &Path, to: &Path) -> Result<(), Error> {
     sync_folder_of(to)
 }
 
-/// Moves the segments of the original log to the directory `given` beside them. The log's own directory may be a volume, which can't be
-/// renamed. Does nothing if `given` exists, because it gets its name when it is complete.
+/// Moves etcd's WAL segments to `given`, one by one, because the WAL directory may be a mount point. Idempotent:
+/// `given` only appears once the move is complete.
 fn put_aside(wal_dir: &Path, given: &Path) -> Result<(), Error> {
     if given.exists() {
         return Ok(());
@@ -193,10 +196,10 @@ fn remove_folder(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Note in the data directory about an import whose original log may have been moved. It has what the log said.
+/// Marker file of an import in progress. It preserves the summary of etcd's WAL, which may have been moved already.
 struct Note<'a> {
     folder: &'a DataFolder,
-    /// Size and time of the database. If they have changed, etcd has run again, and the note is worthless.
+    /// Size and mtime of the database. If they change, etcd has run again, and the marker is stale.
     database: (u64, i64, i64),
 }
 
@@ -237,7 +240,7 @@ fn lock(database: &Path) -> Result<File, Error> {
     }
 }
 
-/// Makes the name of a file or directory durable.
+/// Fsyncs the parent directory of `path`.
 fn sync_folder_of(path: &Path) -> Result<(), Error> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
@@ -251,7 +254,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Content of the original log.
+/// The values that an import needs from etcd's WAL.
 #[derive(Debug, Clone, Copy)]
 struct Found {
     metadata: wal::Metadata,
@@ -331,7 +334,7 @@ mod tests {
         wal::Options { segment_bytes: 1 << 20, ..wal::Options::default() }
     }
 
-    /// Makes the directories that `etcdutl snapshot restore --wal-dir` makes for a member.
+    /// Creates the same layout as `etcdutl snapshot restore --wal-dir`.
     fn restore(data_dir: &Path, wal_dir: &Path, member_id: u64) -> DataFolder {
         let metadata = wal::Metadata { node_id: member_id, cluster_id: 7 };
         block_on(Wal::create(wal_dir, metadata, options()).unwrap().close()).unwrap();
@@ -346,7 +349,7 @@ mod tests {
         folder
     }
 
-    /// Imports the directory, and returns the id of the member that the new log belongs to.
+    /// Runs the import, and returns the member ID in the new WAL.
     fn imported(folder: &DataFolder, wal_dir: &Path) -> u64 {
         import(folder, wal_dir, &options()).unwrap();
         assert!(folder.store().exists() && !folder.etcd_database().exists());
@@ -356,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_an_earlier_import_has_left_outside_the_data_folder_is_not_used() {
+    fn import_ignores_earlier_import_in_same_wal_dir() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         assert_eq!(imported(&restore(&dir.path().join("one"), &wal_dir, 1), &wal_dir), 1);
@@ -365,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_an_etcd_that_runs_is_refused() {
+    fn import_fails_while_etcd_holds_database_lock() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         let folder = restore(&dir.path().join("data"), &wal_dir, 1);
@@ -374,7 +377,7 @@ mod tests {
         assert!(matches!(import(&folder, &wal_dir, &options()), Err(Error::EtcdRuns(_))));
         drop(held);
         assert_eq!(imported(&folder, &wal_dir), 1);
-        // An administrator has returned to etcd, and left the store.
+        // Simulate a rollback to etcd that leaves the store in place.
         let database = folder.etcd_database();
         fs::rename(with_suffix(&database, PUT_ASIDE), &database).unwrap();
         let held = File::open(&database).unwrap();
@@ -384,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_has_written_after_an_import_is_not_ignored() {
+    fn new_etcd_database_next_to_used_store_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, wal_dir) = (dir.path().join("data"), dir.path().join("wal"));
         let folder = restore(&data_dir, &wal_dir, 1);
@@ -392,7 +395,7 @@ mod tests {
         folder.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
         drop(folder);
 
-        // An administrator has returned to etcd, and copies its files again.
+        // Simulate a rollback to etcd, followed by a second migration.
         fs::remove_dir_all(&wal_dir).unwrap();
         let folder = restore(&data_dir, &wal_dir, 1);
         assert!(matches!(import(&folder, &wal_dir, &options()), Err(Error::NewDatabase { .. })));
@@ -402,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_database_that_etcd_has_left_does_not_outrank_the_store() {
+    fn empty_etcd_database_next_to_store_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         let folder = restore(&dir.path().join("data"), &wal_dir, 1);
@@ -418,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepared_import_leaves_the_files_of_etcd_in_their_places() {
+    fn prepared_import_leaves_etcd_files_untouched() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         let folder = restore(&dir.path().join("data"), &wal_dir, 1);
@@ -429,9 +432,9 @@ mod tests {
         assert_eq!(all(), before);
     }
 
-    /// The other members of the etcd may have stopped later, with a write at the next index.
+    /// Other etcd members may have stopped later, with a write at the next index.
     #[test]
-    fn an_imported_log_has_no_entry_that_could_be_taken_for_one_of_another_member() {
+    fn imported_wal_is_empty_and_starts_after_applied_index() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         let folder = restore(&dir.path().join("data"), &wal_dir, 1);
@@ -446,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn an_import_continues_wherever_a_crash_has_interrupted_it() {
+    fn import_resumes_after_crash_at_any_step() {
         for step in 0..8 {
             let dir = tempfile::tempdir().unwrap();
             let wal_dir = dir.path().join("wal");
@@ -454,7 +457,7 @@ mod tests {
             let (database, given) = (folder.etcd_database(), wal_dir.join(PUT_ASIDE));
             let (note, found) = (Note::of(&folder, &database).unwrap(), read_log(&wal_dir).unwrap());
             if step == 0 {
-                // An earlier version has renamed the directory, but not yet the new one.
+                // An older release crashed halfway through swapping the WAL directories.
                 fs::rename(&wal_dir, with_suffix(&wal_dir, PUT_ASIDE)).unwrap();
                 fs::create_dir(with_suffix(&wal_dir, "importing")).unwrap();
             } else {
@@ -464,7 +467,7 @@ mod tests {
                 put_aside(&wal_dir, &given).unwrap();
             }
             if step == 2 {
-                // The directory gets its name when all segments are in it.
+                // Crash after moving the segments, but before their directory was renamed.
                 fs::rename(&given, with_suffix(&given, "part")).unwrap();
             }
             if step > 3 {
@@ -472,7 +475,7 @@ mod tests {
                 block_on(Wal::create(&wal_dir, metadata, options()).unwrap().close()).unwrap();
             }
             if step > 4 {
-                // The import is complete, except for the name of the database.
+                // Crash after the commit, but before the database was moved aside.
                 imported(&folder, &wal_dir);
                 fs::rename(with_suffix(&database, PUT_ASIDE), &database).unwrap();
             }
@@ -491,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_counts_only_while_the_database_is_the_same() {
+    fn import_marker_is_invalid_after_database_changes() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
         let folder = restore(&dir.path().join("data"), &wal_dir, 1);
@@ -504,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_on_a_volume_stays_there() {
+    fn import_keeps_wal_dir_that_may_be_mount_point() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("volume");
         let folder = restore(&dir.path().join("data"), &wal_dir, 1);
@@ -517,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_path_has_a_folder_to_sync() {
+    fn sync_parent_dir_accepts_relative_path() {
         sync_folder_of(Path::new("wal")).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! `--initial-cluster-state=existing`: a member that was added to a running cluster asks the others for its id.
+//! `--initial-cluster-state=existing`: a newly added member gets its ID from the running cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::peers::{self, Answer, Peers};
 use super::static_list::{self, check_advertised, same_hosts};
 use super::{Error, Identified};
 
-/// Longest time to ask again. The other members may be electing a leader, restarting, or lagging. But a wrong list
-/// stays wrong.
+/// How long to retry. Peers may be electing a leader, restarting or lagging, but a wrong `--initial-cluster` should
+/// fail soon.
 const PATIENCE: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
-/// Finds this member's id. The list on the command line must have the same members as the running cluster. Their names
+/// Finds this member's ID. The list on the command line must have the same members as the running cluster. Their names
 /// don't matter, except this member's own.
 pub async fn join(config: &Config, list: &str, dial: &Dial) -> Result<Identified, Error> {
     let named = static_list::parse(list)?;
@@ -33,7 +33,7 @@ pub async fn join(config: &Config, list: &str, dial: &Dial) -> Result<Identified
         let pause = backoff.next_delay();
         match ask_once(list, Peers::new(config, dial), &named, &own_urls, &others).await {
             Err(error @ (Error::NoPeerAnswers(_) | Error::ListDiffers { .. })) if Instant::now() + pause < deadline => {
-                tracing::warn!(%error, "cannot join yet; asking again");
+                tracing::warn!(%error, "cannot join yet; retrying");
                 tokio::time::sleep(pause).await;
             }
             decided => return decided,
@@ -56,7 +56,7 @@ async fn ask_once(
         return Err(Error::SeveralClusters(first.cluster_id, other.cluster_id));
     }
     peers.refuse_etcd(&answers).await?;
-    // A lagging member may not know this one yet, so one fitting answer is enough.
+    // A lagging peer may not know this member yet, so one matching list is enough.
     let mut refusal = Error::NoPeerAnswers(list.to_owned());
     for Answer { cluster_id, members, .. } in answers {
         match own_id(own_urls, named, &members).await {

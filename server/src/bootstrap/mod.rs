@@ -1,5 +1,5 @@
-//! Prepares a member's first start: determines the first members of its cluster and its identity, or imports the data directory of
-//! etcd. The members of a new cluster compute the same ids independently, from the same list.
+//! Bootstrap: determines a new member's identity and initial cluster, or imports an etcd data directory. The members of
+//! a new cluster derive the same IDs independently from the same list.
 
 mod begin;
 mod discovery;

@@ -1,4 +1,4 @@
-//! Asks running members about their cluster, by the HTTP endpoints of their peer ports.
+//! Queries running members through the HTTP endpoints on their peer ports.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use serde::Deserialize;
 
 use super::Error;
 
-/// Client for the other members, for a process that doesn't run as a member yet.
+/// HTTP client for the peers, used before this member starts Raft.
 #[derive(Clone, Copy)]
 pub struct Peers<'a> {
     pub dial: &'a Dial,
-    /// Longest time for a response.
+    /// Timeout per request.
     pub limit: Duration,
 }
 
-/// The response of one member.
+/// One peer's response to `GET /members`.
 pub struct Answer {
     pub url: Url,
-    /// 0 if the response has no cluster id.
+    /// 0 if the response has no cluster ID.
     pub cluster_id: u64,
     pub members: Vec<Listed>,
 }
@@ -59,7 +59,7 @@ impl<'a> Peers<'a> {
         Self { dial, limit: Timing::of(config).fetch }
     }
 
-    /// Asks all URLs for their members at the same time. Leaves out those that don't respond.
+    /// Fetches the member list from all URLs concurrently, skipping unresponsive ones.
     pub async fn ask(self, urls: &[Url]) -> Vec<Answer> {
         let questions = urls.iter().map(|url| async move {
             let answer = fetch::get(self.dial, url.as_str(), "/members", self.limit).await?;
@@ -71,14 +71,14 @@ impl<'a> Peers<'a> {
         futures::future::join_all(questions).await.into_iter().flatten().collect()
     }
 
-    /// Asks all URLs for their members, and returns only the responses from one cluster.
+    /// Fetches the member lists, and keeps only those of cluster `cluster_id`.
     pub async fn ask_cluster(self, cluster_id: u64, urls: &[Url]) -> Vec<Answer> {
         let mut answers = self.ask(urls).await;
         answers.retain(|answer| answer.cluster_id == cluster_id);
         answers
     }
 
-    /// Returns whether a member at one of the URLs can read. For that, its cluster needs a leader and a quorum.
+    /// Returns whether any of the peers can serve a linearizable read, which proves that it has a leader and a quorum.
     pub async fn can_read(self, urls: &[Url]) -> bool {
         let questions = urls.iter().map(|url| fetch::get(self.dial, url.as_str(), "/downgrade/enabled", self.limit));
         let mut answers: FuturesUnordered<_> = questions.collect();
@@ -90,15 +90,15 @@ impl<'a> Peers<'a> {
         false
     }
 
-    /// Returns whether the member at `url` runs etcd, or `None` if it doesn't respond. Only etcd has the endpoint that probes its peer protocol.
+    /// Returns whether the peer at `url` runs etcd, or `None` if it doesn't respond. Only etcd serves `/raft/probing`.
     async fn is_etcd(self, url: &Url) -> Option<bool> {
         let answer = fetch::get(self.dial, url.as_str(), "/raft/probing", self.limit).await?;
         let probe = serde_json::from_slice::<serde_json::Value>(answer.body());
         Some(answer.status().is_success() && probe.is_ok_and(|probe| probe.get("OK").is_some()))
     }
 
-    /// Returns an error if one of the members that have given these answers runs etcd. Otherwise, returns the URLs of those that run Quorate.
-    /// A member that doesn't respond again is in neither group.
+    /// Probes the peers that sent these member lists. Fails if any runs etcd, and otherwise returns the URLs of those
+    /// confirmed to run Quorate.
     pub async fn refuse_etcd(self, answers: impl IntoIterator<Item = &Answer>) -> Result<Vec<Url>, Error> {
         let probes =
             answers.into_iter().map(|Answer { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
@@ -110,7 +110,7 @@ impl<'a> Peers<'a> {
         Ok(quorate.into_iter().map(|(url, _)| url).collect())
     }
 
-    /// Asks the members for the cluster's client URLs.
+    /// Fetches the client URLs of all members.
     pub async fn client_urls(self, urls: &[Url]) -> Vec<String> {
         let answers = self.ask(urls).await;
         let mut found: Vec<String> =
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn learners_and_half_of_the_voters_are_no_quorum() {
+    fn quorum_needs_majority_of_voters_and_ignores_learners() {
         let members: Vec<Listed> =
             serde_json::from_str(r#"[{"id":1},{"id":2},{"id":3},{"id":4,"isLearner":true}]"#).unwrap();
         for (ids, expected) in [(vec![], false), (vec![1, 4], false), (vec![1, 2], true)] {

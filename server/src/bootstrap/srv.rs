@@ -1,8 +1,7 @@
-//! `--discovery-srv`: finds the first members in the SRV records of a domain.
+//! DNS discovery (`--discovery-srv`): finds the initial members in a domain's SRV records.
 //!
-//! Records of `_etcd-server-ssl._tcp` stand for https, and those of `_etcd-server._tcp` for http. One of the two may be missing.
-//! The record with an address that this member advertises is this member. The names of the others are numbers in the order of
-//! their records.
+//! `_etcd-server-ssl._tcp` records give https URLs, and `_etcd-server._tcp` records http URLs. Either may be missing.
+//! The record that resolves to an advertised peer URL gets this member's name, and the others are numbered in order.
 
 use std::net::SocketAddr;
 
@@ -24,7 +23,7 @@ pub enum Error {
     NotAmong { name: String, found: String, advertised: String, details: String },
 }
 
-/// Returns the members in the form of `--initial-cluster`.
+/// Returns the members in `--initial-cluster` format.
 pub async fn list(config: &Config, domain: &str) -> Result<String, Error> {
     let mut own = Vec::new();
     for url in &config.advertise_peer_urls {

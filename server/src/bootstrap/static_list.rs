@@ -1,4 +1,4 @@
-//! Reads the first members from a list on the command line: `--initial-cluster name=url,name=url`.
+//! Static bootstrap: reads the initial members from `--initial-cluster name=url,name=url`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,16 +7,16 @@ use quorate_config::{Config, Url, url};
 use quorate_format::initial_cluster;
 use quorate_member::identity::{Identity, cluster_id, member_id};
 
-/// Time for which names are looked up again, because members may start before DNS knows all of them.
+/// How long to retry DNS lookups, because members may start before all their records exist.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RESOLVE_RETRY: Duration = Duration::from_secs(1);
 
 /// The members with which a new cluster starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// Ordered by id. Ids are unique.
+    /// Ordered by ID. IDs are unique.
     pub members: Vec<Member>,
-    /// The id of this member. It is always one of `members`.
+    /// The ID of this member. It is always one of `members`.
     pub own: u64,
     pub cluster_id: u64,
     pub token: String,
@@ -65,7 +65,7 @@ pub fn others(config: &Config) -> Vec<Url> {
     named.into_values().flatten().filter(|url| !config.advertise_peer_urls.contains(url)).collect()
 }
 
-/// Returns the ids of this member and its cluster if it is the only member.
+/// Returns the IDs that this member would have in a new single-member cluster.
 pub fn alone(config: &Config) -> Result<Identity, Error> {
     let named = BTreeMap::from([(config.name.clone(), config.advertise_peer_urls.clone())]);
     let InitialCluster { own, cluster_id, .. } = assemble(&config.initial_cluster_token, &config.name, named)?;
@@ -77,7 +77,7 @@ pub fn parse(list: &str) -> Result<BTreeMap<String, Vec<Url>>, Error> {
     initial_cluster::parse(list, Url::parse).map_err(Error::List)
 }
 
-/// Computes the ids. Returns an error if the list has a URL twice.
+/// Computes the IDs. Returns an error if the list has a URL twice.
 pub fn assemble(token: &str, own_name: &str, named: BTreeMap<String, Vec<Url>>) -> Result<InitialCluster, Error> {
     let text = initial_cluster::print(&named);
     let mut seen = BTreeSet::new();
@@ -189,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_one_has_etcds_ids() {
+    fn default_single_member_ids_match_etcd() {
         let cluster = check("default=http://localhost:2380", "default", "http://localhost:2380").unwrap();
         assert_eq!((cluster.own, cluster.cluster_id), (0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32));
         assert_eq!(cluster.members.len(), 1);
     }
 
     #[test]
-    fn a_name_may_have_several_addresses() {
+    fn member_name_may_have_multiple_peer_urls() {
         let cluster = check(
             "a=http://10.0.0.1:1,b=http://10.0.0.2:1,a=http://10.0.0.1:2",
             "a",
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_the_same_however_users_write_them() {
+    fn initial_cluster_ignores_order_whitespace_and_host_case() {
         let expected = check("a=http://localhost:1,b=http://localhost:2", "a", "http://localhost:1").unwrap();
         for list in ["b=http://localhost:2, a=http://localhost:1", "a = HTTP://LocalHost:1,\n b=http://LOCALHOST:2,"] {
             assert_eq!(check(list, "a", "http://Localhost:1"), Ok(expected.clone()), "{list}");
@@ -218,13 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_same_host_are_equal() {
+    fn urls_that_resolve_to_same_address_match() {
         assert!(check("a=http://127.0.0.1:1", "a", "http://127.0.0.1:1").is_ok());
         assert!(check("a=http://[::1]:1", "a", "http://[0:0::1]:1").is_ok());
     }
 
     #[test]
-    fn bad_lists_are_refused_in_etcds_words() {
+    fn invalid_initial_cluster_fails_with_etcd_message() {
         for (list, own, advertised, message) in [
             (
                 "a=http://10.0.0.1:1",

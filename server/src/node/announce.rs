@@ -1,4 +1,4 @@
-//! Announces the start and the end of a member in its log, with etcd's texts and fields.
+//! Startup and shutdown log lines, with etcd's messages and fields.
 
 use quorate_config::url::texts;
 use quorate_config::{self as config, API_VERSION, Config};
@@ -23,7 +23,7 @@ pub(super) fn start(config: &Config) {
     );
 }
 
-/// Announces that peers and probes are served. Clients are served later.
+/// Logs that the peer and metrics listeners are up. Clients are served later.
 pub(super) fn serving_peers(config: &Config, member_id: u64) {
     for url in &config.listen_peer_urls {
         tracing::info!(address = url.address(), "serving peer traffic");
@@ -53,7 +53,7 @@ pub(super) fn serving_clients(config: &Config) {
     }
 }
 
-/// Writes `message` with the fields by which etcd tells the members on one machine apart when they end.
+/// Logs a shutdown `message`, with the fields that etcd uses to identify the member.
 pub(super) fn end(config: &Config, message: &str) {
     tracing::info!(
         name = config.name,
@@ -76,7 +76,7 @@ mod tests {
     use crate::node::test_config::read;
 
     #[tokio::test]
-    async fn the_first_line_has_the_settings() {
+    async fn startup_log_line_includes_settings() {
         let config = config(&["--data-dir=/nowhere", "--max-txn-ops=7"]);
         let lines = capture::lines(|| start(&config));
         let line: Value = serde_json::from_str(&lines[0]).unwrap();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn served_addresses_are_logged_with_their_traffic() {
+    fn client_listeners_are_logged_with_traffic_type() {
         let shared = config(&[]);
         let mut split = shared.clone();
         split.listen_client_http_urls = vec![Url::parse("https://127.0.0.1:8080").unwrap()];
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_names_the_member() {
+    fn shutdown_log_line_identifies_member() {
         let config = config(&["--name=a", "--data-dir=data"]);
         assert_eq!(
             capture::lines(|| end(&config, "closed etcd server")),
@@ -122,7 +122,8 @@ mod tests {
         );
     }
 
-    /// Flags that take any text, and whose values may be logged. A new flag belongs here, unless `quorate_format::secret` hides its value.
+    /// Free-form string flags whose values may be logged. A new flag belongs here, unless `quorate_format::secret`
+    /// redacts it.
     const SHOWN: [&str; 47] = [
         "auth-token",
         "auto-compaction-mode",
@@ -173,14 +174,14 @@ mod tests {
         "wal-dir",
     ];
 
-    /// Beginnings of command lines. Some flags only have an effect with discovery or tracing.
+    /// Base command lines, because some flags take effect only with discovery or tracing.
     const BEGINNINGS: [&[&str]; 3] = [
         &[],
         &["--discovery=http://a.test/token", "--enable-distributed-tracing"],
         &["--discovery-endpoints=http://a.test", "--discovery-token=t"],
     ];
 
-    /// Logs what a member logs before it starts. Returns what it prints.
+    /// Runs the startup logging for a configuration. Returns the output that would go to stderr.
     fn begin(args: Vec<String>, variables: Vec<(String, String)>, file: String) -> String {
         command_line::announce(args.iter().map(OsString::from));
         let command = Command::read(&Sources {
@@ -205,7 +206,7 @@ mod tests {
         String::new()
     }
 
-    /// Returns everything that is logged or printed if a flag has this value, wherever the value comes from.
+    /// Returns all output from setting `flag` to `value` by command line, environment and config file.
     fn written(flag: &str, value: &str) -> String {
         let variable = format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"));
         let mut printed = String::new();
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_of_a_setting_reaches_the_log() {
+    fn secrets_in_settings_are_never_logged() {
         let Command::Print(help) = read(&["--help"]) else { panic!("--help prints") };
         let flags = help.stdout.lines().filter_map(|line| Some(line.strip_prefix("  --")?.split_once(' ')?.0));
         let flags: Vec<&str> = flags.collect();

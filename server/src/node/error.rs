@@ -1,4 +1,4 @@
-//! Errors because of which a member doesn't start.
+//! Startup errors.
 
 use std::path::PathBuf;
 
@@ -39,7 +39,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns whether the member's data is missing or damaged, so that no restart helps.
+    /// Returns whether the member's data is missing or corrupt, so that restarting won't help.
     pub fn is_loss(&self) -> bool {
         match self {
             Self::Recovery(error) => error.is_loss(),
@@ -49,12 +49,12 @@ impl Error {
     }
 }
 
-/// Compares the messages with which a member ends with the table in docs/recovery.md.
+/// Checks the table of exit reasons in docs/recovery.md against the source code.
 #[cfg(test)]
 mod tests {
     const MAIN: &str = include_str!("../main.rs");
 
-    /// All errors whose messages can be the reason of an end, each with its source. Other errors are only the cause of one of these.
+    /// The error types that can be a member's top-level exit reason, each with its source file.
     const ERRORS: [(&str, &str); 14] = [
         ("auth::Error", include_str!("../../api/src/client/auth/jwt.rs")),
         ("bootstrap::Error", include_str!("../bootstrap/error.rs")),
@@ -72,7 +72,7 @@ mod tests {
         ("traces::Error", include_str!("../../telemetry/src/traces.rs")),
     ];
 
-    /// Other files with texts that the page quotes.
+    /// Other source files with messages that docs/recovery.md quotes.
     const QUOTED: [&str; 6] = [
         include_str!("../../config/src/source/args.rs"),
         include_str!("../../config/src/error.rs"),
@@ -82,10 +82,10 @@ mod tests {
         include_str!("../../consensus/src/membership/rejoin.rs"),
     ];
 
-    /// Messages without a row: only a test can cause the first one, and the second one is for subcommands, which aren't members.
-    const UNEXPLAINED: [&str; 2] = ["a log is already open in this process", "the program failed"];
+    /// Messages exempt from the table: the first occurs only in tests, the second only in subcommands.
+    const UNEXPLAINED: [&str; 2] = ["logging is already initialized", "the command failed"];
 
-    /// Returns a source without its tests, and with strings that were continued on the next line in one piece.
+    /// Strips the tests from a source file, and joins continued string literals.
     fn product(source: &str) -> String {
         let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let mut pieces = code.split("\\\n");
@@ -93,20 +93,20 @@ mod tests {
         pieces.fold(first, |joined, piece| joined + piece.trim_start())
     }
 
-    /// Returns the strings that follow a text in a source.
+    /// Returns each string literal that directly follows `text` in `source`.
     fn strings(source: &str, text: &str) -> Vec<String> {
         let code = product(source);
         let found = code.split(text).skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"'));
         found.filter_map(|found| Some(found[..found.find('"')?].to_owned())).collect()
     }
 
-    /// Returns the types of the errors whose messages an error passes on as its own.
+    /// Returns the error types wrapped by `#[error(transparent)]` variants.
     fn passed_on(source: &str) -> Vec<&str> {
         let variants = source.split("#[error(transparent)]").skip(1);
         variants.filter_map(|variant| variant.split(['(', ')', ' ']).find(|word| word.contains("::"))).collect()
     }
 
-    /// Returns the texts in the rows of the table, each as the pieces between its placeholders, such as `...` and `ID`.
+    /// Returns the messages quoted in the table, each split at placeholders such as `...` and `ID`.
     fn rows() -> Vec<Vec<String>> {
         let page = std::fs::read_to_string("../docs/recovery.md").unwrap();
         let (_, section) = page.split_once("\n## Why a member ends by itself\n").unwrap();
@@ -129,15 +129,15 @@ mod tests {
         pieces.iter().all(|piece| text.contains(piece))
     }
 
-    /// Returns whether a row explains a message. The row for wrong settings is for all messages that name a flag. After a loss of data,
-    /// `--force-new-cluster` is advice and no setting to correct, so such a message needs another row.
+    /// Returns whether a table row covers `message`. The row for invalid settings covers any message that names a flag,
+    /// except `--force-new-cluster`: that is recovery advice, and needs its own row.
     fn explains(row: &[String], message: &str) -> bool {
         let is_for_settings = row == ["--"];
         has(message, row) && !(is_for_settings && message.contains("--force-new-cluster"))
     }
 
     #[test]
-    fn each_error_that_ends_a_member_has_a_row() {
+    fn every_fatal_error_is_documented() {
         let rows = rows();
         let errors = ERRORS.iter().flat_map(|(_, source)| strings(source, "#[error("));
         for message in errors.chain(strings(MAIN, "fatal = true,")) {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_errors_is_complete() {
+    fn error_list_includes_all_transparently_wrapped_types() {
         for (name, source) in ERRORS {
             for inner in passed_on(&product(source)) {
                 let is_listed = ERRORS.iter().any(|(listed, _)| *listed == inner);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_quotes_the_server() {
+    fn every_documented_error_exists_in_source() {
         let errors = ERRORS.map(|(_, source)| source);
         let sources: Vec<String> = errors.into_iter().chain(QUOTED).chain([MAIN]).map(product).collect();
         for row in rows() {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_separate_the_pieces_of_a_text() {
+    fn documented_message_is_split_at_placeholders() {
         assert_eq!(pieces("member ID has N, as the file"), ["member", "has", "as the file"]);
         assert_eq!(pieces("... is damaged at byte ..."), ["is damaged at byte"]);
         assert_eq!(pieces("--..."), ["--"]);

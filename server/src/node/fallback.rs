@@ -1,7 +1,7 @@
 //! `--discovery-fallback=proxy`: if the cluster is full, the process becomes a proxy to it instead of a member.
 //!
-//! `<data-dir>/proxy/cluster` records that the process is a proxy, as with etcd. So a restart doesn't ask the discovery
-//! service again. The proxy has no data. It asks the members at their peer URLs for their client URLs.
+//! `<data-dir>/proxy/cluster` records that the process is a proxy, as with etcd. So a restart doesn't contact the discovery
+//! service again. The proxy has no data. It fetches the members' client URLs from their peer ports.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use super::security::{self, Security};
 use super::{Ended, Error};
 use crate::bootstrap::{self, Peers, discovery_url};
 
-/// Time between two updates of the members' client URLs.
+/// Interval between refreshes of the members' client URLs.
 const REFRESH: Duration = Duration::from_secs(30);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
 const CONNECT: Duration = Duration::from_secs(2);
@@ -39,9 +39,9 @@ struct Cluster {
     peer_urls: Vec<String>,
 }
 
-/// Runs a member, or a proxy if this process has to be one.
+/// Runs a member, or a proxy if discovery finds the cluster full.
 ///
-/// The future is boxed, so that it is compiled only in this crate, and not again in the program that runs it.
+/// The future is boxed, so that it is compiled once in this crate, and not again in the binary.
 pub fn run(
     config: Config,
     metrics: Arc<Metrics>,
@@ -82,8 +82,7 @@ fn read(file: &Path) -> io::Result<Option<Cluster>> {
     }
 }
 
-/// Records that this process is a proxy, and removes its member directory. That directory has no log, because the member never
-/// began.
+/// Records that this process is a proxy, and deletes its member directory, which has no WAL yet.
 fn record(config: &Config, file: &Path, peer_urls: &[String]) -> io::Result<()> {
     let text = serde_json::to_vec(&Cluster { peer_urls: peer_urls.to_vec() }).map_err(io::Error::other)?;
     if let Some(folder) = file.parent() {
@@ -141,7 +140,7 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
     Ok(grpc::run(options, stop).await?)
 }
 
-/// Returns the members' client URLs. Waits until at least one member answers, because they may be starting.
+/// Fetches the members' client URLs. Retries until there are some, because the members may still be starting.
 async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
     let mut backoff = RETRY;
     loop {
@@ -149,12 +148,12 @@ async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
         if !found.is_empty() {
             return found;
         }
-        tracing::warn!(?peers, "no member has returned client URLs; asking again");
+        tracing::warn!(?peers, "no member has returned client URLs; retrying");
         backoff.wait().await;
     }
 }
 
-/// Connects with the certificate and authorities for clients. Without these, uses those for peers.
+/// Returns a dialer with the client certificate and CA, or the peer dialer if neither is configured.
 fn to_members(config: &Config, to_peers: &Dial) -> Result<Dial, Error> {
     let tls = &config.client_tls;
     if tls.is_empty() && tls.trusted_ca_file.is_none() {
@@ -175,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn registrations_name_peer_urls() {
+    fn peer_urls_are_extracted_from_registrations() {
         let members = ["a=http://a:2380,a=http://b:2380".to_owned(), "c=http://c:2380".to_owned()];
         assert_eq!(peer_urls(&members), ["http://a:2380", "http://b:2380", "http://c:2380"]);
     }

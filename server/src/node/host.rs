@@ -1,4 +1,4 @@
-//! The real machine, as `recovery` uses it.
+//! The production implementation of [`recovery::Host`].
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub struct Host<'a> {
     pub config: &'a Config,
     pub metrics: &'a Arc<Metrics>,
     pub patience: &'a Patience,
-    /// `None` after the start, when the member's services have the sockets.
+    /// `None` after startup, once the member's services own the sockets.
     pub sockets: Option<&'a Sockets>,
 }
 

@@ -1,5 +1,4 @@
-//! Connects the parts of a member. Only this module knows all of them. It has their start order and stop order, and
-//! nothing else.
+//! Wires a member's components together, and defines their startup and shutdown order.
 
 mod announce;
 mod error;
@@ -47,7 +46,7 @@ pub use crate::recovery::Ended;
 use crate::recovery::{Opened, Recovery, Supervisor};
 use crate::{bootstrap, open_files};
 
-/// Runs a member until `stop`, or until a part of it fails.
+/// Runs a member until `stop` is cancelled or a component fails.
 pub async fn run(
     config: Config,
     metrics: Arc<Metrics>,
@@ -67,7 +66,7 @@ pub async fn run(
     let gateway_routes = config.enable_grpc_gateway.then(gateway::Routes::load).transpose()?;
     let host = Host { config: &config, metrics: &metrics, patience: &patience, sockets: Some(&sockets) };
     let recovery = Recovery { config: &config, folder: &folder, dial: &security.to_peers, host: &host };
-    // On the heap, because a member that runs doesn't need the space of this future.
+    // Boxed, so that this large future's memory is freed after startup.
     let opening = Box::pin(open::open(&recovery, &sockets));
     let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(Ended::Stopped) };
     let Some(opened) = opened? else { return Ok(Ended::Removed) };
@@ -76,7 +75,7 @@ pub async fn run(
     run_opened(&recovery, log, &stop, Prepared { sockets, disks, gateway_routes }, opened).await
 }
 
-/// What a member prepares before it opens its log and its store.
+/// Resources acquired before the WAL and the store are opened.
 struct Prepared {
     sockets: Sockets,
     disks: Disks,
@@ -84,7 +83,7 @@ struct Prepared {
     gateway_routes: Option<gateway::Routes>,
 }
 
-/// Starts the parts of a member whose log and store are open. Stops them after `stop`, or after one of them has failed.
+/// Starts the components on an open WAL and store. Shuts them down gracefully when `stop` is cancelled or one fails.
 async fn run_opened(
     recovery: &Recovery<'_, Host<'_>>,
     log: telemetry::Handle,
@@ -105,7 +104,7 @@ async fn run_opened(
     };
     let raft = match started {
         Err(error) if patience.needs_restart() => {
-            // Clients and other members must not wait for responses.
+            // Close the listeners, so that clients and peers fail fast.
             drop(sockets);
             return Ok(wait_for_space(&error, disks, stop).await);
         }
@@ -153,7 +152,7 @@ async fn run_opened(
     Ok(ended)
 }
 
-/// Waits until the next start has space for the log entries that the store must apply first. This one has failed with `error`.
+/// After WAL replay has failed on a full disk, waits for enough free space to restart.
 async fn wait_for_space(error: &consensus::StartError, disks: Disks, stop: &CancellationToken) -> Ended {
     let reason = last_words::chain(error);
     tracing::error!(reason, "no space left on the disk of this member to start: waiting for some; nothing is lost");
@@ -171,8 +170,7 @@ fn look_at_disks(config: &Config, folder: &DataFolder) -> Disks {
     disks
 }
 
-/// Does what must be done before clients are served: publishes the member's name and URLs, and compares its data with
-/// that of the other members.
+/// Prepares to serve clients: publishes the member's name and client URLs, and runs the initial corruption check.
 async fn get_ready(config: &Config, raft: &consensus::Handle, store: &Store, was_here: bool) {
     let identity = raft.identity();
     let client_urls = texts(&config.advertise_client_urls);
@@ -352,7 +350,7 @@ impl Running {
     }
 }
 
-/// Permits for connections. Clients that use all of theirs must not keep probes out, because a supervisor would restart the member.
+/// Connection limits. Health probes have their own, so that clients can't starve them and get the member restarted.
 struct Places {
     clients: Arc<Semaphore>,
     /// Permits for `--listen-metrics-urls`.
@@ -360,7 +358,7 @@ struct Places {
 }
 
 impl Places {
-    /// Divides the permits. Probes get a tenth if they have an address of their own.
+    /// Splits the connection limit. `--listen-metrics-urls`, if set, gets a tenth.
     fn new(all: usize, has_metrics_urls: bool) -> Self {
         let metrics = if has_metrics_urls { (all / 10).max(1) } else { 0 };
         let clients = all.saturating_sub(metrics).max(1);
@@ -368,7 +366,7 @@ impl Places {
     }
 }
 
-/// Returns the limit for connections, except those of peers: the process's limit for open files, minus what the process itself needs.
+/// Returns the limit on client and metrics connections: the open file limit minus the member's own needs.
 fn connections() -> usize {
     let connections = open_files::Shares::of_process().connections;
     usize::try_from(connections).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
@@ -379,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probes_have_places_that_clients_cannot_take() {
+    fn metrics_listener_has_reserved_connections() {
         let free = |all, has_metrics_urls| {
             let Places { clients, metrics } = Places::new(all, has_metrics_urls);
             (clients.available_permits(), metrics.available_permits())

@@ -1,4 +1,4 @@
-//! Records the measurements of the log, Raft and the store as metrics.
+//! Records WAL, Raft and store events as Prometheus metrics.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,10 +12,9 @@ use quorate_telemetry::metrics::{Metrics, Peer};
 use quorate_telemetry::traffic::Meter;
 use quorate_wal as wal;
 
-/// Longest duration of a sync that isn't logged as slow; etcd's value.
+/// A WAL fsync slower than this logs a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-/// Receiver of the log's measurements.
 pub struct WalTimes(pub Arc<Metrics>);
 
 impl wal::Observer for WalTimes {
@@ -33,11 +32,11 @@ impl wal::Observer for WalTimes {
     }
 }
 
-/// Receiver of Raft's measurements of the other members and of applied batches.
+/// Records peer, proposal and apply metrics.
 pub struct RaftTimes {
     metrics: Arc<Metrics>,
     member_id: u64,
-    /// Longest time for applying a batch without a warning in the log.
+    /// Applying a batch more slowly than this logs a warning.
     slow_apply: Duration,
     peers: Mutex<HashMap<u64, Arc<Peer>>>,
 }
@@ -161,7 +160,6 @@ impl consensus::Observer for RaftTimes {
     }
 }
 
-/// Receiver of the store's measurements.
 pub struct StoreTimes(pub Arc<Metrics>);
 
 impl store::Observer for StoreTimes {
@@ -237,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_syncs_and_applies_are_logged_as_in_etcd() {
+    fn slow_fsync_and_apply_are_logged_like_etcd() {
         let metrics = Arc::new(Metrics::new(false));
         let lines = capture::lines(|| {
             let log = WalTimes(metrics.clone());

@@ -1,4 +1,4 @@
-//! Opens a member's log and store: imports etcd's data, lets `recovery` open what exists, or begins a new member.
+//! Opens a member's WAL and store: imports etcd's data, recovers existing data, or bootstraps a new member.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::sockets::Sockets;
 use crate::bootstrap;
 use crate::recovery::{self, Host as _, Opened, Recovery, Start};
 
-/// Returns `None` if the other members have removed this one.
+/// Opens or creates the member's data. Returns `None` if it was removed from the cluster.
 pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<Option<Opened>, Error> {
     let Recovery { config, folder, dial, host } = *recovery;
     if let Some(import) = bootstrap::Import::prepare(folder, &config.wal_path(), &host.wal_options())? {
@@ -53,7 +53,7 @@ async fn begin(recovery: &Recovery<'_, Host<'_>>) -> Result<Opened, Error> {
     Ok(opened)
 }
 
-/// Returns the store's free space to the disk, if there is at least as much as the threshold.
+/// Defragments the store if that would reclaim at least the threshold.
 async fn defragment_at_start(store: &Store, threshold_megabytes: Option<u64>) -> Result<(), store::Error> {
     let Some(threshold_megabytes) = threshold_megabytes else { return Ok(()) };
     let size = store.size();
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_defragmentation_at_the_start_is_logged_as_in_etcd() {
+    async fn bootstrap_defrag_is_logged_like_etcd() {
         let dir = tempfile::tempdir().unwrap();
         let (store, _writer) = Store::open(&dir.path().join("store"), store::Options::default()).unwrap();
         let capture = Capture::begin();

@@ -1,4 +1,4 @@
-//! Makes the parts of a member from its configuration. The simulator uses the same functions.
+//! Builds a member's components from its configuration. Shared with the simulator.
 
 use std::io;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub fn raft_options(
     }
 }
 
-/// Returns the member as the services for clients use it.
+/// Builds the member handle that the client services use.
 pub fn client_member(
     config: &Config,
     raft: &consensus::Handle,

@@ -1,5 +1,4 @@
-//! Loads the certificates for the listeners and for the connections to other members. etcd's rules decide which flags are
-//! needed.
+//! Loads the TLS and mTLS settings of the listeners and the peer dialer, by etcd's rules.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -106,10 +105,10 @@ impl Side<'_> {
         }
     }
 
-    /// Logs the URLs without TLS. `ignored` says which settings have no effect there.
+    /// Warns about each plaintext URL. `ignored` names the TLS settings that have no effect on it.
     fn warn_about_plain_urls(&self, ignored: &str) {
         for url in self.urls.iter().filter(|url| !url.is_tls()) {
-            // etcd's texts and fields differ between the two kinds of URLs.
+            // etcd uses different messages and fields for client and peer URLs.
             if self.prefix.is_empty() {
                 tracing::warn!("client-url" = url.as_str(), "scheme is http or unix while {ignored}");
             } else {
@@ -145,8 +144,7 @@ impl Side<'_> {
     }
 }
 
-/// Returns the connector to the other members. Without an authority of its own, a member uses those of the system, if
-/// there are any.
+/// Returns the dialer for peers. Without `--peer-trusted-ca-file`, it trusts the system CAs, if any.
 fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<Dial, Error> {
     let tls = &config.peer_tls;
     let is_generated = tls.auto && tls.cert_file.is_none();
@@ -171,7 +169,7 @@ fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<D
         Some(address) => {
             tracing::info!("LocalAddr" = %address, note = "setting member localAddr", "setting member local address");
         }
-        // Without an address that isn't a loopback, the system chooses one.
+        // No advertised peer URL has a non-loopback IP, so the OS picks the source address.
         None if config.feature_gates.enabled(Gate::SetMemberLocalAddr) => tracing::warn!(
             "advertise-peer-urls" = ?texts(&config.advertise_peer_urls),
             note = "unable to set a member local address: no host of --initial-advertise-peer-urls is an address that is not a loopback",
@@ -206,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_without_effect_are_logged_as_in_etcd() {
+    fn ignored_tls_settings_are_logged_like_etcd() {
         let url = Url::parse("http://localhost:2380").unwrap();
         let tls = Tls { client_cert_auth: true, ..Tls::default() };
         let side = |prefix| Side { prefix, tls: &tls, urls: vec![&url], fixtures: PathBuf::new() };
@@ -232,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_flags() {
+    fn tls_errors_name_offending_flags() {
         for (flags, expected) in [
             (vec!["--cipher-suites=NOPE"], r#"--cipher-suites can't be used: unexpected TLS cipher suite "NOPE""#),
             (

@@ -19,7 +19,7 @@ use super::security::local_address;
 
 type Settings = Vec<(&'static str, Value)>;
 
-/// Returns all settings, without their secrets.
+/// Returns all settings, with secrets redacted.
 pub(super) fn settings(config: &Config) -> Map<String, Value> {
     let groups = [
         member(config),
@@ -254,7 +254,7 @@ fn tracing(tracing: Option<&Tracing>) -> Settings {
     ]
 }
 
-/// Returns a path as text. If there is no path, the text is empty.
+/// Converts a path to a JSON string, which is empty for `None`.
 fn path(path: Option<&Path>) -> Value {
     path.map(|path| path.display().to_string()).unwrap_or_default().into()
 }
@@ -286,7 +286,7 @@ mod tests {
         "v2-deprecation",
     ];
 
-    /// Flags for which etcd's line has another name.
+    /// Flags that etcd logs under a different name.
     const RENAMED: [(&str, &str); 4] = [
         ("compact-hash-check-time", "compact-check-time-interval"),
         ("corrupt-check-time", "corrupt-check-time-interval"),
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_have_the_values_that_etcd_logs() {
+    fn logged_setting_values_match_etcd() {
         let settings = settings_of(&["--name=a", "--quota-backend-bytes=-1", "--auto-compaction-retention=1h"]);
         for (name, value) in [
             ("heartbeat-interval", json!("100ms")),

@@ -1,4 +1,4 @@
-//! The sockets of a member, and what they answer before the member can serve.
+//! A member's listeners, and the placeholder responses they serve during startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use quorate_telemetry::metrics::Metrics;
 use super::security::Security;
 use super::{access, keepalive_timeout};
 
-/// Time for which a member that rebuilds its store lets callers wait. Most rebuilds are over by then, and `etcdctl` waits for five seconds.
+/// How long connections wait during a store rebuild before they get "not ready" responses. Most rebuilds finish sooner,
+/// and `etcdctl` times out after five seconds.
 const SILENCE: Duration = Duration::from_secs(4);
 
 /// All listening sockets. They are bound before anything is written, so that a port in use can't leave an incomplete
@@ -40,7 +41,7 @@ impl Sockets {
             keepalive_interval: Some(config.raft_read_timeout),
             keepalive_timeout: config.raft_write_timeout,
             reuse_port: config.socket_reuse_port,
-            // Short, because a leader's append stream never ends by itself.
+            // Short, because a leader's append stream never closes by itself.
             drain: Duration::from_millis(200),
         };
         let clients = security.clients.as_ref();
@@ -52,7 +53,7 @@ impl Sockets {
         })
     }
 
-    /// Answers clients and probes until `work` is done.
+    /// Serves health probes, and "not ready" errors to clients, until `work` completes.
     pub async fn answer_during<T>(
         &self,
         config: &Config,
@@ -70,7 +71,7 @@ impl Sockets {
         waiting::answer_during(work, listeners, &admin, access(config)).await
     }
 
-    /// Answers clients and probes if `work` takes long. Until then, their connections wait.
+    /// Runs `work`, and starts serving "not ready" responses if it is slow. Until then, connections wait.
     pub async fn answer_if_slow<T>(
         &self,
         config: &Config,
@@ -85,7 +86,7 @@ impl Sockets {
         }
     }
 
-    /// Tells the other members which process listens here, until `work` is done.
+    /// Serves `process_id` on the peer listeners until `work` completes.
     pub async fn answer_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         waiting::serve_during(work, self.peers.iter(), waiting::answer_peers(process_id)).await
     }
@@ -98,9 +99,9 @@ mod tests {
     use super::super::test_config;
     use super::*;
 
-    /// Without the responses, this rebuild would never end.
+    /// The fake rebuild sends the requests itself, so it finishes only if they are served.
     #[tokio::test]
-    async fn probes_and_clients_are_answered_during_a_long_rebuild() {
+    async fn probes_and_clients_get_responses_during_slow_rebuild() {
         let folder = tempfile::tempdir().unwrap();
         let (socket, clients) = listen_in(folder.path()).await;
         let sockets = Sockets { clients, ..Sockets::default() };

@@ -1,12 +1,12 @@
-//! Checks whether a member's log and store belong together.
+//! Checks that a member's WAL and store are consistent with each other.
 //!
-//! Log entries are deleted only after the store has flushed them. So the store's last entry is in the log, or directly before its first
-//! entry. The log can lack it for three reasons:
-//! - A crash has interrupted the installation of a snapshot between its two steps, which the store has recorded.
-//! - The log never had the entry. It was applied because a quorum of the other members had it on disk, while this member's log waited for
-//!   its disk. The store has recorded how much the log had by then. After that point, the log may have truncated entries, which come back
-//!   at a start.
-//! - The log has lost its end.
+//! Entries are purged only after the store has flushed them, so the last applied entry is normally in the WAL or
+//! directly before it. It can be missing for three reasons:
+//! - A crash interrupted a snapshot installation between replacing the store and purging the WAL. The store records
+//!   such installations.
+//! - The WAL lagged the store: the entry was applied because it was durable on a quorum of the other members. The store
+//!   records how far the WAL was durable then. Truncated entries beyond that point may reappear on restart.
+//! - The WAL has lost its tail.
 
 use std::io;
 use std::path::Path;
@@ -17,8 +17,8 @@ use quorate_wal::{Wal, receipt};
 
 use super::Error;
 
-/// Makes the log continue after the store's last entry, if the log lacks this entry although no disk has lost anything. Returns an error if
-/// log and store don't fit together; it names `folder`, the member's data directory.
+/// Fast-forwards the WAL to the store's last applied entry if it lacks that entry for a harmless reason. Fails on data
+/// loss. `folder` is used only in error messages.
 pub async fn ensure(wal: &Wal, store: &Store, folder: &Path) -> Result<(), Error> {
     let (purged, last, applied) = (wal.purged(), wal.last(), store.applied());
     if applied.index < purged.index {
@@ -30,11 +30,11 @@ pub async fn ensure(wal: &Wal, store: &Store, folder: &Path) -> Result<(), Error
     if !has_waited(wal, store)? && store.installed()? != Some(applied) {
         return Err(Error::LogBehindStore { folder: folder.to_owned(), last: last.index, applied: applied.index });
     }
-    tracing::info!(%last, %applied, "the log continues after the last entry that the store has applied");
+    tracing::info!(%last, %applied, "the WAL continues after the last entry that the store has applied");
     follow(wal, applied).await.map_err(Error::FollowStore)
 }
 
-/// Returns whether the log still has all entries that it had when the store applied its last one.
+/// Returns whether the WAL merely lagged: it still has every entry that was durable when the store last applied one.
 fn has_waited(wal: &Wal, store: &Store) -> Result<bool, Error> {
     let logged = store.logged()?;
     // The store may not know the terms of old entries.
@@ -76,10 +76,10 @@ mod tests {
         (store, writer)
     }
 
-    /// A replaced leader may be killed while it installs a snapshot from its successor. Then its log still has entries that the snapshot
-    /// has replaced.
+    /// A deposed leader may be killed while installing a snapshot. Its WAL then still has entries that the snapshot
+    /// supersedes.
     #[tokio::test]
-    async fn a_log_whose_entries_a_snapshot_has_replaced_continues_after_the_snapshot() {
+    async fn wal_fast_forwards_after_interrupted_snapshot_install() {
         let folder = tempfile::tempdir().unwrap();
         let place = |name: &str| folder.path().join(name);
         let wal = log_through(&place("wal"), 9).await;
@@ -98,18 +98,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_store_from_before_the_beginning_of_the_log_is_refused() {
+    async fn store_older_than_first_wal_entry_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let wal = log_through(&folder.path().join("wal"), 9).await;
         follow(&wal, Position::new(1, 5)).await.unwrap();
         let (store, _writer) = store_at(&folder.path().join("store"), Position::new(1, 3));
         let refused = ensure(&wal, &store, folder.path()).await;
         let Err(error @ Error::StoreTooOld { applied: 3, first: 6, .. }) = refused else { panic!("{refused:?}") };
-        assert!(error.to_string().contains("the store is missing or too old for this log"), "{error}");
+        assert!(error.to_string().contains("the store is missing or too old for this WAL"), "{error}");
     }
 
     #[tokio::test]
-    async fn a_log_without_entries_that_its_store_has_applied_continues_after_them() {
+    async fn lagging_wal_fast_forwards_to_applied_index() {
         let folder = tempfile::tempdir().unwrap();
         let wal = log_through(&folder.path().join("wal"), 5).await;
         let (store, mut writer) = store_at(&folder.path().join("store"), Position::new(1, 4));
@@ -120,9 +120,9 @@ mod tests {
         assert_eq!(wal.last(), Position::new(1, 9));
     }
 
-    /// The log waits for its disk while a new leader replaces the end of the log, and the process is killed.
+    /// A new leader overwrites the WAL's tail, and the process is killed before that is durable.
     #[tokio::test]
-    async fn a_log_whose_truncated_end_has_come_back_continues_after_its_store() {
+    async fn wal_fast_forwards_when_truncated_tail_reappears() {
         let folder = tempfile::tempdir().unwrap();
         let wal = log_through(&folder.path().join("wal"), 9).await;
         let (store, mut writer) = store_at(&folder.path().join("store"), Position::new(1, 4));
@@ -138,10 +138,10 @@ mod tests {
         assert_eq!(wal.last(), applied);
     }
 
-    /// A replaced leader installs a snapshot from its successor, and applies the next entry. It is killed while its log still waits for the
-    /// disk, which has entries that were never committed.
+    /// A deposed leader installs a snapshot and applies the next entry. It is killed before the WAL purge is durable,
+    /// so uncommitted entries remain on disk.
     #[tokio::test]
-    async fn a_log_that_a_snapshot_has_replaced_before_the_disk_was_ready_continues_after_its_store() {
+    async fn wal_fast_forwards_when_purge_after_snapshot_was_not_durable() {
         let folder = tempfile::tempdir().unwrap();
         let place = folder.path().join("wal");
         log_through(&place, 9).await.close().await.unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_lost_applied_entries_is_refused() {
+    async fn wal_that_lost_applied_entries_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let wal = log_through(&folder.path().join("wal"), 5).await;
         let (store, _writer) = store_at(&folder.path().join("store"), Position::new(1, 6));

@@ -1,30 +1,31 @@
-//! Chooses what a member does about a fault of its data. Uses no clock, disk or messages. docs/recovery.md has the same table.
+//! Chooses the recovery action for a data fault. Pure logic without clock or I/O. docs/recovery.md has the same table.
 
 use std::time::Duration;
 
 use quorate_config::OnDataLoss;
 
-/// Time after which a fault that can pass leads to a replacement, which can't be undone.
+/// How long a possibly transient fault must persist before the member is replaced, which is irreversible.
 pub const GRACE_BEFORE_REPLACEMENT: Duration = Duration::from_secs(60);
-/// Time after which an I/O error at a start leads to any other action. Those keep the member's id.
+/// How long an I/O error at startup must persist before any action that keeps the member ID.
 pub const GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// A checksum is wrong, or the log lacks entries that it had.
+    /// The WAL has a checksum mismatch, or has lost entries.
     WalDamaged,
     /// The disk returns I/O errors.
     WalUnreadable,
-    /// The log's directory is gone, or has only other files than segments.
+    /// The WAL directory is gone, or has files but no segments.
     WalMissing,
-    /// The log's directory is empty. It may be a mount point.
+    /// The WAL directory is empty, and may be an unmounted mount point.
     WalEmpty,
-    /// `--wal-dir` or a symbolic link leads to no log. A new log would be on the wrong disk if the volume isn't mounted.
+    /// There is no WAL at `--wal-dir` or behind a symlink. If the volume isn't mounted, a new WAL would land on the
+    /// wrong disk.
     WalVolumeMissing,
-    /// A checksum is wrong, or the store lacks entries that the log doesn't have any more.
+    /// The store has a checksum mismatch, or lacks entries that were purged from the WAL.
     StoreDamaged,
     StoreUnreadable,
-    /// An earlier process has recorded a loss that the data doesn't show, or that this member is replaced.
+    /// An earlier run recorded a replacement, or data loss that inspection can't detect.
     Recorded,
 }
 
@@ -38,12 +39,12 @@ impl Fault {
     }
 }
 
-/// What a member knows about the other members of its cluster.
+/// Whether the member has peers that could replace it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Others {
-    /// There are no others, or this member has lost its id.
+    /// The cluster has no other members, or this member's ID is lost.
     Absent,
-    /// Nothing that can be read says whether there are any.
+    /// The readable data doesn't show whether there are peers.
     Unknown,
     Known,
 }
@@ -53,18 +54,18 @@ pub enum Others {
 pub enum Force {
     Unset,
     Requested,
-    /// An earlier start has carried it out, and the flag is only still set.
+    /// The flag took effect on an earlier start, and was left set.
     StillSet,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Facts {
     pub fault: Fault,
-    /// Time for which this process has seen a fault at every look.
+    /// How long this process has observed a fault without interruption.
     pub lasted: Duration,
-    /// Whether the member takes part in its cluster.
+    /// Whether the fault was found at runtime rather than at startup.
     pub is_running: bool,
-    /// Whether the log is intact and begins at entry 1.
+    /// Whether the WAL is intact and starts at index 1.
     pub wal_is_complete: bool,
     pub others: Others,
     pub force: Force,
@@ -73,24 +74,24 @@ pub struct Facts {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Change nothing, and look at the data again.
+    /// Change nothing, and inspect the data again later.
     Wait,
-    /// Apply the whole log to an empty store. A running member restarts for that.
+    /// Replay the whole WAL into an empty store. A running member must restart first.
     RebuildStore,
-    /// Make a new log of what can be read.
+    /// Create a new WAL from the readable entries.
     SalvageWal,
-    /// Ask the other members for a new member in the place of this one.
+    /// Request that the cluster replace this member with a new member ID.
     Replace,
-    /// Serve what can be read, and tell the administrator how to repair the rest.
+    /// Keep serving the readable data, and log repair instructions.
     Serve,
     /// Exit with the reason.
     Stop(Obstacle),
 }
 
-/// Reason why a member isn't replaced.
+/// Why a member exits instead of being replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The fault itself needs an administrator.
+    /// The fault needs manual repair.
     Fault,
     OthersUnknown,
     /// `--on-data-loss=stop`.
@@ -154,7 +155,7 @@ mod tests {
         Fault::Recorded,
     ];
 
-    /// Returns the facts of a member of a cluster that has seen `fault` for a long time at its start.
+    /// Returns the state of a starting member that has peers and a long-standing `fault`.
     fn facts(fault: Fault) -> Facts {
         Facts {
             fault,
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn no_member_is_replaced_for_a_fault_that_can_still_pass_or_against_the_flag() {
+    fn replacement_respects_grace_period_and_on_data_loss_flag() {
         for facts in all_facts().filter(|facts| decide(*facts) == Action::Replace) {
             let can_pass = facts.fault.is_io_error() || facts.fault == Fault::WalEmpty;
             assert!(!can_pass || facts.lasted >= GRACE_BEFORE_REPLACEMENT, "{facts:?}");
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_given_up_only_with_consent_or_with_a_complete_log() {
+    fn data_is_discarded_only_with_force_flag_or_complete_wal() {
         for facts in all_facts() {
             match decide(facts) {
                 Action::SalvageWal => assert!(facts.force != Force::Unset && !facts.is_running, "{facts:?}"),
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_action() {
+    fn each_fault_maps_to_expected_recovery_action() {
         let stop = Action::Stop(Obstacle::Fault);
         let (wal, store) = (facts(Fault::WalDamaged), facts(Fault::StoreDamaged));
         let alone = |facts| Facts { others: Others::Absent, ..facts };

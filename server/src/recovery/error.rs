@@ -1,4 +1,4 @@
-//! Reasons why a member can't start with its data.
+//! Errors that keep a member from starting with its existing data.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,42 +19,40 @@ pub enum Error {
     #[error("the log of this member can't be used")]
     Wal(#[source] wal::Error),
     #[error(
-        "the log of this member can't be used, because it is damaged or incomplete: remove the member from the cluster and add it again with an \
-         empty data directory. If it is the only member, restore a snapshot, or continue with what its store and its log still have by \
-         --force-new-cluster"
+        "the log of this member can't be used, because it is corrupt or incomplete: remove the member from the cluster and add it again with an \
+         empty data directory. If it is the only member, restore a snapshot, or use --force-new-cluster to continue with the readable data"
     )]
     LogDamaged(#[source] wal::Error),
     #[error(
-        "the store of this member can't be used; if its files are damaged, remove the member from the cluster and add it \
+        "the store of this member can't be used; if its files are corrupt, remove the member from the cluster and add it \
          again with an empty data directory. For a single member, try `etcdutl repair`, or restore a snapshot"
     )]
     Store(#[source] store::Error),
     #[error("no space left on the member's disk to start: free some, or make it larger; nothing is lost")]
     DiskFull(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error(
-        "{} belongs to a member that has run before, but {} contains no log: a part of the data directory is gone. Mount its volume or put the \
-         log back, or remove the member from the cluster and add it again with an empty data directory. If it is the only member, \
+        "{} belongs to a member that has run before, but {} contains no WAL: a part of the data directory is gone. Mount its volume or put the WAL back, or remove the member from the cluster and add it again with an empty data directory. If it is the only member, \
          --force-new-cluster continues with its store, which may lack the last writes",
         member.display(), wal.display()
     )]
     LogMissing { member: PathBuf, wal: PathBuf },
     #[error(
-        "the log ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost the end of the log. A \
+        "the WAL ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost the end of the WAL. A \
          single member may have lost its last writes: restore a snapshot, or continue with the data in the store by --force-new-cluster",
         folder.display()
     )]
     LogBehindStore { folder: PathBuf, last: u64, applied: u64 },
     #[error(
-        "the store in {} ends at entry {applied}, and the log begins at entry {first}: the store is missing or too old for this log. Put the \
+        "the store in {} ends at entry {applied}, and the WAL starts at entry {first}: the store is missing or too old for this WAL. Put the \
          store back, remove the member and add a new one, or restore a snapshot",
         folder.display()
     )]
     StoreTooOld { folder: PathBuf, applied: u64, first: u64 },
-    /// The reason of a loss that an earlier process has recorded.
+    /// Data loss recorded by an earlier run.
     #[error("{0}")]
     Recorded(String),
     #[error(
-        "nothing that can be read has the addresses of the other members: if there are any, start this member with --initial-cluster, and they \
+        "no readable file has the peer URLs of the other members: if there are any, start this member with --initial-cluster, and they \
          replace it ({0})"
     )]
     OthersUnknown(String),
@@ -65,34 +63,33 @@ pub enum Error {
     #[error(
         "member {member_id:x} is running already, and {} is a copy of its data directory: add this one as a new member, with an empty directory{}",
         data_dir.display(),
-        if at.is_empty() { String::new() } else { format!(". The other one answers at {}", at.join(", ")) }
+        if at.is_empty() { String::new() } else { format!(". The other process listens at {}", at.join(", ")) }
     )]
     FolderCopied { member_id: u64, data_dir: PathBuf, at: Vec<String> },
     #[error(
-        "the others call member {member_id:x} at {}, where this process doesn't listen, so {} is a copy of its data directory. It is damaged \
-         or incomplete ({reason}). To run it as a cluster of its own, start it with --force-new-cluster",
+        "the other members expect member {member_id:x} at {}, where this process doesn't listen, so {} is a copy of its data directory. It is corrupt or incomplete ({reason}). To run it as a cluster of its own, start it with --force-new-cluster",
         at.join(", "),
         data_dir.display()
     )]
     DamagedCopy { member_id: u64, data_dir: PathBuf, at: Vec<String>, reason: String },
     #[error("--force-new-cluster is refused: {0}")]
     ForceRefused(&'static str),
-    /// Has the ids and addresses of the members that run.
+    /// Lists the IDs and peer URLs of the running members.
     #[error(
-        "--force-new-cluster is refused: the other members have a quorum without this one, and would end ({0}). Start this member without the \
+        "--force-new-cluster is refused: the other members have a quorum without this one, and would exit ({0}). Start this member without the \
          flag. To continue with its data alone, stop the others first"
     )]
     ClusterRuns(String),
-    #[error("failed to write the new membership to the log")]
+    #[error("failed to write the new membership to the WAL")]
     Force(#[source] io::Error),
-    #[error("failed to continue the log after the last entry that the store has applied")]
+    #[error("failed to continue the WAL after the last entry that the store has applied")]
     FollowStore(#[source] io::Error),
     #[error("the stored list of members is invalid")]
     Membership(#[from] consensus::MembershipError),
 }
 
 impl Error {
-    /// Returns whether the member's data is missing or damaged. Errors that can pass, such as a missing permission, don't count.
+    /// Returns whether the member's data is missing or corrupt. False for fixable errors, such as a missing permission.
     pub fn is_loss(&self) -> bool {
         match self {
             Self::Wal(error) => error.is_loss(),
@@ -119,7 +116,7 @@ impl Error {
     }
 }
 
-/// Returns the message of a member that isn't replaced because of its flag.
+/// Returns the exit message for data loss under `--on-data-loss=stop`.
 pub fn stopped_by_policy(reason: &str) -> String {
     format!(
         "this member has lost a part of its data, and --on-data-loss is stop. Put the data back, or start the member with \

@@ -1,7 +1,7 @@
-//! `--force-new-cluster`: if a cluster has lost its quorum for good, one member continues alone, with its data and its ids.
+//! `--force-new-cluster`: after permanent quorum loss, one member continues alone with its data and IDs.
 //!
-//! A new entry at the end of the log makes this member the only one. Uncommitted entries stay in the log: a quorum may have
-//! acknowledged them, and no other member is left to ask. So a write that seemed to fail may still take effect.
+//! A new membership entry removes all other members. Uncommitted entries are kept: a quorum may have acknowledged them,
+//! and no peer is left to tell. So a write that seemed to fail may still take effect.
 
 use quorate_config::Url;
 use quorate_config::url::texts;
@@ -14,16 +14,16 @@ use super::decision::Force;
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{Listed, Peers, parse_urls};
 
-/// Another member that runs, and knows this one as a member.
+/// A running peer whose member list still includes this member.
 struct Running {
     id: u64,
     urls: Vec<Url>,
-    /// The members that it knows.
+    /// The peer's member list.
     members: Vec<Listed>,
 }
 
 impl<H: Host> Recovery<'_, H> {
-    /// Makes this member the only one of its cluster if the flag asks for that.
+    /// Applies `--force-new-cluster`, unless it is left over from an earlier start and peers are running.
     pub(super) async fn force_if_due(
         &self,
         wal: &Wal,
@@ -36,7 +36,7 @@ impl<H: Host> Recovery<'_, H> {
         }
         if force == Force::StillSet && self.others_run(members, identity).await {
             tracing::warn!(
-                "--force-new-cluster was carried out by an earlier start, and the cluster has other members that run: ignoring it"
+                "--force-new-cluster took effect on an earlier start, and other members of the cluster are running: ignoring it"
             );
             return Ok(());
         }
@@ -44,15 +44,15 @@ impl<H: Host> Recovery<'_, H> {
         Ok(self.folder.mark_forced()?)
     }
 
-    /// Returns whether any other member of this cluster answers.
+    /// Returns whether any other member of this cluster responds.
     async fn others_run(&self, members: &[consensus::Member], identity: Identity) -> bool {
         let others = members.iter().filter(|member| member.id != identity.member_id);
         let urls = parse_urls(others.flat_map(|other| &other.peer_urls));
         !Peers::new(self.config, self.dial).ask_cluster(identity.cluster_id, &urls).await.is_empty()
     }
 
-    /// Returns an error if the other members have a quorum without this one and call it. If this member became the only one, they would learn
-    /// from it that they were removed, and end. Members that have removed this one don't call it.
+    /// Fails if the peers have a quorum without this member and still connect to it. After `--force-new-cluster`, it
+    /// would tell them that they were removed, and they would exit. Peers that have removed this member don't count.
     pub(super) async fn ensure_cluster_is_lost(
         &self,
         members: &[consensus::Member],
@@ -74,7 +74,7 @@ impl<H: Host> Recovery<'_, H> {
         let running: Vec<Running> = futures::future::join_all(asked).await.into_iter().flatten().collect();
         let ids: Vec<u64> = running.iter().map(|other| other.id).collect();
         let urls: Vec<Url> = running.iter().flat_map(|other| other.urls.clone()).collect();
-        // Members that run at addresses unknown to this one may belong to the quorum too.
+        // Also try a linearizable read: the quorum may include members whose URLs this one doesn't know.
         if !running.iter().any(|other| Listed::are_quorum(&other.members, &ids)) && !peers.can_read(&urls).await {
             return Ok(());
         }
@@ -83,15 +83,15 @@ impl<H: Host> Recovery<'_, H> {
     }
 }
 
-/// Makes this member the only one of `members`. `peer_urls` are used if they have no URLs for it.
+/// Removes all other `members`. `peer_urls` is the fallback if this member isn't in the list.
 async fn force_new_cluster(
     wal: &Wal,
     members: &[consensus::Member],
     member_id: u64,
     peer_urls: Vec<String>,
 ) -> Result<(), Error> {
-    // The others may have used the present term and the next index for another entry. A term also mustn't be lower than that of the last
-    // entry, which the store may have applied before the log had the term.
+    // Start a new term, because peers may have a different entry at the next index of the current one. The last entry's
+    // term may exceed the hard state's if the WAL lagged the store.
     let state = wal.state().unwrap_or_default();
     let term = state.term.max(wal.last().term) + 1;
     let state = HardState { term, vote: member_id, commit: state.commit, vote_committed: false };
@@ -113,7 +113,8 @@ async fn force_new_cluster(
             "--force-new-cluster: this member is now the only one; the removed members stop when they reach it"
         );
     }
-    // A start applies the committed entries before it answers any peer. So the first call of a removed member is refused already.
+    // Commit the entry now. Startup applies it before serving peers, so removed members are rejected from their first
+    // RPC.
     save_state(wal, HardState { commit: wal.last().index, ..state }).await
 }
 

@@ -1,5 +1,5 @@
-//! Keeps the old data of a replaced member, because it may be the only copy of some writes. It's a data directory of its own, next to the new
-//! data. It's deleted when the disk is full, or when the member is replaced again.
+//! Quarantines a replaced member's old data, which may be the only copy of some writes. It becomes a separate data
+//! directory next to the new data, and is deleted when the disk fills up or the member is replaced again.
 
 use std::io;
 use std::path::Path;
@@ -7,10 +7,9 @@ use std::path::Path;
 use quorate_machine::disk::Disk;
 use quorate_member::data_folder::{self, DataFolder, FORMER};
 
-/// Moves the files of the store and the log to a data directory of their own, if there is enough space to keep them next to the new data. Does
-/// nothing if they have been moved before, and continues a move that a crash interrupted.
+/// Moves the store and WAL files into quarantine, if there is enough free space. Idempotent, and resumes after a crash.
 ///
-/// Their directories stay: each may be a volume or a symbolic link, or have a parent that this user can't write.
+/// The directories themselves stay: each may be a mount point or a symlink, or have an unwritable parent.
 pub fn set_aside(folder: &DataFolder, former_id: u64, log: &Path) -> io::Result<()> {
     let (disk, root, store) = (folder.disk(), folder.root(), folder.store());
     let former = root.join(format!("{FORMER}{former_id:x}"));
@@ -32,10 +31,10 @@ pub fn set_aside(folder: &DataFolder, former_id: u64, log: &Path) -> io::Result<
     move_files(disk, &store, &member.join("store"), |_| true)?;
     let is_of_log = |name: &str| name.ends_with(".wal") || name == "synced.tmp";
     if let Err(error) = move_files(disk, log, &member.join("wal"), is_of_log) {
-        // Mostly, the log is on a disk of its own.
-        tracing::warn!(path = %log.display(), %error, "cannot keep the old log of this member; the old store is kept");
+        // The usual cause is a WAL on a different file system.
+        tracing::warn!(path = %log.display(), %error, "cannot keep the old WAL of this member; the old store is kept");
     }
-    // Without their names, the store and the log would be lost in a power failure.
+    // Make the new directory entries durable, or a power failure could lose the moved files.
     disk.sync_dir(&member)?;
     disk.sync_dir(&unfinished)?;
     disk.rename(&unfinished, &former)?;
@@ -62,7 +61,7 @@ fn bytes(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
         for path in data_folder::contents(disk, &dir)?.into_iter().map(|name| dir.join(name)) {
             match disk.list(&path) {
                 Ok(_) => dirs.push(path),
-                // A file that can't be opened is moved all the same.
+                // Count a file that can't be opened as empty. It can still be moved.
                 Err(_) => bytes += disk.open(&path).and_then(|file| file.size()).unwrap_or_default(),
             }
         }
@@ -86,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn old_data_stays_in_a_folder_until_the_next_replacement() {
+    fn old_data_is_kept_until_next_replacement() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, log) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
         for (former_id, name) in [(10, "former-a"), (11, "former-b")] {
@@ -104,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_that_a_crash_interrupted_is_completed() {
+    fn quarantine_resumes_after_crash() {
         for moved in 0..3 {
             let dir = tempfile::tempdir().unwrap();
             let (folder, log) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_to_the_log_stays_in_its_place() {
+    fn quarantine_keeps_wal_symlink() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(&dir.path().join("data")).unwrap();
         let (volume, link) = (dir.path().join("volume"), folder.member().join("wal"));

@@ -1,4 +1,4 @@
-//! Opens a member's log and store. If they have a fault, finds out what the member still has and knows.
+//! Opens a member's WAL and store. On a fault, classifies it and collects the state that survives.
 
 use std::error::Error as _;
 
@@ -17,10 +17,10 @@ use super::decision::{Fault, Others};
 use super::{Error, Host, Recovery, agreement};
 use crate::bootstrap::static_list;
 
-/// Bytes of entries to read at once.
+/// Batch size for scanning the WAL.
 const CHUNK_BYTES: usize = 8 << 20;
 
-/// Content of a data directory.
+/// The result of inspecting a data directory.
 pub enum Found {
     Nothing,
     Whole(Box<Whole>),
@@ -34,30 +34,30 @@ pub struct Whole {
     pub writer: Writer,
 }
 
-/// A fault of the data. The log and the store are closed again.
+/// A fault found by inspection. The WAL and the store have been closed again.
 pub struct Finding {
     pub fault: Fault,
-    /// The fault with advice, for a member that isn't replaced.
+    /// The error to exit with, including repair advice, if the member isn't replaced.
     pub error: Error,
     pub wal_is_complete: bool,
-    /// `None` if there are no other members, or if this member's id is lost.
+    /// `None` if there are no other members, or if this member's ID is lost.
     pub remains: Option<Remains>,
 }
 
-/// What a member of a cluster still has and knows.
+/// The state that is still readable after a fault, as needed to request a replacement.
 #[derive(Debug, Clone)]
 pub struct Remains {
     pub identity: Identity,
     /// The last entry that is known to be committed.
     pub committed: Position,
-    /// The last entry that can be read, in the log or in the store.
+    /// The last readable entry in the WAL or the store.
     pub last: Position,
-    /// Peer URLs of the other members. Empty if nothing that can be read has them.
+    /// The other members' peer URLs. Empty if no readable file has them.
     pub peer_urls: Vec<String>,
 }
 
 impl Finding {
-    /// Returns the fault without the advice.
+    /// Describes the fault, without the repair advice.
     pub fn reason(&self) -> String {
         self.error.source().map_or_else(|| self.error.to_string(), last_words::chain)
     }
@@ -72,7 +72,7 @@ impl Finding {
 }
 
 impl Remains {
-    /// Returns the record that the member with the id `successor` replaces this one.
+    /// Builds the data loss record, with `successor` as the replacement's member ID.
     pub fn to_loss(&self, reason: String, successor: u64) -> Loss {
         let Self { identity: Identity { cluster_id, member_id }, committed, last, peer_urls } = self.clone();
         let (is_readable, is_final) = (false, true);
@@ -96,7 +96,8 @@ impl<H: Host> Recovery<'_, H> {
         let Some(loss) = self.folder.loss()? else { return Ok(None) };
         let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
         self.folder.note_successor(former_id, id)?;
-        // Release 90d04af5 also recorded the faults that a start finds, although they can pass. A salvaged log hides its fault.
+        // Release 90d04af5 also recorded startup faults, which may be transient. Drop such a record and inspect again,
+        // unless a WAL salvage has hidden the fault.
         if !is_final && !is_readable && !Wal::was_salvaged(&self.config.wal_path(), &self.host.wal_options()) {
             self.folder.forget_loss()?;
             return Ok(None);
@@ -115,7 +116,7 @@ impl<H: Host> Recovery<'_, H> {
         let (wal, recovered) = match self.host.open_wal(&dir) {
             Ok(opened) => opened,
             Err(error) if error.is_loss() || error.is_unreadable() => {
-                // Release 0.1 didn't record the ids.
+                // Release 82d7c89 didn't write the IDs to the marker file.
                 if self.folder.identity()?.is_none()
                     && let Some(owner) = Wal::owner(&dir, &options)
                 {
@@ -151,8 +152,8 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     async fn inspect_without_wal(&self) -> Result<Found, Error> {
-        // A new member gets its store after its log. So this store is another member's, or this member's log is lost. The log had its
-        // votes and acknowledgements.
+        // Bootstrap creates the WAL first. So a store or identity file without a WAL either belongs to another member,
+        // or means that this member has lost its votes and acknowledged entries.
         if !self.folder.has_store() && !self.folder.has_begun() {
             return Ok(Found::Nothing);
         }
@@ -164,7 +165,7 @@ impl<H: Host> Recovery<'_, H> {
         };
         let error = Error::LogMissing { member: self.folder.member().to_owned(), wal: dir };
         if fault == Fault::WalVolumeMissing && !self.config.force_new_cluster {
-            // The member only exits. Opening the store would write to it.
+            // The member is going to exit, so don't open the store, which would write to it.
             return self.faulty(fault, error, None, None).await;
         }
         let store = match self.open_store().await {
@@ -180,7 +181,7 @@ impl<H: Host> Recovery<'_, H> {
         opened.map_err(|error| store::Error::Folder(error.to_string()))?
     }
 
-    /// Describes a fault, and closes the log. `wal` and `store` are `None` if they can't be opened.
+    /// Builds the report for a fault, and closes the WAL. `wal` and `store` are `None` if they can't be opened.
     async fn faulty(
         &self,
         fault: Fault,
@@ -203,7 +204,8 @@ impl<H: Host> Recovery<'_, H> {
             Some(wal) => Readable { last: wal.last(), members: None },
             None => {
                 let owner = wal::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id };
-                // The beginning of a log that can't be opened may be readable. An error means that nothing in it can follow the store.
+                // A WAL that fails to open may still have a readable prefix. An error means that it has nothing after
+                // the applied index.
                 Wal::readable(&self.config.wal_path(), owner, applied, &self.host.wal_options()).unwrap_or_default()
             }
         };
@@ -213,7 +215,7 @@ impl<H: Host> Recovery<'_, H> {
         };
         let others = members.iter().filter(|member| member.id != identity.member_id);
         let others = Some(others.flat_map(|member| member.peer_urls.clone()).collect()).filter(|_| !members.is_empty());
-        // After `--force-new-cluster`, the data may lack the change by which this member became the only one.
+        // Prefer the peers file after `--force-new-cluster`: the entry that removed the other members may be lost.
         let recorded = self.folder.peers().filter(|_| others.is_none() || self.folder.was_forced());
         let peer_urls = match recorded.or(others) {
             Some(peer_urls) if peer_urls.is_empty() => return Ok(None),
@@ -229,7 +231,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 }
 
-/// Returns the last membership in the log. Falls back to the store's, and then to an empty list.
+/// Returns the latest membership in the WAL, else the store's, else an empty list.
 pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<consensus::Member>, Error> {
     let mut newest = store.and_then(Store::membership).map(|(_, data)| data);
     let applied = store.map(Store::applied).unwrap_or_default();

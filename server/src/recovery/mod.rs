@@ -1,19 +1,19 @@
-//! What a member does about lost or damaged data, at its start and while it runs. The server and the simulator both run this code.
+//! Recovery from data loss and corruption, at startup and at runtime. Shared by the server and the simulator.
 //!
-//! [`decision::decide`] is the only place that chooses an action. It is a pure function of the facts. The other files gather facts or carry
-//! out one action:
+//! Only the pure function [`decision::decide`] chooses an action. The other modules collect its inputs or perform one
+//! action:
 //!
-//! | file | job |
+//! | module | purpose |
 //! |---|---|
-//! | [`start`] | the loop at a start: inspect, decide, act |
-//! | [`inspect`], [`agreement`] | open the log and the store, and name their fault |
-//! | [`running`], [`scrub`] | the same loop for a running member, and the daily check that finds its faults |
-//! | [`replace`], [`former`] | have the others replace this member, and keep its old data |
-//! | [`force`], [`salvage`] | `--force-new-cluster`, also with a damaged log |
-//! | [`peers`] | record the others' addresses, for a start without data |
+//! | [`start`] | the startup loop: inspect, decide, act |
+//! | [`inspect`], [`agreement`] | open the WAL and the store, and classify their faults |
+//! | [`running`], [`scrub`] | the same loop at runtime, and the daily scrub that finds faults |
+//! | [`replace`], [`former`] | request this member's replacement, and quarantine its old data |
+//! | [`force`], [`salvage`] | `--force-new-cluster`, also with a corrupt WAL |
+//! | [`peers`] | record the peer URLs, for a start without data |
 //!
-//! A fault is found again at each look, so a fault that passes leaves no trace. Only what can't be found again is recorded in the data
-//! directory: that the others know more than this member, and that they have replaced it.
+//! Every inspection detects faults afresh, so a transient fault leaves no trace. The data directory records only what
+//! inspection can't find: data loss that peers have reported, and a completed replacement.
 
 mod agreement;
 mod decision;
@@ -41,18 +41,18 @@ use quorate_wal::{self as wal, Wal};
 pub use running::{Ended, Supervisor};
 pub use start::{Opened, Start};
 
-/// What recovery needs from its machine, besides the disk of the [`DataFolder`] and the network of the [`Dial`].
+/// The environment that recovery runs in, apart from the disk ([`DataFolder`]) and the network ([`Dial`]).
 pub trait Host {
     fn wal_options(&self) -> wal::Options;
 
     fn store_options(&self) -> store::Options;
 
-    /// Opens a log, and starts to write it.
+    /// Opens a WAL and starts its writer.
     fn open_wal(&self, dir: &Path) -> Result<(Wal, wal::Recovered), wal::Error> {
         Wal::open(dir, self.wal_options())
     }
 
-    /// Returns the id of the member that replaces another one.
+    /// Chooses the ID of a replacement member.
     fn successor_of(&self, _former_id: u64) -> u64 {
         rand::random()
     }
@@ -60,7 +60,7 @@ pub trait Host {
     /// Returns whether this process listens at a peer URL.
     fn listens_at(&self, url: &Url) -> impl Future<Output = bool>;
 
-    /// Answers clients and probes with `reason` until `work` is done, and other members with `process_id`.
+    /// Until `work` completes, serves `reason` to clients and health probes, and `process_id` to peers.
     fn answer_during<T>(
         &self,
         reason: String,
@@ -69,7 +69,7 @@ pub trait Host {
     ) -> impl Future<Output = T>;
 }
 
-/// The recovery of one process.
+/// The context shared by all recovery steps.
 pub struct Recovery<'a, H> {
     pub config: &'a Config,
     pub folder: &'a DataFolder,

@@ -1,4 +1,4 @@
-//! Keeps a record of the other members' addresses, for a start at which neither the log nor the store has them.
+//! Records the peer URLs in a separate file, so that a member can find its cluster after losing its WAL and store.
 
 use quorate_consensus::Status;
 use quorate_machine::background;
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_addresses_of_the_others_are_recorded_as_soon_as_they_are_known() {
+    async fn peer_urls_are_recorded_once_membership_is_known() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let url = |id: u64| format!("http://10.0.0.{id}:2380");

@@ -1,6 +1,7 @@
-//! Has the other members replace a member that has lost data by a new one.
+//! Automatic replacement of a member that has lost data.
 //!
-//! The member takes no part in the cluster until then, because it may have forgotten what it acknowledged and for whom it voted.
+//! The member stays out of Raft until it has a new ID, because it may have forgotten its votes and acknowledged
+//! entries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,15 +23,15 @@ use crate::bootstrap::{self, Peers, static_list};
 use crate::own_address;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(200));
-/// Shortest time between two log lines about waiting.
+/// Minimum interval between warnings while waiting for the replacement.
 const TELL_AGAIN: Duration = Duration::from_secs(30);
-/// Addition to the advice for a member that waits although it was started with the flag.
-const IGNORED: &str = ". An earlier start of this member has carried out the flag: start it once without the flag, and then with it again";
-/// Number of election timeouts after which this member believes the others when they say that it is running. They need one to notice that
-/// its previous process has ended.
+/// Extra advice for when `--force-new-cluster` is set but ignored, because it is left over from an earlier start.
+const IGNORED: &str = ". The flag already took effect on an earlier start of this member: start it once without the flag, and then with it again";
+/// Number of election timeouts after which a "member is running" rejection counts as a duplicate member. Peers need one
+/// timeout to notice that the previous process has exited.
 const RUNNING_ELECTIONS: u32 = 10;
 
-/// What a process remembers between its requests for a replacement.
+/// State kept across replacement attempts.
 pub struct Request {
     process_id: ProcessId,
     first: Option<Instant>,
@@ -38,30 +39,30 @@ pub struct Request {
 }
 
 impl Request {
-    /// `process_id` is what this process answers at its peer URLs.
+    /// `process_id` is the ID that this process serves at its peer URLs.
     pub fn new(process_id: ProcessId) -> Self {
         Self { process_id, first: None, told: None }
     }
 }
 
 pub enum Outcome {
-    /// The new member belongs to the cluster.
+    /// The replacement is committed.
     Replaced(Loss),
     /// An administrator has removed the member.
     Removed,
     NotYet,
 }
 
-/// What the other members answer to one round of requests.
+/// The result of one round of replacement requests.
 enum Reply {
     Replaced,
     Removed,
-    /// Has the reasons.
+    /// No peer accepted the request. Holds their errors.
     NotYet(String),
 }
 
 impl<H: Host> Recovery<'_, H> {
-    /// Asks each of the other members once for the replacement. `reason` says what this member has lost.
+    /// Runs one round of replacement requests. `reason` describes the data loss.
     pub(super) async fn ask(&self, request: &mut Request, reason: String, remains: &Remains) -> Result<Outcome, Error> {
         let (urls, members) = (self.other_urls(&remains.peer_urls), self.members(remains).await);
         let member_id = remains.identity.member_id;
@@ -81,7 +82,7 @@ impl<H: Host> Recovery<'_, H> {
             log_loss(&loss);
             Instant::now()
         });
-        // After the request, the former id is gone, and only a new member can start here.
+        // Replacement is irreversible, so first check that the new member could write its data.
         let reasons = match self.folder.check_writable(&self.config.wal_path()) {
             Ok(()) => match self.ask_members(request.process_id, &loss, members, first.elapsed()).await? {
                 Reply::Replaced => return Ok(Outcome::Replaced(loss)),
@@ -103,7 +104,8 @@ impl<H: Host> Recovery<'_, H> {
         Ok(Outcome::NotYet)
     }
 
-    /// Sends the request to one member after the other, until one decides it. This member has been asking for `waited`.
+    /// Sends the request to each peer in turn until one gives a final response. `waited` is the time since the first
+    /// attempt.
     async fn ask_members(
         &self,
         process_id: ProcessId,
@@ -129,7 +131,7 @@ impl<H: Host> Recovery<'_, H> {
                 Err(reason) => reasons.push(reason.to_string()),
             }
         }
-        Ok(Reply::NotYet(if reasons.is_empty() { "no other member answers".to_owned() } else { reasons.join("; ") }))
+        Ok(Reply::NotYet(if reasons.is_empty() { "no other member responds".to_owned() } else { reasons.join("; ") }))
     }
 
     /// Waits until the others have a leader, for at least `shortest` and at most `longest`.
@@ -142,13 +144,13 @@ impl<H: Host> Recovery<'_, H> {
                 backoff.wait().await;
             }
         };
-        // The caller looks at the data and asks again in either case.
+        // Even on a timeout, the caller inspects the data and retries.
         let _ = tokio::time::timeout(longest, elected).await;
     }
 
-    /// Turns the data directory into that of the new member, which has no data.
+    /// Reinitializes the data directory for the new, empty member.
     pub(super) async fn renew(&self, loss: &Loss) -> Result<Opened, Error> {
-        // Until it is removed, the record makes an interrupted start repeat all of this.
+        // After a crash, this record makes the next start repeat the steps below.
         self.folder.note_loss(loss)?;
         let dir = self.config.wal_path();
         if let Err(error) = former::set_aside(self.folder, loss.former_id, &dir) {
@@ -165,7 +167,7 @@ impl<H: Host> Recovery<'_, H> {
         Ok(opened)
     }
 
-    /// Returns the id and peer URLs of the cluster's members, according to those that answer.
+    /// Returns the members' peer URLs by ID, as reported by the reachable peers.
     pub(super) async fn members(&self, remains: &Remains) -> BTreeMap<u64, Vec<String>> {
         let urls = self.other_urls(&remains.peer_urls);
         let answers = Peers::new(self.config, self.dial).ask_cluster(remains.identity.cluster_id, &urls).await;

@@ -1,6 +1,7 @@
-//! Watches a running member until it has to end, and records what the next start must know.
+//! Supervises a running member until it must stop, and records the reason for the next start.
 //!
-//! With a damaged store or log, the member continues with the readable rest. It is replaced as soon as the others have a quorum without it.
+//! With a corrupt store or WAL, the member keeps serving the readable data. It is replaced as soon as the others have a
+//! quorum without it.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -22,26 +23,26 @@ use super::inspect::Remains;
 use super::scrub::{LogDamage, ReadLog, read_log_at, scrub};
 use super::{Error, Host, Recovery};
 
-/// Pause between two requests for a replacement.
+/// Interval between replacement requests.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Pause before data is read again after an I/O error.
+/// Interval between read attempts after an I/O error.
 const READ_PAUSE: Duration = Duration::from_secs(10);
 
-/// Reason why a running member has ended.
+/// Why a running member stopped.
 #[derive(Debug)]
 pub enum Ended {
-    /// The member was asked to stop.
+    /// A graceful shutdown was requested.
     Stopped,
-    /// The other members have removed this one.
+    /// The member was removed from the cluster.
     Removed,
-    /// A part of the process failed, and continuing could lose or corrupt data.
+    /// A component failed, and continuing could lose or corrupt data.
     Failed(String),
-    /// This member can't continue with its data as it is. The next start repairs it, or has it replaced if `is_replaced` is set.
+    /// The member must restart to repair its data or, if `is_replaced` is set, to be replaced.
     Lost { reason: String, is_replaced: bool },
 }
 
 impl Ended {
-    /// Returns whether the store must be complete on disk: the next start continues with it, or keeps it as the old data of a replaced member.
+    /// Returns whether to flush the store, because the next start either uses or quarantines it.
     fn leaves_store(&self) -> bool {
         match self {
             Self::Stopped | Self::Removed | Self::Lost { is_replaced: true, .. } => true,
@@ -60,14 +61,14 @@ impl From<FatalReason> for Ended {
     }
 }
 
-/// Watches the parts of a running member.
+/// Watches a running member for failures, corruption and removal.
 pub struct Supervisor<'a, H> {
     recovery: &'a Recovery<'a, H>,
     raft: consensus::Handle,
     wal: Wal,
     store: Store,
     read_log: ReadLog,
-    /// Whether this or an earlier process may have asked for a replacement. Then a removal may be the response.
+    /// Whether this or an earlier run may have requested a replacement. If so, a removal may mean that it succeeded.
     has_asked: Cell<bool>,
 }
 
@@ -85,17 +86,17 @@ impl<'a, H: Host> Supervisor<'a, H> {
             Err(error) if error.is_loss() || error.is_unreadable() => {
                 Err(LogDamage { first, reason: last_words::chain(&error), may_pass: !error.is_loss() })
             }
-            // Other errors say nothing about the log.
+            // Other errors don't indicate a WAL fault.
             found => Ok(found.unwrap_or_default()),
         });
         Ok(Self { recovery, raft, wal, store, read_log, has_asked })
     }
 
-    /// Waits until a part of the member fails, or until the other members have removed it.
+    /// Waits until a component fails or the member is removed.
     pub async fn wait_for_end(&self, patience: &Patience) -> Ended {
         let (raft, damage, mut wal_failed) = (&self.raft, self.store.damage(), self.wal.failed());
         tokio::select! {
-            // If Raft has failed because of the store, the next start finds out what is left and repairs it.
+            // If store corruption made Raft fail, restart so that startup recovery can repair it.
             reason = raft.failed() => match damage.found() {
                 Some(damage) => Ended::Lost { reason: damage, is_replaced: false },
                 // The store ran out of space. `jobs::watch_disks` restarts the member when there is some.
@@ -114,7 +115,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         }
     }
 
-    /// Stops Raft, closes the data, and records in the data directory what the next start must know.
+    /// Stops Raft, closes the WAL and the store, and records a removal or data loss for the next start.
     pub async fn finish(&self, ended: &Ended) -> Result<(), Error> {
         self.raft.shutdown().await;
         let committed = self.store.applied();
@@ -141,10 +142,10 @@ impl<'a, H: Host> Supervisor<'a, H> {
         Ok(())
     }
 
-    /// Closes the log and flushes the store. After this, a restart has no entries to replay.
+    /// Closes the WAL and flushes the store, so that a restart has nothing to replay.
     async fn close_data(&self) {
         if let Err(error) = self.wal.clone().close().await {
-            tracing::error!(error = &error as &dyn std::error::Error, "failed to close the log");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to close the WAL");
         }
         let store = self.store.clone();
         if let Ok(Err(error)) = threads::spawn_blocking(move || store.flush()).await {
@@ -152,7 +153,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
         }
     }
 
-    /// Handles each fault of the data. Returns when the member has to stop using it.
+    /// Handles WAL and store faults as they are detected. Returns when the member must stop.
     async fn watch_data(&self) -> Ended {
         let copy = self.recovery.folder.copy_of_store().with_extension("scrub");
         let check = || scrub(&self.store, &copy, &self.read_log);
@@ -179,9 +180,9 @@ impl<'a, H: Host> Supervisor<'a, H> {
         }
     }
 
-    /// Looks at a fault, decides and acts, until the fault has passed or has led to an action that lasts.
+    /// Rechecks a fault and acts on it, until it clears, is tolerated, or stops the member.
     async fn handle(&self, source: &Source, is_log_damaged: bool) -> Handled {
-        // The daily check has tried the log again for that long.
+        // The scrub has already retried the WAL for the whole grace period.
         let before = if matches!(source, Source::Log(_)) { GRACE_BEFORE_REPLACEMENT } else { Duration::ZERO };
         let (begun, mut told) = (Instant::now(), None);
         loop {
@@ -214,7 +215,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
                     if told.as_ref() != Some(&said) {
                         tracing::warn!(
                             error = said,
-                            "the data of this member is damaged, and the member can't be replaced yet; it continues with the readable data"
+                            "the data of this member is corrupt, and the member can't be replaced yet; it continues with the readable data"
                         );
                         told = Some(said);
                     }
@@ -224,7 +225,8 @@ impl<'a, H: Host> Supervisor<'a, H> {
         }
     }
 
-    /// Returns the fault and its description. Reads the data again after an I/O error, and returns an error if that has passed.
+    /// Classifies the fault, rereading the data after an I/O error. Returns `Err` with the outcome if the fault has
+    /// cleared.
     async fn look(&self, source: &Source) -> Result<(Fault, String), Handled> {
         let log = match source {
             Source::Store => return self.look_at_store().await,
@@ -241,7 +243,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
             let reason = damage.found().unwrap_or_default();
             match verify(&self.store, &self.recovery.folder.copy_of_store()).await {
                 Some(Err(fault)) => return Ok((fault, reason)),
-                // Other damage was found meanwhile.
+                // Permanent corruption was recorded during the verification.
                 Some(Ok(())) if !damage.may_pass() => {}
                 // After some errors, the store has to be opened again.
                 Some(Ok(())) if !self.store.takes_writes() => {
@@ -257,11 +259,11 @@ impl<'a, H: Host> Supervisor<'a, H> {
         damage.found().map(|reason| (Fault::StoreDamaged, reason)).ok_or(Handled::Passed)
     }
 
-    /// Checks the whole store, because another member couldn't read data from this one. The store records the damage that this finds.
+    /// Verifies the whole store after a peer rejected a snapshot of it. The store itself records any corruption found.
     async fn verify_store(&self) {
         if verify(&self.store, &self.recovery.folder.copy_of_store()).await == Some(Ok(())) {
             tracing::info!(
-                "the store of this member is readable, so the snapshot that another member could not read was damaged in transit"
+                "the store of this member is readable, so the snapshot that another member could not read was corrupted in transit"
             );
         }
     }
@@ -269,13 +271,13 @@ impl<'a, H: Host> Supervisor<'a, H> {
     async fn ask_for_replacement(&self) -> Result<(), String> {
         let Recovery { folder, config, .. } = self.recovery;
         let (raft, former_id) = (&self.raft, self.raft.identity().member_id);
-        // After the request, the former id is gone, and only a new member can start here.
+        // Replacement is irreversible, so first check that the new member could write its data.
         folder.check_writable(&config.wal_path()).map_err(|error| last_words::chain(&error))?;
         let id = self.recovery.successor(former_id).map_err(|error| last_words::chain(&error))?;
         self.has_asked.set(true);
         let asked = async {
             if raft.is_leader() {
-                // The leader sends its rows to other members, so a damaged member must not lead.
+                // A leader sends snapshots of its store, so a corrupt member must give up leadership.
                 let successor = raft.successor().ok_or(consensus::Error::NoLeader)?;
                 raft.move_leader(successor, raft.request_timeout()).await?;
             }
@@ -287,7 +289,7 @@ impl<'a, H: Host> Supervisor<'a, H> {
     }
 }
 
-/// How a fault of a running member has ended.
+/// The outcome of handling a runtime fault.
 enum Handled {
     Passed,
     /// The member continues with the fault.
@@ -295,8 +297,8 @@ enum Handled {
     Ends(Ended),
 }
 
-/// Reads the whole store. `copy` is the path for a temporary copy. Returns `None` after an error that says nothing about the store: for
-/// example, a full disk has no space for the copy.
+/// Verifies the whole store, using a temporary checkpoint at `copy`. Returns `None` if inconclusive, for example on a
+/// full disk.
 async fn verify(store: &Store, copy: &Path) -> Option<Result<(), Fault>> {
     let (store, copy) = (store.clone(), copy.to_owned());
     match background::run("verify", move || store.verify(&copy)).await.ok()? {
@@ -306,17 +308,17 @@ async fn verify(store: &Store, copy: &Path) -> Option<Result<(), Fault>> {
     }
 }
 
-/// Tells the administrator of a single member how to repair it.
+/// Logs repair instructions for a single-member cluster.
 fn log_advice(source: &Source, reason: &str) {
     match source {
         Source::Store => tracing::error!(
             reason,
-            "the store of this member is damaged, there is no other member to copy the data from, and the log doesn't begin at entry 1. It \
+            "the store of this member is corrupt, there is no other member to copy the data from, and the WAL doesn't start at entry 1. It \
              serves what it can read. Stop it and try `etcdutl repair`, or restore a snapshot"
         ),
         Source::Log(_) => tracing::error!(
             reason,
-            "the log of this member is damaged, so the next start will fail, but the store has everything: stop the member with SIGTERM, and \
+            "the WAL of this member is corrupt, so the next start will fail, but the store has everything: stop the member with SIGTERM, and \
              start it with --force-new-cluster"
         ),
     }
@@ -329,7 +331,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_store_that_can_be_read_is_kept_after_an_io_error() {
+    async fn healthy_store_passes_verification_and_stays_writable() {
         let folder = tempfile::tempdir().unwrap();
         let (store, _writer) = Store::open(&folder.path().join("store"), store::Options::default()).unwrap();
         assert_eq!(verify(&store, &folder.path().join("copy")).await, Some(Ok(())));
@@ -337,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_of_a_replaced_member_is_flushed_before_it_is_kept() {
+    fn store_is_flushed_before_replacement_but_not_before_repair() {
         let lost = |is_replaced| Ended::Lost { reason: String::new(), is_replaced };
         assert!(lost(true).leaves_store() && !lost(false).leaves_store());
     }

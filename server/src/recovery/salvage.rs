@@ -1,5 +1,5 @@
-//! `--force-new-cluster` on a member whose log is damaged, incomplete or missing: continues with the store, and with the entries after it that can
-//! still be read.
+//! `--force-new-cluster` with a corrupt, truncated or missing WAL: continues with the store and any readable entries
+//! after it.
 
 use quorate_member::identity::Identity;
 use quorate_store::Store;
@@ -10,9 +10,9 @@ use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, Peers};
 
 impl<H: Host> Recovery<'_, H> {
-    /// Replaces the log by one that can be opened.
+    /// Replaces the WAL with a new one that holds its readable entries.
     pub(super) async fn salvage(&self, finding: &Finding) -> Result<(), Error> {
-        // Closed at the end, so that the next look can open the store again.
+        // Dropped on return, so that the next inspection can reopen the store.
         let (store, _writer) = self.open_store().await?;
         let Identity { cluster_id, member_id } = match self.folder.identity()? {
             Some(identity) => identity,
@@ -20,7 +20,7 @@ impl<H: Host> Recovery<'_, H> {
         };
         if let Some(remains) = &finding.remains {
             self.ensure_not_counted_on(remains).await?;
-            // If this start is interrupted, the next one must not take part in the old cluster with what is left.
+            // Record the loss first: after a crash, the member must not rejoin the old cluster with a salvaged WAL.
             self.folder.note_loss(&remains.to_loss(finding.reason(), self.successor(remains.identity.member_id)?))?;
         }
         let (start, owner) = (store.applied(), wal::Metadata { node_id: member_id, cluster_id });
@@ -34,26 +34,26 @@ impl<H: Host> Recovery<'_, H> {
         }
     }
 
-    /// Returns the ids of this member in a new cluster of its own, because those in its former cluster are lost. Without them, the other members
-    /// can't say whether they still count on this one, so no other member may run.
+    /// Derives single-member cluster IDs for a member that has lost its own. Fails if any peer is running, because
+    /// without the old ID there is no way to check that this member was removed.
     async fn identity_alone(&self, store: &Store) -> Result<Identity, Error> {
         let members = newest_members(None, Some(store))?;
         let mut peer_urls: Vec<String> = members.into_iter().flat_map(|member| member.peer_urls).collect();
         peer_urls.extend(self.folder.peers().unwrap_or_default());
         if !Peers::new(self.config, self.dial).ask(&self.other_urls(&peer_urls)).await.is_empty() {
             return Err(Error::ForceRefused(
-                "the ids of this member are lost, and other members of its cluster run. Remove it, and add it again with an empty data directory",
+                "the ids of this member are lost, and other members of its cluster are running. Remove it, and add it again with an empty data directory",
             ));
         }
         Ok(bootstrap::static_list::alone(self.config).map_err(bootstrap::Error::from)?)
     }
 
-    /// Returns an error if other members run and still call this process as a member. It has forgotten its votes, so the others could elect a
+    /// Fails if running peers still list this process as a member. It has forgotten its votes, so it could help elect a
     /// leader that lacks acknowledged writes.
     pub(super) async fn ensure_not_counted_on(&self, remains: &Remains) -> Result<(), Error> {
         match self.members(remains).await.get(&remains.identity.member_id) {
             Some(peer_urls) if self.is_called_here(peer_urls).await => Err(Error::ForceRefused(
-                "this member has lost data, and other members of its cluster run. Start it without the flag, and they replace it",
+                "this member has lost data, and other members of its cluster are running. Start it without the flag, and they replace it",
             )),
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! Reads the log and the store from disk once a day, a little each second, so that damage is found before the data is needed.
+//! The daily scrub: a rate-limited read of the WAL and the store, to find corruption before the data is needed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,30 +8,30 @@ use quorate_machine::background;
 use quorate_store::Store;
 use tokio::time::sleep;
 
-/// Time between two checks. A start reads everything too.
+/// Time between scrubs, and before the first one, since startup also reads all data.
 const PAUSE: Duration = Duration::from_secs(24 * 3600);
-/// Number of bytes that are read at once, and the pause in between.
+/// Rate limit of the scrub: one chunk of this size per interval.
 const PART_BYTES: usize = 8 << 20;
 const PACE: Duration = Duration::from_secs(1);
-/// Number of times that the disk may fail to read a part of the log before that counts as damaged.
+/// Number of consecutive I/O errors on one WAL chunk after which the scrub reports a fault.
 const READS_MAX: u32 = 60;
 
-/// Reads log entries from disk, beginning with an index, up to a number of bytes. Returns the index at which to continue, or `None` at the
+/// Verifies one WAL chunk, given its first index and a size limit in bytes. Returns the next index, or `None` at the
 /// end.
 pub type ReadLog = Arc<dyn Fn(u64, usize) -> Result<Option<u64>, LogDamage> + Send + Sync>;
 
-/// Reason why a part of the log can't be read.
+/// Corruption or an I/O error in a WAL chunk.
 #[derive(Debug, Clone)]
 pub struct LogDamage {
-    /// Index at which the part begins.
+    /// First index of the chunk.
     pub first: u64,
     pub reason: String,
-    /// Whether the disk only failed to read the file. Such an error may pass.
+    /// True for an I/O error, which may be transient, and false for corruption.
     pub may_pass: bool,
 }
 
-/// Checks all data every day until the log is damaged. Returns that damage. The store records its own damage. `copy` is the path
-/// for a temporary copy of the store.
+/// Scrubs daily until it finds a WAL fault, which it returns. The store records its own corruption. `copy` is the path
+/// for a temporary checkpoint.
 pub async fn scrub(store: &Store, copy: &Path, read_log: &ReadLog) -> LogDamage {
     loop {
         sleep(PAUSE).await;
@@ -55,10 +55,10 @@ async fn scrub_log(read_log: &ReadLog, pace: Duration) -> Result<(), LogDamage> 
     Ok(())
 }
 
-/// Reads the part of the log that begins at `first`. Returns the index at which to continue.
+/// Verifies the WAL chunk that starts at `first`. Returns the next index.
 pub async fn read_log_at(read_log: &ReadLog, first: u64) -> Result<Option<u64>, LogDamage> {
     let read = read_log.clone();
-    // If the thread can't run, the next check tries again.
+    // If the thread can't start, leave the rest to the next scrub.
     background::run("scrub", move || read(first, PART_BYTES)).await.unwrap_or(Ok(None))
 }
 
@@ -69,7 +69,7 @@ async fn scrub_store(store: &Store, copy: &Path) {
         let read = background::run("scrub", move || scrub.read(PART_BYTES).map(|has_more| has_more.then_some(scrub)));
         match read.await {
             Ok(Ok(Some(rest))) => scrub = rest,
-            // The end, damage, or too little space.
+            // The scrub has finished, found corruption, or run out of disk space.
             _ => return,
         }
         sleep(PACE).await;
@@ -83,8 +83,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_log_is_read_in_parts_until_its_end_or_its_damage() {
-        // Entry 3 can't be read at first. The disk may recover, but damage doesn't pass.
+    async fn wal_scrub_retries_io_errors_but_stops_at_corruption() {
+        // Reading entry 3 fails `failures` times. Only I/O errors are retried.
         for (may_pass, failures, attempts, is_damaged) in [
             (true, 0, 1, false),
             (true, READS_MAX - 1, READS_MAX, false),

@@ -1,4 +1,4 @@
-//! Starts a member with the data that it has: inspects the data, decides, and acts, until the member can run or has to stop.
+//! Startup recovery: inspects the data, decides and acts, until the member can run or must exit.
 
 use std::time::Duration;
 
@@ -15,17 +15,18 @@ use super::replace::{Outcome, Request};
 use super::{Error, Host, Recovery};
 use crate::bootstrap::{self, Identified};
 
-/// Shortest time between two looks at data that has a fault.
+/// Minimum interval between inspections of faulty data.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// A look reads all data. The pause after it is at least this many times as long, so that a large store isn't read all the time.
+/// An inspection reads all data. Wait at least this multiple of its duration, so that a large store isn't read
+/// constantly.
 const PAUSE_FACTOR: u32 = 4;
 
-/// Result of a start.
+/// The result of startup recovery.
 pub enum Start {
     /// The data directory has no member yet.
     Empty,
     Member(Box<Opened>),
-    /// The other members have removed this one.
+    /// The member was removed from the cluster.
     Removed,
 }
 
@@ -38,21 +39,22 @@ pub struct Opened {
     pub was_here: bool,
 }
 
-/// State of the data after all repairs that need no other member.
+/// The result of all repairs that don't need peers.
 enum Settled {
     Ready(Start),
-    /// The action is to wait, or to ask for a replacement.
+    /// A fault remains. The action is either to wait or to request a replacement.
     Waits(Box<Finding>, Action),
 }
 
 impl<H: Host> Recovery<'_, H> {
-    /// Opens the log and the store. The caller may drop the future at any time, as a crash would.
+    /// Opens the WAL and the store, recovering them if needed. Cancel safe: dropping the future is equivalent to a
+    /// crash.
     pub async fn start(&self) -> Result<Start, Error> {
         if !self.config.force_new_cluster {
             if self.folder.is_removed() {
                 return Ok(Start::Removed);
             }
-            // Even if this start fails, the flag has its effect at the next one.
+            // Rearm `--force-new-cluster` now, so that it works next time even if this start fails.
             self.folder.forget_forced()?;
         }
         self.folder.tidy(consensus::tidy_snapshots)?;
@@ -67,11 +69,11 @@ impl<H: Host> Recovery<'_, H> {
         self.host.answer_during(finding.reason(), process_id, self.wait(*finding, action, begun, process_id)).await
     }
 
-    /// Creates the log and the store of a new member. `first` are the entries of a cluster's founder.
+    /// Creates a new member's WAL and store. `first` holds the initial entries, and is empty when joining a cluster.
     pub async fn create(&self, identity: Identity, first: &[wal::Entry]) -> Result<Opened, Error> {
         let (dir, metadata) =
             (self.config.wal_path(), wal::Metadata { node_id: identity.member_id, cluster_id: identity.cluster_id });
-        // From then on, the directory counts as a member's.
+        // Once the WAL exists, the data directory counts as initialized.
         Wal::write_new(&dir, metadata, first, &self.host.wal_options())?;
         let (wal, _) = self.host.open_wal(&dir)?;
         self.folder.mark_begun(identity)?;
@@ -79,8 +81,8 @@ impl<H: Host> Recovery<'_, H> {
         Ok(Opened { identity, wal, store, writer, was_here: false })
     }
 
-    /// Looks at the data again and again, until it is whole or the others have replaced this member. Each request for that directly follows
-    /// a look.
+    /// Reinspects the data until it is intact or the member has been replaced. Every replacement request follows a
+    /// fresh inspection.
     async fn wait(
         &self,
         mut finding: Finding,
@@ -118,7 +120,7 @@ impl<H: Host> Recovery<'_, H> {
         }
     }
 
-    /// Inspects the data, and carries out the repairs that need no other member. `begun` is the time of this process's first look.
+    /// Inspects the data, and performs the repairs that don't need peers. `begun` is the time of the first inspection.
     async fn settle(&self, begun: Instant) -> Result<Settled, Error> {
         let mut last_repair = None;
         loop {
@@ -141,7 +143,7 @@ impl<H: Host> Recovery<'_, H> {
                 _ if last_repair == Some(action) => return Err(finding.error),
                 Action::Wait | Action::Replace => return Ok(Settled::Waits(finding, action)),
                 Action::RebuildStore => {
-                    tracing::error!(error = finding.reason(), "the store is damaged; rebuilding it from the log");
+                    tracing::error!(error = finding.reason(), "the store is corrupt; rebuilding it from the WAL");
                     self.folder.clear_store()?;
                 }
                 Action::SalvageWal => self.salvage(&finding).await?,
@@ -157,7 +159,7 @@ impl<H: Host> Recovery<'_, H> {
 
     async fn look(&self) -> Result<Found, Error> {
         match self.recorded()? {
-            // If the other members are gone, an administrator continues with what this one has left.
+            // `--force-new-cluster` overrides a recorded loss, provided that no running peer still lists this member.
             Some(Finding { remains: Some(remains), .. }) if self.force() == Force::Requested => {
                 self.ensure_not_counted_on(&remains).await?;
             }
@@ -198,7 +200,7 @@ impl<H: Host> Recovery<'_, H> {
         Ok(Opened { identity, wal, store, writer, was_here: true })
     }
 
-    /// Returns an error if another process runs as this member. Two processes with the same id could elect two leaders.
+    /// Returns an error if another process runs as this member. Two processes with the same ID could elect two leaders.
     async fn ensure_not_running(&self, members: &[consensus::Member], identity: Identity) -> Result<(), Error> {
         let own = members.iter().filter(|member| member.id == identity.member_id);
         let mut at = Vec::new();
@@ -213,7 +215,7 @@ impl<H: Host> Recovery<'_, H> {
         Err(Error::FolderCopied { member_id: identity.member_id, data_dir: self.config.data_dir.clone(), at })
     }
 
-    /// Returns the id of the member that replaces this one. Chooses and records it at the first call.
+    /// Returns the ID of the member that replaces this one. Chooses and records it at the first call.
     pub(super) fn successor(&self, former_id: u64) -> Result<u64, Error> {
         Ok(self.folder.choose_successor(former_id, self.host.successor_of(former_id))?)
     }
@@ -223,7 +225,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 }
 
-/// Tests of a start on real files.
+/// Tests startup recovery on real files.
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -250,7 +252,7 @@ mod tests {
     const FORCE: &str = "--force-new-cluster";
     const NO_FORCE: &str = "--force-new-cluster=false";
 
-    /// Does `work` as a process with some flags, which are separated by spaces.
+    /// Runs `work` with a `Recovery` configured by the space-separated `flags`.
     async fn with_recovery<T>(
         folder: &DataFolder,
         data_dir: &Path,
@@ -283,7 +285,7 @@ mod tests {
         .await
     }
 
-    /// Returns what a member with a fault still has.
+    /// Inspects a faulty data directory, and returns its surviving state.
     async fn remains(folder: &DataFolder, data_dir: &Path) -> Remains {
         match with_recovery(folder, data_dir, NO_FORCE, async |recovery| recovery.inspect().await.unwrap()).await {
             Found::Faulty(finding) => finding.remains.unwrap(),
@@ -312,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_without_a_usable_log_continues_with_its_store_if_an_administrator_consents() {
+    async fn force_new_cluster_recovers_from_store_when_wal_is_unusable() {
         let cases = [(true, "the log of this member can't be used"), (false, "a part of the data directory is gone")];
         for (is_cut, reason) in cases {
             let damage = if is_cut { cut_all_segments } else { remove_log };
@@ -326,12 +328,12 @@ mod tests {
 
             for flag in [FORCE, FORCE, NO_FORCE] {
                 if flag == FORCE && folder.was_forced() {
-                    // The flag is still set when the log is lost again.
+                    // Lose the WAL a second time, with the flag still set.
                     damage(&log);
                 }
                 let Opened { wal, store, writer, identity: same, .. } = start(&folder, dir.path(), flag).await;
                 assert_eq!((store.applied(), same.member_id), (last, identity.member_id));
-                // Otherwise, the member couldn't write anything after its last entry.
+                // The WAL's index and term must not lag the store, or the member couldn't append.
                 assert!(wal.last() >= last && wal.state().unwrap().term >= last.term, "{:?}", wal.state());
                 wal.close().await.unwrap();
                 drop((store, writer));
@@ -339,7 +341,7 @@ mod tests {
         }
     }
 
-    /// Answers as another member that counts on this one.
+    /// Fakes a peer whose member list includes `identity`.
     async fn count_on(identity: Identity, listener: UnixListener) {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_without_its_log_continues_alone_only_if_no_member_list_contains_it() {
+    async fn force_new_cluster_without_wal_fails_while_peer_lists_member() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let socket = dir.path().join("other");
@@ -370,7 +372,7 @@ mod tests {
         other.abort();
         assert!(other.await.unwrap_err().is_cancelled());
 
-        // If the start ends before the member is the only one, it must not take part in the old cluster without its log.
+        // Simulate a crash right after the salvage. The loss record must keep the member out of the old cluster.
         with_recovery(&folder, dir.path(), &forced, async |recovery| {
             let Found::Faulty(finding) = recovery.inspect().await.unwrap() else { panic!("the log is missing") };
             recovery.salvage(&finding).await.unwrap();
@@ -382,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_whose_cluster_runs_does_not_become_the_only_one() {
+    async fn force_new_cluster_fails_while_peers_have_quorum() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let socket = dir.path().join("other");
@@ -390,16 +392,16 @@ mod tests {
         let Opened { wal, store, writer, identity, .. } = start(&folder, dir.path(), &cluster).await;
         wal.close().await.unwrap();
         drop((store, writer));
-        // It can read, so there must be a quorum.
+        // The fake peer also returns 200 for the linearizable read, which implies a quorum.
         let other = tokio::spawn(count_on(identity, UnixListener::bind(&socket).unwrap()));
         let refused = try_start(&folder, dir.path(), &format!("{cluster} {FORCE}")).await.err().unwrap().to_string();
         assert!(refused.contains("--force-new-cluster is refused") && refused.contains("/other"), "{refused}");
         other.abort();
     }
 
-    /// Release 0.1 recorded only that there was a log.
+    /// Release 82d7c89 wrote an empty marker file, without the IDs.
     #[tokio::test]
-    async fn a_damaged_log_of_an_earlier_release_can_be_continued_too() {
+    async fn force_new_cluster_recovers_member_id_from_corrupt_legacy_wal() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let identity = run_through(Position::new(1, 5), &folder, dir.path(), NO_FORCE).await;
@@ -409,7 +411,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_waits_for_its_replacement_continues_alone_if_an_administrator_consents() {
+    async fn force_new_cluster_overrides_pending_replacement() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let Opened { wal, store, writer, identity, .. } = start(&folder, dir.path(), NO_FORCE).await;
@@ -429,7 +431,7 @@ mod tests {
         folder.note_loss(&loss).unwrap();
         let refused = try_start(&folder, dir.path(), NO_FORCE).await.err().unwrap().to_string();
         assert!(refused.contains("--initial-cluster"), "{refused}");
-        // The second start continues after one that ended before it recorded that the member is the only one.
+        // The second round simulates a crash before the `forced` marker was written.
         for _ in 0..2 {
             folder.forget_forced().unwrap();
             folder.note_loss(&loss).unwrap();
@@ -441,7 +443,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_store_that_the_disk_cannot_read_is_rebuilt_from_the_log() {
+    async fn store_with_io_errors_is_rebuilt_from_wal() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let flag = NO_FORCE;
@@ -451,19 +453,19 @@ mod tests {
         let mut files = std::fs::read_dir(folder.store().join("rows-1")).unwrap().map(|entry| entry.unwrap().path());
         let manifest = files.find(|path| path.to_string_lossy().contains("/MANIFEST-")).unwrap();
         std::fs::remove_file(&manifest).unwrap();
-        // The kernel answers a read at the beginning of this file with an I/O error, as for a bad sector.
+        // Reading this file at offset 0 fails with `EIO`, like a bad sector.
         std::os::unix::fs::symlink("/proc/self/mem", &manifest).unwrap();
         assert!(start(&folder, dir.path(), flag).await.was_here);
     }
 
     #[tokio::test]
-    async fn a_damaged_member_knows_its_last_entry_and_the_others_without_a_list() {
+    async fn member_with_lost_wal_finds_peers_without_initial_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, log) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
         let other = format!("unix://{}/other", dir.path().display());
         let list = format!("--initial-cluster=default=http://localhost:2380,other={other}");
         let Opened { wal, .. } = start(&folder, dir.path(), &list).await;
-        // A running member does this.
+        // Record the peers, as a running member would.
         folder.note_peers(std::slice::from_ref(&other));
         let (last, (done, written)) = (Position::new(1, 2), wal::receipt());
         let entry = wal::Entry { kind: wal::EntryKind::Normal, position: last, data: Default::default() };
@@ -481,9 +483,9 @@ mod tests {
         assert!(refused.contains("start this member with --initial-cluster"), "{refused}");
     }
 
-    /// The flag is still set. The lost end of the log had the change by which the member became the only one.
+    /// `--force-new-cluster` is still set, and the lost WAL tail held the entry that removed the other members.
     #[tokio::test]
-    async fn a_member_that_was_made_the_only_one_does_not_wait_for_the_others() {
+    async fn forced_member_with_truncated_wal_does_not_wait_for_old_peers() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         let other = format!("unix://{}/other", dir.path().display());
@@ -497,7 +499,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_has_lost_its_log_and_its_ids_is_not_taken_for_a_new_one() {
+    async fn member_that_lost_wal_and_ids_does_not_bootstrap_as_new() {
         for last in [Position::default(), Position::new(3, 300)] {
             let dir = tempfile::tempdir().unwrap();
             let (folder, flag) = (DataFolder::open(dir.path()).unwrap(), NO_FORCE);
@@ -515,18 +517,18 @@ mod tests {
                 Ok(opened) => Some((opened.store.applied(), opened.identity.member_id)),
                 _ => None,
             };
-            // An empty store has nothing to continue with.
+            // `--force-new-cluster` fails if the store is empty too.
             assert_eq!(forced, (last.index > 0).then_some((last, identity.member_id)));
         }
     }
 
-    /// Returns the flag for a cluster of two, whose other member doesn't run.
+    /// Returns `--initial-cluster` for two members, of which the other is down.
     fn beside_silent_member(dir: &Path) -> String {
         format!("--initial-cluster=default=http://localhost:2380,other=unix://{}/other", dir.display())
     }
 
     #[tokio::test]
-    async fn a_member_that_waits_for_its_replacement_starts_when_its_log_is_back() {
+    async fn member_awaiting_replacement_starts_when_wal_reappears() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
         let identity = run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
@@ -543,7 +545,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_loss_that_an_earlier_release_recorded_at_its_start_ends_when_the_data_is_whole() {
+    async fn legacy_loss_record_is_dropped_when_data_is_intact() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
         let identity = run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
@@ -554,12 +556,12 @@ mod tests {
         });
         std::fs::write(dir.path().join("member/lost"), lost.to_string()).unwrap();
         assert_eq!(start(&folder, dir.path(), &list).await.identity, identity);
-        // The others may have got its request.
+        // The replacement's ID is kept, because the peers may have received the request.
         assert_eq!(folder.successor(member_id).unwrap(), Some(7));
     }
 
     #[tokio::test]
-    async fn a_member_stops_with_the_reason_if_its_flag_forbids_a_replacement() {
+    async fn on_data_loss_stop_exits_instead_of_replacing_member() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
         let identity = run_through(Position::new(1, 1), &folder, dir.path(), &list).await;
@@ -570,7 +572,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_forced_member_has_committed_the_removal_of_the_others_in_a_new_term() {
+    async fn force_new_cluster_commits_peer_removal_in_new_term() {
         let dir = tempfile::tempdir().unwrap();
         let (folder, list) = (DataFolder::open(dir.path()).unwrap(), beside_silent_member(dir.path()));
         run_through(Position::new(1, 1), &folder, dir.path(), &list).await;

@@ -1,4 +1,4 @@
-//! `--discovery-endpoints`: the first members find each other through keys in another, running cluster.
+//! v3 discovery (`--discovery-endpoints`): the initial members find each other through keys in another, running cluster.
 //!
 //! All keys begin with `/_etcd/registry/TOKEN`. The user has stored the number of members at `_config/size`. Each member stores
 //! `name=url` at `members/ID`. The members that registered first form the cluster.
@@ -45,7 +45,7 @@ impl From<Status> for Error {
     }
 }
 
-/// Registers this member and waits for the others. Returns the members in the form of `--initial-cluster`. `own` is `name=url`
+/// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url`
 /// of this member.
 pub async fn join(discovery: &DiscoveryKeys, member_id: u64, own: &str) -> Result<String, Error> {
     let channels = connect(discovery)?;
@@ -83,7 +83,7 @@ impl<'a> Registry<'a> {
 
     async fn join(&self, own: &str) -> Result<String, Error> {
         let token = self.log_in().await?;
-        // Checks this first, so that a member that comes too late doesn't register.
+        // Fail before registering if the cluster is already full.
         self.fetch(token.as_ref()).await?;
         let put =
             pb::PutRequest { key: self.own_key.clone().into(), value: own.to_owned().into(), ..Default::default() };
@@ -101,8 +101,8 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Returns the registered members in order, the wanted number of members, and the revision of this answer. Returns an error
-    /// if other members have taken all places.
+    /// Returns the members in registration order, the cluster size and the current revision. Fails if the cluster is
+    /// full without this member.
     async fn fetch(&self, token: Option<&AsciiMetadataValue>) -> Result<(Vec<Registered>, usize, i64), Error> {
         let size = self.size(token).await?;
         let (prefix, end) = self.members();
@@ -145,7 +145,7 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Waits until a member's key changes after `revision`.
+    /// Waits for a change to a member key, starting at `revision`.
     async fn wait_for_more(&self, revision: i64, token: Option<&AsciiMetadataValue>) -> Result<(), Error> {
         let (prefix, end) = self.members();
         let create = pb::WatchCreateRequest {
@@ -155,7 +155,7 @@ impl<'a> Registry<'a> {
             ..Default::default()
         };
         let create = pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-        // The stream of requests must stay open as long as answers are needed.
+        // Keep the request stream open, or the watch would end.
         let requests = futures::StreamExt::chain(futures::stream::iter([create]), futures::stream::pending());
         let mut request = Request::new(requests);
         if let Some(token) = token {

@@ -1,4 +1,4 @@
-//! Lets the first members of a cluster find each other through a service that all of them know.
+//! Cluster discovery: the initial members find each other through a shared service.
 
 pub mod keys;
 mod protocol;
@@ -6,7 +6,7 @@ pub mod url;
 
 use std::time::Duration;
 
-/// Exponent of the longest pause between two attempts. The pauses are 2, 4, 8 ... up to 256 seconds, as in etcd.
+/// Caps the exponential backoff: 2, 4, 8 ... up to 256 seconds, as in etcd.
 const LONGEST_WAIT: u32 = 8;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Answers of a discovery service with the v2 protocol, and their evaluation. The protocol is etcd's former keys API. It uses
+//! Parses and evaluates v2 discovery responses. The protocol is etcd's former keys API. It uses
 //! three keys: `URL/_config/size`, `URL` as a list, and `URL/ID` for each member.
 
 use std::collections::BTreeSet;
@@ -45,9 +45,9 @@ impl Node {
 pub enum Standing {
     /// This many members have registered. More are needed.
     Waiting(usize),
-    /// Other members have taken all places. Contains their registrations.
+    /// The cluster is full without this member. Holds the other members' registrations.
     Full(Vec<String>),
-    /// All members have registered. Contains them in the form of `--initial-cluster`.
+    /// All members have registered. Contains them in `--initial-cluster` format.
     Complete(String),
     /// Two members have this name.
     DuplicateName(String),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_to_register_are_the_cluster() {
+    fn earliest_registrations_form_cluster() {
         let nodes = vec![node("c", "c=3", 9), node("_config", "", 1), node("a", "a=1", 5), node("b", "b=2", 7)];
         assert_eq!(standing(nodes.clone(), 4, "a"), Standing::Waiting(3));
         assert_eq!(standing(nodes.clone(), 3, "c"), Standing::Complete("a=1,b=2,c=3".to_owned()));
@@ -92,13 +92,13 @@ mod tests {
     }
 
     #[test]
-    fn names_must_differ() {
+    fn duplicate_member_names_are_detected() {
         let nodes = vec![node("a", "same=1,same=2", 1), node("b", "same=3", 2)];
         assert_eq!(standing(nodes, 2, "a"), Standing::DuplicateName("same".to_owned()));
     }
 
     #[test]
-    fn replies_are_read_as_etcd_wrote_them() {
+    fn etcd_v2_responses_deserialize() {
         let text = r#"{"action":"get","node":{"key":"/_etcd/registry/t","dir":true,"nodes":[
             {"key":"/_etcd/registry/t/1","value":"a=http://x:1","modifiedIndex":4,"createdIndex":4}],"createdIndex":2}}"#;
         let reply: Reply = serde_json::from_str(text).unwrap();

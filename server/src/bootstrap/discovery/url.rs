@@ -1,7 +1,7 @@
-//! `--discovery`: the first members find each other through the URL of a discovery service, with the v2 protocol.
+//! v2 discovery (`--discovery`): the initial members find each other through a discovery URL.
 //!
-//! A member checks whether there is a place left, registers with its id, and waits until the wanted number of members has registered.
-//! The service isn't trusted: the size and the time of its responses are limited, and an invalid answer ends the start.
+//! A member checks that the cluster isn't full, registers its ID, and waits until the cluster size is reached. The
+//! service isn't trusted: responses have size limits and timeouts, and an invalid one aborts startup.
 
 use std::time::Duration;
 
@@ -18,12 +18,11 @@ use quorate_tls::net::dial::Dial;
 use super::Waits;
 use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, Reply, Standing, standing};
 
-/// Longest time for one answer.
 const ANSWER: Duration = Duration::from_secs(10);
 const ANSWER_BYTES: usize = 1 << 20;
-/// Longest time to wait for the next member to register. Afterwards the list is read again.
+/// Timeout of the long poll for the next registration, after which the list is read again.
 const NEWS: Duration = Duration::from_secs(300);
-/// Pause before reading the list again after a wait was interrupted.
+/// Delay before reading the list again after an interrupted long poll.
 const CUT: Duration = Duration::from_secs(1);
 const REDIRECTS: usize = 10;
 /// Header with the service's index at the time of its response. Changes after the response have higher indexes.
@@ -52,12 +51,12 @@ pub enum Error {
     Tls(#[from] quorate_tls::Error),
     #[error("discovery: --discovery-cert and --discovery-key must both be given, or neither")]
     HalfAPair,
-    /// A failure that may be temporary.
+    /// A transient failure, which is retried.
     #[error("discovery: {url}: {reason}")]
     Away { url: String, reason: String },
 }
 
-/// Registers this member and waits for the others. Returns the members in the form of `--initial-cluster`. `own` is `name=url` of
+/// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url` of
 /// this member.
 pub async fn join(discovery: &DiscoveryUrl, member_id: u64, own: &str) -> Result<String, Error> {
     let service = Service::new(discovery)?;
@@ -77,7 +76,7 @@ struct Service<'a> {
     client: Client<Dial, Full<Bytes>>,
 }
 
-/// The service's data about the cluster.
+/// The registrations and the cluster size, as of `index`.
 struct Seen {
     nodes: Vec<Node>,
     size: usize,
@@ -106,7 +105,7 @@ impl<'a> Service<'a> {
     }
 
     async fn join(&self, id: &str, own: &str) -> Result<String, Error> {
-        // Checks this first, so that a member that comes too late doesn't register.
+        // Fail before registering if the cluster is already full.
         let seen = self.fetch().await?;
         self.stand(seen.nodes, seen.size, id)?;
         self.register(id, own).await?;
@@ -171,8 +170,8 @@ impl<'a> Service<'a> {
     /// Waits until something changes below the URL.
     async fn wait_for_more(&self, index: u64) {
         let path = format!("?wait=true&waitIndex={index}&recursive=true");
-        // After any answer, and after a timeout, the caller reads the list again. A proxy may interrupt such a long request, so a
-        // failure here isn't an error. If the service is unavailable, reading the list will fail.
+        // Whatever the result, the caller reads the list again, which also detects an outage. Errors are ignored here,
+        // because proxies may interrupt long polls.
         if let Ok(Err(Error::Away { .. })) = tokio::time::timeout(NEWS, self.call(Method::GET, &path, None)).await {
             tokio::time::sleep(CUT).await;
         }
@@ -191,7 +190,7 @@ impl<'a> Service<'a> {
         Error::BadEndpoint { url: self.url.to_owned(), reason }
     }
 
-    /// Calls the service. Returns its response or its refusal, and its index at that time.
+    /// Sends a request. Returns the reply or the v2 error, with the value of `X-Etcd-Index`.
     async fn call(
         &self,
         method: Method,
@@ -208,10 +207,10 @@ impl<'a> Service<'a> {
         let body = match body {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => {
-                return Err(self.bad_endpoint(format!("an answer is longer than {ANSWER_BYTES} bytes")));
+                return Err(self.bad_endpoint(format!("a response is longer than {ANSWER_BYTES} bytes")));
             }
             Ok(Err(error)) => return Err(self.away(error)),
-            Err(_) => return Err(self.away("the answer did not end in time")),
+            Err(_) => return Err(self.away("timed out reading the response")),
         };
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(self.away(format!("{status}: {}", shown(&body))));
@@ -238,12 +237,12 @@ impl<'a> Service<'a> {
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
                 .body(Full::new(Bytes::from(form.clone().unwrap_or_default())))
                 .map_err(|error| self.bad_endpoint(error.to_string()))?;
-            // For a waiting request, etcd sends the response's head at once. Other servers send it only at the end.
+            // On a long poll, etcd sends the response headers immediately, but other servers wait for the event.
             let limit = if path.contains("wait=true") { NEWS } else { ANSWER };
             let response = match tokio::time::timeout(limit, self.client.request(request)).await {
                 Ok(Ok(response)) => response,
                 Ok(Err(error)) => return Err(self.away(quorate_member::last_words::chain(&error))),
-                Err(_) => return Err(self.away(format!("no answer within {limit:?}"))),
+                Err(_) => return Err(self.away(format!("no response within {limit:?}"))),
             };
             if !response.status().is_redirection() {
                 return Ok(response);
@@ -268,7 +267,7 @@ impl<'a> Service<'a> {
     }
 }
 
-/// Returns the beginning of an invalid answer, for the error message.
+/// Returns the start of an invalid response body, for error messages.
 fn shown(body: &[u8]) -> String {
     let text: String = String::from_utf8_lossy(body).chars().take(100).collect();
     format!("{text:?}")
