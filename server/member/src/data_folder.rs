@@ -1,5 +1,4 @@
-//! The data directory of a member, and the small files in which it records its state. Only one process at a time can use it.
-//! docs/data-directory.md lists all files.
+//! A member's data directory: its layout, its lock and its marker files. docs/data-directory.md lists all files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -14,27 +13,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::Identity;
 
-/// Prefix of the names of snapshots that are sent, and of other temporary copies of the store. Each start deletes what is left of them.
+/// Name prefix of outgoing snapshots and other temporary store checkpoints. Leftovers are deleted at startup.
 pub const OUTGOING: &str = "outgoing-";
-/// Prefix of the names of directories with the old data of a replaced member.
+/// Name prefix of the directories that hold a replaced member's old data.
 pub const FORMER: &str = "former-";
 const ETCD_DATABASE: &str = "snap/db";
 const STORE: &str = "store";
-/// File that exists if the member was removed from the cluster.
+/// Marks a member that was removed from the cluster.
 const REMOVED: &str = "removed";
-/// File that exists if the member has ever had a log. Contains the ids of the cluster and the member.
+/// Marks a member that has created its WAL. Contains the cluster ID and the member ID.
 const BEGUN: &str = "begun";
-/// File that contains the peer URLs of the other members, one a line.
+/// Lists the other members' peer URLs, one per line.
 const PEERS: &str = "peers";
 /// File that contains a [`Loss`] as JSON.
 const LOST: &str = "lost";
-/// File that contains the ids of the member and of the new member that replaces it.
+/// Contains this member's ID and the ID of its replacement.
 const SUCCESSOR: &str = "successor";
-/// File that exists while the database of etcd is imported.
+/// Marks an import of etcd's database as in progress.
 const IMPORTING: &str = "importing";
-/// File that exists if `--force-new-cluster` was carried out, and was set at each start since then.
+/// Marks that `--force-new-cluster` has taken effect, and has been set on every start since.
 const FORCED: &str = "forced";
-/// File that exists if `--force-new-cluster` was ever carried out.
+/// Marks that `--force-new-cluster` has taken effect at some point. Never deleted.
 const EVER_FORCED: &str = "ever-forced";
 
 #[derive(Debug, thiserror::Error)]
@@ -63,26 +62,26 @@ pub enum Error {
     Tidy { path: PathBuf, source: io::Error },
 }
 
-/// Record that a member has lost a part of its state, and must be replaced by a new member.
+/// A persisted record of data loss, which requires the member to be replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     pub reason: String,
     pub cluster_id: u64,
     pub former_id: u64,
-    /// Id of the new member.
+    /// ID of the replacement member.
     pub id: u64,
     /// Whether the loss was found while the member was running.
     #[serde(default)]
     pub is_readable: bool,
-    /// Whether the record holds although the data may look whole. Release 90d04af5 didn't write this field.
+    /// Whether the record applies even if the data looks intact. Release 90d04af5 didn't write this field.
     #[serde(default)]
     pub is_final: bool,
     /// The last log entry that is known to be committed.
     pub committed: Position,
-    /// The last entry that the member still has, in its log or in its store.
+    /// The last entry that the member still has, in its WAL or in its store.
     #[serde(default)]
     pub last: Position,
-    /// Addresses at which the other members may be. Empty if nothing that can be read has them.
+    /// The other members' last known peer URLs. Empty if no readable file has them.
     pub peer_urls: Vec<String>,
 }
 
@@ -103,7 +102,7 @@ impl DataFolder {
     /// or of a newer format.
     pub fn open(data_dir: &Path) -> Result<Self, Error> {
         let proxy = data_dir.join("proxy");
-        // The directory alone is left by a process that ended before it was a proxy.
+        // Without the `cluster` file, the directory is a leftover of a process that exited before it became a proxy.
         if proxy.join("cluster").exists() {
             return Err(Error::Proxy(proxy));
         }
@@ -148,7 +147,7 @@ impl DataFolder {
         &self.root
     }
 
-    /// Returns the directory in which snapshots are received.
+    /// Returns `<data-dir>/member`.
     pub fn member(&self) -> &Path {
         &self.member
     }
@@ -157,7 +156,7 @@ impl DataFolder {
         self.member.join(STORE)
     }
 
-    /// Returns the path of the file that reserves space for a full disk.
+    /// Returns the path of the reserve (ballast) file, which is released when the disk fills up.
     pub fn reserve(&self) -> PathBuf {
         self.member.join("reserve")
     }
@@ -176,7 +175,7 @@ impl DataFolder {
         self.has(STORE)
     }
 
-    /// Deletes the store's files, so that a new store can be created. Keeps its directory, which may be a volume.
+    /// Deletes the store's files, but keeps its directory, which may be a mount point.
     pub fn clear_store(&self) -> Result<(), Error> {
         let path = self.store();
         let cleared = contents(self.disk(), &path).and_then(|names| {
@@ -186,7 +185,7 @@ impl DataFolder {
         cleared.map_err(|source| Error::Tidy { path, source })
     }
 
-    /// Deletes snapshots that the previous process was sending when it ended. `tidy_incoming` does so for those that it was receiving.
+    /// Deletes outgoing snapshots left by the previous process, and calls `tidy_incoming` to clean up incoming ones.
     pub fn tidy(&self, tidy_incoming: impl FnOnce(&dyn Disk, &Path) -> io::Result<()>) -> Result<(), Error> {
         let tidied = self.disk.list(&self.member).and_then(|names| {
             let mut outgoing = names.iter().filter(|name| name.starts_with(OUTGOING));
@@ -196,10 +195,10 @@ impl DataFolder {
         tidied.map_err(|source| Error::Tidy { path: self.member.clone(), source })
     }
 
-    /// Checks that a new log can be created in `log`, and a new store in its place.
+    /// Checks that the member directory, the store directory and the WAL directory `log` are writable.
     pub fn check_writable(&self, log: &Path) -> Result<(), Error> {
         for dir in [&self.member, &self.store(), log] {
-            // A missing directory is created in its parent.
+            // For a missing directory, test the ancestor in which it would be created.
             let dir = dir.ancestors().find(|dir| self.disk.exists(dir)).unwrap_or(&self.member);
             let probe = dir.join("probe.tmp");
             let written = self.disk.write(&probe, b"probe").and_then(|file| file.sync_all());
@@ -209,9 +208,9 @@ impl DataFolder {
         Ok(())
     }
 
-    /// Records that the member has a log, and its identity. If the log is lost later, the member must not start as if it were new.
+    /// Records the member's identity once it has a WAL. If the WAL is lost later, the member must not bootstrap as new.
     pub fn mark_begun(&self, Identity { cluster_id, member_id }: Identity) -> Result<(), Error> {
-        // A directory without the mark has version 1 too, and a member must also start on a full disk.
+        // Best effort: a missing format file means version 1, and a member must be able to start on a full disk.
         if !self.has(FORMAT)
             && let Err(error) = self.write(FORMAT, format!("{FORMAT_VERSION}\n").as_bytes())
         {
@@ -238,24 +237,25 @@ impl DataFolder {
         self.has(REMOVED)
     }
 
-    /// Returns the id of the new member, if the others may have been asked to replace the member `former_id`.
+    /// Returns the ID chosen for the replacement of `former_id`. If there is one, the request may already have been
+    /// sent.
     pub fn successor(&self, former_id: u64) -> Result<Option<u64>, Error> {
         Ok(self.ids(SUCCESSOR)?.filter(|(former, _)| *former == former_id).map(|(_, id)| id))
     }
 
-    /// Records the id of the new member before the others hear of it: they may replace this member although its process ends before their
-    /// answer. The next start would otherwise only learn that the member was removed.
+    /// Records the replacement's ID. Call it before sending the request: if the process exits before the response, the
+    /// next start would otherwise learn only that the member was removed.
     pub fn note_successor(&self, former_id: u64, id: u64) -> Result<(), Error> {
         self.write(SUCCESSOR, format!("{former_id:x} {id:x}\n").as_bytes())
     }
 
-    /// Records `proposed` as the id of the new member, unless an id is recorded already. Returns the recorded one.
+    /// Records `proposed` as the ID of the new member, unless an ID is recorded already. Returns the recorded one.
     pub fn choose_successor(&self, former_id: u64, proposed: u64) -> Result<u64, Error> {
         let id = self.successor(former_id)?.unwrap_or(proposed);
         self.note_successor(former_id, id).map(|()| id)
     }
 
-    /// Records that the member must not continue with its log and store.
+    /// Records data loss: the member must not continue with its WAL and store.
     pub fn note_loss(&self, loss: &Loss) -> Result<(), Error> {
         let note = serde_json::to_vec_pretty(loss);
         self.write(LOST, &note.map_err(|error| Error::Mark { path: self.member.join(LOST), source: error.into() })?)
@@ -266,7 +266,6 @@ impl DataFolder {
         loss.map_err(|error| Error::Read { path: self.member.join(LOST), source: error.into() })
     }
 
-    /// Deletes the record of the loss, if there is one.
     pub fn forget_loss(&self) -> Result<(), Error> {
         self.forget(LOST)
     }
@@ -285,13 +284,13 @@ impl DataFolder {
         }
     }
 
-    /// Returns the recorded peer URLs of the other members. `None` if there is no record that can be read.
+    /// Returns the other members' recorded peer URLs, or `None` if the file is missing or unreadable.
     pub fn peers(&self) -> Option<Vec<String>> {
         Some(self.read_text(PEERS).ok()??.lines().map(str::to_owned).collect())
     }
 
-    /// Records that the member was made the only one of its cluster. Deletes the records of a loss, of a removal and of other members, which
-    /// concern the former cluster: the next start would heed them.
+    /// Records that `--force-new-cluster` has taken effect. Clears the old cluster's markers (data loss, removal,
+    /// peers), so that the next start doesn't act on them.
     pub fn mark_forced(&self) -> Result<(), Error> {
         self.write(EVER_FORCED, b"")?;
         for name in [LOST, REMOVED, SUCCESSOR] {
@@ -301,7 +300,7 @@ impl DataFolder {
         self.write(FORCED, b"")
     }
 
-    /// Returns whether `--force-new-cluster` was carried out, and was set at each start since then.
+    /// Returns whether `--force-new-cluster` has taken effect, and has been set on every start since.
     pub fn was_forced(&self) -> bool {
         self.has(FORCED)
     }
@@ -314,7 +313,7 @@ impl DataFolder {
         if self.was_forced() { self.forget(FORCED) } else { Ok(()) }
     }
 
-    /// Records what an import of etcd's data needs if it is interrupted.
+    /// Records the state needed to resume an interrupted import of etcd's data.
     pub fn note_import(&self, note: &str) -> Result<(), Error> {
         self.write(IMPORTING, note.as_bytes())
     }
@@ -324,7 +323,6 @@ impl DataFolder {
         self.read_text(IMPORTING).ok()?
     }
 
-    /// Deletes the record of an import, if there is one.
     pub fn forget_import(&self) -> Result<(), Error> {
         self.forget(IMPORTING)
     }
@@ -346,18 +344,19 @@ impl DataFolder {
         Ok(self.read(name)?.map(|content| String::from_utf8_lossy(&content).into_owned()))
     }
 
-    /// Reads a file that contains two ids.
+    /// Reads a file that contains two IDs.
     fn ids(&self, name: &str) -> Result<Option<(u64, u64)>, Error> {
         let id = |text| u64::from_str_radix(text, 16).ok();
         let note = self.read_text(name)?.unwrap_or_default();
         Ok(note.trim_end().split_once(' ').and_then(|(first, second)| id(first).zip(id(second))))
     }
 
-    /// Writes and syncs a file. After a crash, it has either its former content or the new one.
+    /// Replaces a marker file atomically and durably.
     fn write(&self, name: &str, content: &[u8]) -> Result<(), Error> {
         let (path, beside) = (self.member.join(name), self.member.join(format!("{name}.tmp")));
         let written = match self.disk.read(&path) {
-            // A full disk has no space for a copy. The process that wrote the file may have been killed before it synced.
+            // Skip the rewrite, which fails on a full disk. Still fsync: the previous writer may have been killed
+            // before it did.
             Ok(found) if found == content => self.disk.open(&path).and_then(|file| file.sync_all()),
             _ => self
                 .disk
@@ -368,7 +367,7 @@ impl DataFolder {
         written.and_then(|()| self.disk.sync_dir(&self.member)).map_err(|source| Error::Mark { path, source })
     }
 
-    /// Deletes a file, if it exists, and syncs that.
+    /// Deletes a marker file durably, if it exists.
     fn forget(&self, name: &str) -> Result<(), Error> {
         let path = self.member.join(name);
         let removed = match self.disk.remove_file(&path) {
@@ -392,7 +391,7 @@ pub fn remove_former(disk: &dyn Disk, root: &Path) -> io::Result<bool> {
     Ok(!former.is_empty())
 }
 
-/// Returns the names in a directory that may be missing, or may be the root of a volume.
+/// Lists a directory, ignoring `lost+found`. A missing directory counts as empty.
 pub fn contents(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
     match disk.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -417,18 +416,17 @@ fn lock(member: &Path) -> Result<Option<File>, Error> {
     }
 }
 
-/// Creates a directory that only its owner can read, and its missing parents. Makes their names durable: if a power failure took them, the member
-/// would start as a new one, and would have forgotten its votes.
+/// Creates a directory and its missing parents with mode 0700, and fsyncs the directory entries. If a power failure
+/// lost them, the member would bootstrap again, having forgotten its votes.
 fn create(path: &Path) -> Result<(), Error> {
     use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     let failed = |source| Error::Create { path: path.to_owned(), source };
     let missing = path.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).count();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
-    // Also syncs the name of an existing directory, because the process that created it may have been killed before it did so.
+    // Fsync the parent even if `path` existed: its creator may have been killed before the fsync.
     for parent in path.ancestors().skip(1).take(missing.max(1)) {
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-        // A directory can be writable without being readable. If a volume is mounted at `path`, its parent belongs to another file system.
-        // If that can't be written, it needs no sync.
+        // The parent may be unreadable or, if `path` is a mount point, on a read-only file system that needs no fsync.
         if let Err(error) = File::open(parent).and_then(|parent| parent.sync_all())
             && !matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported | ReadOnlyFilesystem)
         {
@@ -443,7 +441,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_in_use_is_refused_and_free_again_afterwards() {
+    fn data_dir_is_locked_until_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let held = DataFolder::open(dir.path()).unwrap();
         assert!(matches!(DataFolder::open(dir.path()), Err(Error::InUse(_))));
@@ -452,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_a_data_folder() {
+    fn data_dir_may_be_volume_root_with_lost_and_found() {
         let volume = tempfile::tempdir().unwrap();
         fs::create_dir(volume.path().join("lost+found")).unwrap();
         drop(DataFolder::open(volume.path()).unwrap());
@@ -460,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_an_unfinished_restore_is_refused_and_left_alone() {
+    fn unfinished_restore_is_rejected_without_changes() {
         let dir = tempfile::tempdir().unwrap();
         let restoring = dir.path().join(RESTORING);
         fs::create_dir(&restoring).unwrap();
@@ -471,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_folder_of_a_complete_proxy_is_refused() {
+    fn proxy_dir_is_rejected_only_if_it_has_cluster_file() {
         let dir = tempfile::tempdir().unwrap();
         let proxy = dir.path().join("proxy");
         fs::create_dir(&proxy).unwrap();
@@ -481,14 +479,14 @@ mod tests {
         assert!(matches!(DataFolder::open(dir.path()), Err(Error::Proxy(_))));
     }
 
-    /// For example, a volume is mounted there in an image that can't be written. The parent of this one is such a directory too.
+    /// `/proc/self` can't be fsynced, like the parent of a volume mounted into a read-only image.
     #[test]
-    fn a_folder_whose_parent_cannot_be_synced_is_used() {
+    fn create_tolerates_parent_that_cannot_be_fsynced() {
         create(Path::new("/proc/self/fd")).unwrap();
     }
 
     #[test]
-    fn a_removed_member_that_became_a_cluster_of_its_own_is_not_removed_any_more() {
+    fn force_new_cluster_clears_removed_marker() {
         let dir = tempfile::tempdir().unwrap();
         let folder = DataFolder::open(dir.path()).unwrap();
         folder.mark_removed().unwrap();
@@ -499,18 +497,18 @@ mod tests {
     }
 
     #[test]
-    fn the_next_start_knows_by_which_member_this_one_is_replaced() {
+    fn replacement_member_id_survives_restart() {
         let dir = tempfile::tempdir().unwrap();
         let folder = || DataFolder::open(dir.path()).unwrap();
         let (successor, choose) =
             (|id| folder().successor(id).unwrap(), |id| folder().choose_successor(7, id).unwrap());
         assert_eq!((successor(7), choose(8), successor(7), choose(9)), (None, 8, Some(8), 8));
-        // The new member may have to be replaced too.
+        // The record applies only to the old ID, since the new member may need a replacement of its own.
         assert_eq!(successor(8), None);
     }
 
     #[test]
-    fn a_newer_format_is_refused_before_anything_is_created() {
+    fn newer_format_version_is_rejected_without_changes() {
         let dir = tempfile::tempdir().unwrap();
         let member = dir.path().join(MEMBER);
         fs::create_dir(&member).unwrap();
@@ -523,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_on_their_way_out_at_a_crash_are_removed() {
+    fn leftover_outgoing_snapshots_are_deleted_at_startup() {
         let dir = tempfile::tempdir().unwrap();
         let [folder, file] = ["member/outgoing-1-2", "member/outgoing-1-3.db"].map(|name| dir.path().join(name));
         fs::create_dir_all(&folder).unwrap();

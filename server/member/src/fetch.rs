@@ -1,4 +1,4 @@
-//! Fetches small answers from other members, by `GET` on their peer ports.
+//! A minimal HTTP `GET` client for the other members' peer ports.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    /// Answers one request with its first line.
+    /// Serves one request, echoing its request line as the body.
     async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_answer_on_ports_and_on_sockets() {
+    async fn get_works_over_tcp_and_unix_socket() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("localhost:2380");
         let (by_socket, by_port) =

@@ -1,8 +1,7 @@
-//! Behaviour of a member on a full disk.
+//! Disk-full handling: free space checks and the reserve (ballast) file.
 //!
-//! The member refuses requests that make its data grow while there is still space for deletes, compactions and a
-//! restart. If other files fill the disk completely, it deletes a file that has reserved some space. Its own writes
-//! wait until there is space again.
+//! A member rejects requests that grow the store early enough to leave space for deletes, compactions and a restart. If
+//! other files fill the disk, it releases the reserve. Its own writes block until there is free space again.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -15,32 +14,32 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::data_folder;
 
-/// A running member keeps one in this many bytes of the reserve, so that it can start again if another program takes all the rest.
+/// A running member holds back the reserve size divided by this, so that it can restart even if another process uses up
+/// the rest.
 const START_PART: u64 = 5;
 
-/// Interval between two checks of a disk.
 const PACE: Duration = Duration::from_millis(250);
-/// Interval if less than `NEAR_BYTES` are free. A fast disk could write that much within the normal interval.
+/// Check interval below `NEAR_BYTES` of free space, which a fast disk could fill within the normal interval.
 const PACE_WHEN_NEAR: Duration = Duration::from_millis(10);
 const NEAR_BYTES: u64 = 1 << 30;
 
-/// The disks that a member uses.
+/// Monitors free space on the data and WAL disks, and manages the reserve file.
 #[derive(Debug)]
 pub struct Disks {
     /// The data directory.
     root: PathBuf,
     data: PathBuf,
     log: PathBuf,
-    /// File that reserves space. It's deleted when the disk is full.
+    /// The reserve file, which is truncated when the disk is full.
     reserve: PathBuf,
     is_full: bool,
 }
 
-/// Result of a check of the disks.
+/// The result of one free space check.
 #[derive(Debug, Clone, Copy)]
 pub struct Look {
     pub is_full: bool,
-    /// Whether there is enough space to open a store again that ran out of space.
+    /// Whether there is enough free space to reopen a store that ran out of it.
     pub has_some: bool,
     /// Time until the next check.
     pub pause: Duration,
@@ -54,25 +53,25 @@ impl Look {
 }
 
 impl Disks {
-    /// `log` is the directory of the log, which may be on a disk of its own.
+    /// `log` is the WAL directory, which may be on a dedicated disk.
     pub fn new(root: &Path, data: &Path, log: &Path, reserve: PathBuf) -> Self {
         Self { root: root.to_owned(), data: data.to_owned(), log: log.to_owned(), reserve, is_full: false }
     }
 
-    /// Checks the free space. Creates the reserve if there is room for it, and frees it if the disk is full. `find_temporary` returns
-    /// the size of the files that the store is going to delete.
+    /// Checks free space. Creates the reserve if it fits, and releases it if the disk is full. `find_temporary` returns
+    /// the size of the files that the store is about to delete.
     pub fn look(&mut self, find_temporary: impl FnOnce() -> u64) -> io::Result<Look> {
         let (mut data, mut temporary_bytes) = (Space::of(&self.data)?, 0);
-        // With much free space, the result doesn't matter.
+        // Temporary files matter only when free space is low.
         if data.free < 2 * data.needed() {
             temporary_bytes = find_temporary();
-            // The store may have deleted them meanwhile.
+            // Measure again: the store may have deleted the temporary files meanwhile.
             data = Space::of(&self.data)?;
         }
         let Decision { mut is_full, reserve } = decide(data, temporary_bytes, self.has_reserve(data), self.is_full);
         match reserve {
             Reserve::Keep => {}
-            // Others may have taken the space meanwhile.
+            // Another process may have used the space since it was measured.
             Reserve::Create => is_full = !self.set_aside(data.reserved())?,
             Reserve::Free => self.give_back(data)?,
         }
@@ -88,14 +87,14 @@ impl Disks {
         })
     }
 
-    /// Checks the free space before a start. Frees the rest of the reserve too, if the disk has less than the store needs to open its files.
+    /// Checks free space at startup, and releases the entire reserve if the store needs it to open.
     pub fn make_room_for_start(&mut self) -> io::Result<()> {
         self.look(|| 0)?;
         let data = Space::of(&self.data)?;
         if data.free < data.reserved() / START_PART { self.shrink_reserve(data, 0) } else { Ok(()) }
     }
 
-    /// Returns the space of the log's disk, if the log has one of its own. Its directory may not exist yet.
+    /// Returns the space on the WAL's disk, or `None` if it shares the data disk or its directory doesn't exist yet.
     fn log_disk(&self) -> Option<Space> {
         let device = |folder: &Path| std::fs::metadata(folder).ok().map(|folder| folder.dev());
         if device(&self.log)? == device(&self.data)? { None } else { Space::of(&self.log).ok() }
@@ -110,7 +109,7 @@ impl Disks {
     fn set_aside(&self, bytes: u64) -> io::Result<bool> {
         let file = std::fs::File::create(&self.reserve)?;
         let reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-            // Some file systems can't reserve space.
+            // Some file systems don't support `fallocate`.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => file.set_len(bytes),
             done => done.map_err(io::Error::from),
         };
@@ -136,7 +135,7 @@ impl Disks {
         Ok(())
     }
 
-    /// Frees the reserve, and deletes other files that the member can do without.
+    /// Releases most of the reserve, and deletes any old data kept from a member replacement.
     fn give_back(&self, data: Space) -> io::Result<()> {
         self.shrink_reserve(data, data.reserved() / START_PART)?;
         if data_folder::remove_former(&RealDisk::default(), &self.root)? {
@@ -146,14 +145,13 @@ impl Disks {
     }
 }
 
-/// What follows from the free space of the disk with the data.
+/// Whether the data disk counts as full, and what to do with the reserve file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Decision {
     is_full: bool,
     reserve: Reserve,
 }
 
-/// What to do with the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reserve {
     Keep,
@@ -161,10 +159,10 @@ enum Reserve {
     Free,
 }
 
-/// Decides whether the disk counts as full, and what happens to the reserve. New keys are accepted only beside a complete reserve.
-/// Otherwise, what is written until the next check could take the space that deletes and compactions need.
+/// Decides whether the disk counts as full, and what happens to the reserve. Puts are accepted only with a full-size
+/// reserve. Otherwise, writes before the next check could use the space that deletes and compactions need.
 ///
-/// Files that the store is going to delete count as free space: they are a part of what a compaction needs, which is set aside already.
+/// Temporary files count as free space, because the headroom for compactions already covers them.
 fn decide(data: Space, temporary_bytes: u64, has_reserve: bool, was_full: bool) -> Decision {
     if data.free < data.reserved() {
         return Decision { is_full: true, reserve: Reserve::Free };
@@ -182,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_set_aside_where_there_is_plenty() {
+    fn reserve_file_is_created_when_disk_has_free_space() {
         let folder = tempfile::tempdir().unwrap();
         let reserve = folder.path().join("reserve");
         let mut disks = Disks::new(folder.path(), folder.path(), &folder.path().join("wal"), reserve.clone());
@@ -194,16 +192,16 @@ mod tests {
     }
 
     const MIB: u64 = 1 << 20;
-    /// Size of a table that the store writes when a part of its memory is full. Two more may follow.
+    /// Size of the SST file from one memtable flush. Two more flushes may follow.
     const TABLE_BYTES: u64 = 16 * MIB;
-    /// The segments of the log.
+    /// Total size of the WAL segments.
     const LOG_BYTES: u64 = 128_000_000;
 
-    /// A disk on which only one member writes.
+    /// Simulates a disk that only one member writes to.
     #[derive(Debug)]
     struct Model {
         space: Space,
-        /// Size of the tables that a compaction has written so far.
+        /// Size of the SST files that the running compaction has written so far.
         temporary_bytes: u64,
         has_reserve: bool,
         is_full: bool,
@@ -215,7 +213,7 @@ mod tests {
             Self { space, temporary_bytes: 0, has_reserve: false, is_full: false }
         }
 
-        /// Returns whether new keys are accepted.
+        /// Runs a free space check, and returns whether puts are accepted.
         fn look(&mut self) -> bool {
             let Decision { is_full, reserve } =
                 decide(self.space, self.temporary_bytes, self.has_reserve, self.is_full);
@@ -235,7 +233,7 @@ mod tests {
             self.space.free = free.unwrap_or_else(|| panic!("no space: {self:?}"));
         }
 
-        /// Writes the store's tables again, as far as one compaction does, and then deletes the old ones.
+        /// Simulates one RocksDB compaction: writes new SST files, then deletes the old ones.
         fn compact(&mut self) {
             let reserved = if self.has_reserve { self.space.reserved() } else { 0 };
             let tables = self.space.size - LOG_BYTES - reserved - self.space.free;
@@ -249,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_can_write_and_compact_its_tables_however_often_the_disk_fills() {
+    fn flush_and_compaction_have_space_each_time_disk_fills() {
         for size in [256, 400, 512, 1024, 100 * 1024] {
             let mut disk = Model::new(size * MIB);
             for _ in 0..10 {
@@ -260,7 +258,7 @@ mod tests {
                 disk.write(2 * TABLE_BYTES);
                 disk.compact();
                 assert!(!disk.look(), "{disk:?}");
-                // Deleted keys return their space bit by bit.
+                // Simulate deletes that free space gradually.
                 while !disk.look() {
                     disk.space.free += MIB;
                 }
@@ -270,13 +268,13 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_without_room_for_a_reserve_accepts_keys() {
+    fn disk_too_small_for_reserve_still_accepts_writes() {
         let decision = decide(Space { size: 100 * MIB, free: 30 * MIB }, 0, false, false);
         assert_eq!(decision, Decision { is_full: false, reserve: Reserve::Keep });
     }
 
     #[test]
-    fn a_compaction_makes_no_disk_full() {
+    fn temporary_compaction_files_count_as_free_space() {
         let is_full = |temporary| decide(Space { size: 1 << 30, free: 100 * MIB }, temporary, true, false).is_full;
         assert!(is_full(0) && !is_full(100 * MIB));
     }

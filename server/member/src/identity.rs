@@ -1,9 +1,9 @@
-//! Ids of members and clusters.
+//! IDs of members and clusters.
 
 use quorate_config::Url;
 pub use quorate_format::id::cluster_id;
 
-/// Identity of a member towards its peers. The cluster id prevents a member of another cluster, at a reused address,
+/// Identity of a member towards its peers. The cluster ID prevents a member of another cluster, at a reused address,
 /// from acknowledging this cluster's entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
@@ -11,7 +11,7 @@ pub struct Identity {
     pub member_id: u64,
 }
 
-/// Computes the id of a member, see [`quorate_format::id::member_id`].
+/// Computes the ID of a member, see [`quorate_format::id::member_id`].
 pub fn member_id(peer_urls: &[Url], token: &str, added_at_seconds: Option<i64>) -> u64 {
     quorate_format::id::member_id(peer_urls.iter().map(Url::as_str), token, added_at_seconds)
 }

@@ -1,5 +1,4 @@
-//! Final message of the process, which explains why it ends. Kubernetes shows the message that a container writes to
-//! its termination log.
+//! Writes the exit reason to the container's termination log, which Kubernetes shows in the pod status.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,7 +12,7 @@ pub const TERMINATION_LOG: &str = "/dev/termination-log";
 /// Maximum length of a message. Kubernetes truncates longer ones.
 const BYTES_MAX: usize = 4096;
 
-/// Writes the message to an existing file, without the passwords of URLs. If the file doesn't exist, does nothing.
+/// Writes `message` with URL passwords redacted. Does nothing unless the file already exists.
 pub fn leave(path: &Path, message: &str) -> io::Result<()> {
     let message = secret::urls(message);
     let end = (0..=message.len().min(BYTES_MAX)).rev().find(|end| message.is_char_boundary(*end)).unwrap_or_default();
@@ -29,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_replaces_the_one_before_and_is_cut_at_a_whole_character() {
+    fn message_overwrites_file_and_is_truncated_at_char_boundary() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("termination-log");
         leave(&path, "nobody asked").unwrap();

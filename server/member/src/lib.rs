@@ -1,4 +1,4 @@
-//! The [`identity`], the [data directory](data_folder) and the process of a member. This crate is internal to Quorate's binaries.
+//! A member's [`identity`], [data directory](data_folder) and process-level helpers. This crate is internal to Quorate's binaries.
 
 pub mod data_folder;
 pub mod fetch;

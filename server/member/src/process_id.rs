@@ -1,5 +1,5 @@
-//! Tells the processes of a member apart. A copy of a data directory has the same member id as the original, but the other members reach
-//! only one of the two processes at the member's peer URLs.
+//! Distinguishes processes with the same member ID, as happens when a data directory is copied. Only one of them is
+//! reachable at the member's peer URLs.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub const PATH: &str = "/quorate/process";
 pub struct ProcessId {
     pub cluster_id: u64,
     pub member_id: u64,
-    /// Random number that is never stored.
+    /// Random per process, and never persisted.
     pub nonce: u64,
 }
 
@@ -25,7 +25,7 @@ impl ProcessId {
         Self { cluster_id, member_id, nonce: rand::random() }
     }
 
-    /// Returns the processes that answer at these peer URLs.
+    /// Fetches the IDs of the processes that serve `peer_urls`.
     pub async fn at(dial: &Dial, peer_urls: &[String], limit: Duration) -> Vec<Self> {
         let answers = futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, limit))).await;
         answers.into_iter().flatten().filter_map(|answer| serde_json::from_slice(answer.body()).ok()).collect()

@@ -1,4 +1,4 @@
-//! Versions that the members of a cluster agree on: the major and minor number of the API.
+//! The cluster version: the major and minor API version that all members agree on.
 
 use std::fmt;
 
@@ -55,14 +55,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patches_are_left_out_and_may_be_missing() {
+    fn parse_ignores_optional_patch_and_suffix() {
         for text in ["3.6", "3.6.0", "3.6.9", "3.6.1-rc.2", "3.6.0+build.7", "03.06.0"] {
             assert_eq!(Version::parse(text), Some(Version { major: 3, minor: 6 }), "{text}");
         }
     }
 
     #[test]
-    fn an_invalid_version_is_refused() {
+    fn parse_rejects_invalid_versions() {
         for text in
             ["", "3", "x", "3.", ".6", "3.x", "3.6.x", "3.6.0.1", "v3.6", "3.+6.0", "-3.6.0", "3.6.0-?", "3.6-rc"]
         {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_compared_by_number_and_shown_with_a_patch_of_0() {
+    fn versions_compare_numerically_and_print_with_patch_0() {
         let [older, newer] = ["3.9.4", "3.10"].map(|text| Version::parse(text).unwrap());
         assert!(older < newer);
         assert_eq!(newer.previous(), Some(older));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_version_is_that_of_our_release() {
+    fn current_version_matches_api_version() {
         assert_eq!(Version::parse(quorate_config::API_VERSION), Some(Version::OWN));
     }
 }

@@ -1,10 +1,10 @@
-//! Lets periodic checks wake the process together. For a member at rest, waking up costs more than the checks themselves.
+//! Timer coalescing. On an idle member, wakeups cost more CPU than the periodic checks themselves.
 
 use std::time::{Duration, SystemTime};
 
-/// Returns the pause before the next check of a series, which is at most `interval`. All series with this interval are due at the same time.
+/// Returns the delay until the next multiple of `interval`, so that all timers with this interval fire together.
 pub fn next(interval: Duration) -> Duration {
-    // The wall clock is the only one with an origin. If it jumps, one check comes early.
+    // Only the wall clock has a fixed epoch. A clock jump merely makes one timer fire early.
     until_multiple(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), interval)
 }
 
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn series_that_began_at_different_times_are_due_together() {
+    fn timers_started_at_different_times_fire_together() {
         let ms = Duration::from_millis;
         let due = |now| ms(now) + until_multiple(ms(now), ms(100));
         assert_eq!([7000, 7001, 7060, 7099].map(due), [ms(7100); 4]);
