@@ -1,4 +1,4 @@
-//! Key-value pair that passes through the server in its encoded form.
+//! A key-value pair that stays protobuf-encoded from the store to the client.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
@@ -102,7 +102,7 @@ impl Message for EncodedKeyValue {
 }
 
 impl EncodedKeyValue {
-    /// Returns the fields so far and the key of the next field, with space for `length` more bytes.
+    /// Takes the encoded fields, appends the next field's tag, and reserves `length` bytes for its value.
     fn open(&mut self, tag: u32, wire_type: WireType, length: usize) -> BytesMut {
         let mut whole = BytesMut::from(std::mem::take(&mut self.0));
         whole.reserve(encoding::key_len(tag) + length);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_served_range_reply_reads_as_the_plain_one() {
+    fn served_range_response_decodes_as_plain_type() {
         let served = served::etcdserverpb::RangeResponse {
             header: Some(served::etcdserverpb::ResponseHeader { revision: 9, ..Default::default() }),
             kvs: vec![EncodedKeyValue::from(&pair()), EncodedKeyValue::default()],
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_range_reply_reads_as_the_served_one() {
+    fn plain_range_response_decodes_as_served_type() {
         let plain = etcdserverpb::RangeResponse { kvs: vec![pair(), pair()], count: 2, ..Default::default() };
         let served = served::etcdserverpb::RangeResponse::decode(Bytes::from(plain.encode_to_vec())).unwrap();
         assert_eq!(served.encode_to_vec(), plain.encode_to_vec());
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_served_event_reads_as_the_plain_one() {
+    fn served_event_decodes_as_plain_type() {
         let served = served::mvccpb::Event {
             r#type: served::mvccpb::event::EventType::Delete.into(),
             kv: Some(EncodedKeyValue::from(&pair())),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_a_later_etcd_are_kept() {
+    fn unknown_protobuf_fields_are_preserved() {
         let mut encoding = BytesMut::from(&*pair().encode_to_vec());
         encoding::fixed64::encode(100, &8, &mut encoding);
         encoding::fixed32::encode(101, &4, &mut encoding);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_that_is_cut_short_is_refused() {
+    fn truncated_key_value_fails_to_decode() {
         let whole = pair().encode_to_vec();
         assert!(<EncodedKeyValue as Message>::decode(&whole[..whole.len() - 1]).is_err());
         let mut fixed = Vec::new();
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn two_parts_of_a_pair_merge() {
+    fn merge_overwrites_only_fields_that_are_present() {
         let mut pair_in_parts =
             EncodedKeyValue::from(&KeyValue { version: 1, key: Bytes::from_static(b"k"), ..Default::default() });
         let later = KeyValue { version: 2, ..Default::default() };

@@ -1,4 +1,4 @@
-//! gRPC statuses as Go's library has them. etcd's clients and their users know its texts, not those of tonic.
+//! gRPC statuses in grpc-go's wording, which etcd clients and their users expect instead of tonic's.
 
 use tonic::{Code, Status};
 
@@ -25,12 +25,12 @@ pub fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// Formats a status as Go prints it as an error.
+/// Formats a status like grpc-go's `Error()`.
 pub fn describe(status: &Status) -> String {
     format!("rpc error: code = {} desc = {}", code_name(status.code()), status.message())
 }
 
-/// Converts tonic's status for a message above the limit to Go's. Returns `None` for any other status.
+/// Converts tonic's "message too large" status to grpc-go's. Returns `None` for any other status.
 pub fn too_large(status: &Status) -> Option<Status> {
     let sizes = status.message().strip_prefix("Error, decoded message length too large: found ")?;
     let (found, limit) = sizes.strip_suffix(" bytes")?.split_once(" bytes, the limit is: ")?;
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_those_of_go() {
+    fn status_messages_match_grpc_go() {
         assert_eq!(describe(&Status::cancelled("x")), "rpc error: code = Canceled desc = x");
         let tonics =
             Status::out_of_range("Error, decoded message length too large: found 42 bytes, the limit is: 1 bytes");

@@ -2,9 +2,9 @@
 //!
 //! There are two views of etcd's API, generated from the same files in `proto/`:
 //! - The modules of the crate's root have decoded types and clients, for the tools, the tests and the file formats.
-//! - [`served`] is for the server. There, key-value pairs stay in the form in which they are stored ([`EncodedKeyValue`]).
+//! - [`served`] is for the server. There, key-value pairs stay encoded, as in the store ([`EncodedKeyValue`]).
 //!
-//! [`go_status`] has the texts of Go's gRPC library, which etcd's clients know.
+//! [`go_status`] has grpc-go's status messages, which etcd clients expect.
 //!
 //! All `bytes` fields have the type [`bytes::Bytes`].
 
@@ -41,7 +41,7 @@ package!(/** The protocol between members. */ peer, "both_sides", "quorate.peer"
 /// `FileDescriptorSet` of etcd's services. It contains the methods with their HTTP paths, the messages, and the comments.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/described.bin"));
 
-/// etcd's API with servers, in which `mvccpb.KeyValue` is [`EncodedKeyValue`].
+/// Server-side view of etcd's API, in which `mvccpb.KeyValue` is replaced by [`EncodedKeyValue`].
 pub mod served {
     package!(/** etcd's API and the requests in the log. */ etcdserverpb, "served", "etcdserverpb");
     package!(/** Events with encoded key-value pairs. */ mvccpb, "served", "mvccpb");

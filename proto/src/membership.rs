@@ -1,4 +1,4 @@
-//! Encodes memberships as entries of the log.
+//! Encodes a membership as a Raft log entry.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use prost::Message;
 use crate::{peer, raftpb};
 
 impl peer::Membership {
-    /// Returns the data of a log entry, as etcd's `ConfChangeV2`, so that etcd's tools can print it.
+    /// Encodes the membership as a `ConfChangeV2` entry, so that etcd's tools can print it.
     ///
-    /// etcd's entries are single changes, but this is a whole configuration, which the field `context` holds. The list of changes adds
-    /// every member of it. The list shows readers of the log which members there are, and replaying it twice does no harm.
+    /// etcd logs single changes, whereas Quorate logs the whole configuration, in the `context` field. The `changes`
+    /// list adds every member: this shows the members to WAL readers, and is idempotent on replay.
     pub fn to_entry(&self) -> Bytes {
         let voters: BTreeSet<u64> = self.configs.iter().flat_map(|voters| &voters.ids).copied().collect();
         let kind = |id: u64| match voters.contains(&id) {
