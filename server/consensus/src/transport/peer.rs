@@ -283,7 +283,7 @@ mod tests {
     use quorate_format::position::Position;
     use quorate_machine::disk::RealDisk;
     use quorate_proto::membershippb;
-    use quorate_proto::peer::append_response::Result as Answer;
+    use quorate_proto::peer::append_response::Result as AppendResult;
     use quorate_proto::peer::{self, ProposeOutcome};
     use quorate_proto::served::etcdserverpb as pb;
     use quorate_store::backend::Memory;
@@ -395,7 +395,7 @@ mod tests {
                 answer = &mut appended => panic!("the entry is not on disk: {answer:?}"),
                 answer = tokio::time::timeout(LIMIT, member.append_once(heartbeat)) => answer.unwrap().unwrap(),
             };
-            assert!(matches!(answer.result, Some(Answer::Accepted(_))), "{answer:?}");
+            assert!(matches!(answer.result, Some(AppendResult::Accepted(_))), "{answer:?}");
         }
     }
 
