@@ -1,4 +1,4 @@
-//! Paths of the binaries under test and of the foreign tools.
+//! Paths of the binaries under test and of the third-party tools.
 
 use std::path::PathBuf;
 
@@ -62,17 +62,17 @@ pub fn operator() -> Result<PathBuf, Error> {
     Flavour::Quorate.find("quorate-operator")
 }
 
-/// Returns the path of `quorate-backup`, which makes and restores backups.
+/// Returns the path of `quorate-backup`, which takes and restores backups.
 pub fn backup() -> Result<PathBuf, Error> {
     Flavour::Quorate.find("quorate-backup")
 }
 
-/// Returns the path of kubectl's plugin.
+/// Returns the path of the kubectl plugin.
 pub fn plugin() -> Result<PathBuf, Error> {
     Flavour::Quorate.find("kubectl-quorate")
 }
 
-/// Returns the path of a foreign tool, such as `benchmark`, `etcd-dump-logs` or `kubectl`.
+/// Returns the path of a third-party tool, such as `benchmark`, `etcd-dump-logs` or `kubectl`.
 pub fn tool(name: &str) -> Result<PathBuf, Error> {
     present(directory("QUORATE_TOOLS", "bin/tools").join(name), PREPARE)
 }
@@ -82,7 +82,7 @@ pub fn image(name: &str) -> Result<PathBuf, Error> {
     present(images_dir().join(format!("{name}.tar")), PREPARE)
 }
 
-/// Returns the directory of the test program in another language.
+/// Returns the directory of the test client written in `language`.
 pub fn client(language: &str) -> Result<PathBuf, Error> {
     present(directory("QUORATE_CLIENTS", "bin/clients").join(language), PREPARE)
 }
@@ -92,7 +92,7 @@ pub fn from_history(path: &str) -> Result<PathBuf, Error> {
     present(repository().join("bin").join(path), PREPARE)
 }
 
-/// Returns the path of a file of the release, by the beginning and the end of its name. In between is the version.
+/// Returns the path of the release artifact whose name has this prefix and suffix, with any version in between.
 pub fn released(start: &str, end: &str) -> Result<PathBuf, Error> {
     let release = directory("QUORATE_RELEASE", "bin/release");
     let entries = std::fs::read_dir(&release).into_iter().flatten().flatten();
@@ -110,7 +110,8 @@ fn present(path: PathBuf, remedy: &'static str) -> Result<PathBuf, Error> {
     if path.exists() { Ok(path) } else { Err(Error::Missing { path, remedy }) }
 }
 
-/// Returns the directory of our binaries: `QUORATE_BIN`, or that of the build that made this program, such as `target/debug`.
+/// Returns the directory of our binaries: `QUORATE_BIN`, or the current executable's build directory, such as
+/// `target/debug`.
 pub fn own_dir() -> PathBuf {
     std::env::var_os("QUORATE_BIN").map(PathBuf::from).unwrap_or_else(|| {
         let program = std::env::current_exe().unwrap_or_default();
@@ -124,7 +125,7 @@ pub fn images_dir() -> PathBuf {
     directory("QUORATE_IMAGES", "bin/images")
 }
 
-/// Returns the directory that a variable names, or else the default in the checkout.
+/// Returns the directory in an environment variable, or `default` relative to the repository root.
 fn directory(variable: &str, default: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(|| repository().join(default), PathBuf::from)
 }

@@ -1,4 +1,4 @@
-//! A certificate authority for a test, and the certificates that it signs.
+//! A test CA that issues certificates and CRLs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::Error;
 
-/// Certificate authority that writes the certificates it signs to a directory.
+/// A CA that writes the certificates it issues to a directory.
 pub struct Authority {
     folder: PathBuf,
     name: String,
@@ -19,19 +19,19 @@ pub struct Authority {
     next_serial: u64,
 }
 
-/// Content of a certificate to sign. Its files are `NAME.crt` and `NAME.key`.
+/// Parameters of a certificate to issue.
 #[derive(Debug, Clone)]
 pub struct Wanted {
     /// The certificate has no common name if this is empty.
     pub common_name: String,
-    /// Host names and IP addresses.
+    /// SANs: host names and IP addresses.
     pub names: Vec<String>,
     /// If true, the certificate expired an hour ago.
     pub expired: bool,
 }
 
 impl Wanted {
-    /// Returns the content of a certificate for a server or member on this machine.
+    /// Returns parameters with SANs for `localhost` and 127.0.0.1.
     pub fn local(common_name: &str) -> Self {
         Self {
             common_name: common_name.to_owned(),
@@ -50,7 +50,7 @@ pub struct Signed {
 }
 
 impl Authority {
-    /// Creates an authority and writes its own certificate to `NAME.crt`.
+    /// Creates a self-signed CA and writes its certificate to `NAME.crt`.
     pub fn new(folder: &Path, name: &str) -> Result<Self, Error> {
         let mut params = CertificateParams::new(Vec::new()).map_err(Error::certificate)?;
         params.distinguished_name.push(DnType::CommonName, name);
@@ -63,12 +63,12 @@ impl Authority {
         Ok(Self { folder: folder.to_owned(), name: name.to_owned(), issuer, next_serial: 1000 })
     }
 
-    /// Returns the path of the authority's own certificate.
+    /// Returns the path of the CA certificate.
     pub fn certificate(&self) -> PathBuf {
         self.folder.join(format!("{}.crt", self.name))
     }
 
-    /// Signs a certificate with a new key. If the files exist, each is replaced atomically.
+    /// Issues a certificate with a new key, and atomically writes each of `FILE.crt` and `FILE.key`.
     pub fn sign(&mut self, file: &str, wanted: &Wanted) -> Result<Signed, Error> {
         let mut params = CertificateParams::new(wanted.names.clone()).map_err(Error::certificate)?;
         params.distinguished_name = DistinguishedName::new();
@@ -93,7 +93,7 @@ impl Authority {
         Ok(signed)
     }
 
-    /// Writes a revocation list with these serial numbers.
+    /// Writes a CRL that revokes these serial numbers.
     pub fn revoke(&self, file: &str, serials: &[u64]) -> Result<PathBuf, Error> {
         let now = OffsetDateTime::now_utc();
         let list = CertificateRevocationListParams {

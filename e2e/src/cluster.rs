@@ -12,15 +12,15 @@ use crate::environment::link::Link;
 use crate::member::{Member, connect};
 use crate::wait::{self, Look};
 
-/// Time limit for the members to agree on a leader or on a revision.
+/// Timeout for the members to agree on a leader or on a revision.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Members and the directory with their data. Dropping the cluster ends the processes and removes the directory.
+/// Members and the directory with their data. Dropping the cluster kills the processes and removes the directory.
 #[derive(Debug)]
 pub struct Cluster {
     members: Vec<Member>,
     initial_cluster: String,
-    // Declared after `members`, because fields are dropped in this order and the processes must end before their directory
+    // Declared after `members`, because fields are dropped in this order and the processes must exit before their directory
     // is removed.
     folder: TempDir,
 }
@@ -52,7 +52,7 @@ impl Builder {
         self.make(false)
     }
 
-    /// Does the same as [`Builder::prepare`], with TLS for clients and peers. The caller must add the flags for the
+    /// Like [`Builder::prepare`], but with TLS for clients and peers. The caller must add the flags for the
     /// certificates.
     pub fn prepare_secured(self) -> Result<Cluster, Error> {
         self.make(true)
@@ -62,7 +62,7 @@ impl Builder {
         let folder = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .map_err(Error::io("making a temporary directory"))?;
+            .map_err(Error::io("creating a temporary directory"))?;
         let mut members = Vec::new();
         for at in 0..self.size {
             let mut member = Member::prepare(self.flavour, &format!("m{at}"), folder.path())?;
@@ -83,7 +83,7 @@ fn list(members: &[Member]) -> String {
 }
 
 impl Cluster {
-    /// Returns the settings of a cluster with `size` members, which all know each other from the start.
+    /// Returns a builder for a statically bootstrapped cluster of `size` members.
     pub fn builder(flavour: Flavour, size: usize) -> Builder {
         Builder { flavour, size, flags: Vec::new() }
     }
@@ -93,7 +93,7 @@ impl Cluster {
         Cluster::builder(flavour, 1).start().await
     }
 
-    /// Makes the other members connect to member `at` through a link. Call it before the first start.
+    /// Routes peer traffic to member `at` through a fault-injecting proxy. Call it before the first start.
     pub async fn link(&mut self, at: usize) -> Result<Link, Error> {
         let link = self.members[at].link().await?;
         self.initial_cluster = list(&self.members);
@@ -156,12 +156,11 @@ impl Cluster {
         self.members.iter_mut().try_for_each(Member::kill)
     }
 
-    /// Returns all members, including those that don't run.
+    /// Returns all members, including stopped ones.
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// Returns member `at`.
     pub fn member(&mut self, at: usize) -> &mut Member {
         &mut self.members[at]
     }
@@ -191,7 +190,7 @@ impl Cluster {
         wait::until("agreement on a leader", LEADER_LIMIT, async || Ok(self.look_for_leader().await)).await
     }
 
-    /// Moves the leadership to member `at`.
+    /// Transfers leadership to member `at`.
     pub async fn lead(&self, at: usize) -> Result<(), Error> {
         let id = self.members[at].id().await?;
         wait::until(&format!("the leadership of {}", self.members[at].name()), LEADER_LIMIT, async || {
@@ -199,7 +198,7 @@ impl Cluster {
             if leader == at {
                 return Ok(Look::Yes(()));
             }
-            // The leader refuses while the other member lags.
+            // The transfer fails while the transferee lags.
             let moved = self.members[leader].client().await?.move_leader(id).await;
             Ok(Look::NotYet(format!("{moved:?}")))
         })

@@ -1,4 +1,4 @@
-//! Remembers every byte below a directory, to show later what a program has changed.
+//! In-memory snapshots of a directory tree, for detecting what a process has changed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ enum Entry {
     Link(PathBuf),
 }
 
-/// Difference of one path from its remembered state.
+/// How a path differs from the snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Change {
     Added(PathBuf),
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_change_is_found() {
+    fn changes_reports_added_modified_and_removed_paths() {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
         fs::create_dir(path("below")).unwrap();

@@ -1,4 +1,4 @@
-//! Processor time and memory of a running process.
+//! CPU time and memory of a running process.
 
 use rustix::process::Pid;
 
@@ -7,7 +7,7 @@ use crate::Error;
 /// Clock ticks per second in `/proc` (USER_HZ). It is 100 on all architectures that we build for.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Processor time and memory of a process.
+/// CPU time and memory of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Cost {
     /// User and system time since the process started.
@@ -40,7 +40,7 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     Some((field(14)? + field(15)?) as f64 / TICKS_PER_SECOND)
 }
 
-/// Parses `VmRSS`, which is in units of 1024 bytes although it says kB. See proc_pid_status(5).
+/// Parses `VmRSS`, which is in units of 1024 bytes despite the label `kB`. See proc_pid_status(5).
 fn rss_bytes(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
@@ -51,18 +51,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_parentheses_does_not_shift_the_fields() {
+    fn stat_parser_handles_parentheses_in_command_name() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 10 0 0 0 150 50 0 0 20 0 9 0 100 123456 3";
         assert_eq!(cpu_seconds(stat), Some(2.0));
     }
 
     #[test]
-    fn resident_memory_is_in_kibibytes() {
+    fn rss_is_parsed_as_kibibytes() {
         assert_eq!(rss_bytes("Name:\tx\nVmRSS:\t     12 kB\n"), Some(12 * 1024));
     }
 
     #[test]
-    fn this_process_uses_memory() {
+    fn current_process_has_nonzero_rss() {
         assert!(Cost::of(rustix::process::getpid()).unwrap().rss_bytes > 0);
     }
 }

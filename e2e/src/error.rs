@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-/// Reason why the harness couldn't do what a test requested.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file or process operation failed.
@@ -16,11 +15,11 @@ pub enum Error {
     /// A file that the test needs doesn't exist.
     #[error("{path} is missing: {remedy}")]
     Missing { path: PathBuf, remedy: &'static str },
-    /// A process ended that should still run.
-    #[error("{name} ended ({status}); the end of its log:\n{log}")]
+    /// A process exited unexpectedly.
+    #[error("{name} exited ({status}); the end of its log:\n{log}")]
     Ended { name: String, status: String, log: String },
-    /// A condition didn't become true within its time limit.
-    #[error("{what} did not happen within {waited_ms} ms; last seen: {last}")]
+    /// A condition didn't become true within its timeout.
+    #[error("timed out after {waited_ms} ms waiting for {what}; last seen: {last}")]
     TooLate { what: String, waited_ms: u128, last: String },
     /// A call of the etcd client failed.
     #[error("{what}")]
@@ -29,7 +28,7 @@ pub enum Error {
         #[source]
         source: Box<etcd_client::Error>,
     },
-    #[error("making a certificate")]
+    #[error("creating a certificate")]
     Certificate(#[source] rcgen::Error),
     /// A response was not as expected.
     #[error("{what}: {answer}")]

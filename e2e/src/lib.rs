@@ -1,6 +1,6 @@
 //! Internal harness for tests and benchmarks with real processes. It has no stable API.
 //!
-//! - [`binaries`], [`port`], [`process`], [`wait`]: find, start and wait for programs.
+//! - [`binaries`], [`port`], [`process`], [`wait`]: find, start and wait for processes.
 //! - [`member`], [`cluster`], [`secured`], [`certs`]: members of our server or of upstream's, with or without TLS.
 //! - [`client`]: command-line tools, HTTP, a browser and Prometheus.
 //! - [`environment`]: networks, disks and root directories that a test controls.
@@ -9,7 +9,7 @@
 //! - [`transcript`], [`surface`]: compare outputs, flags and metrics with upstream's.
 //! - [`contents`], [`cost`]: changes of a directory; CPU time and memory of a process.
 //!
-//! A test that needs more than `make test` provides says so in `#[ignore = "needs A, B"]`, directly above its `fn`. xtask reads these lines.
+//! A test that needs more than `make test` provides declares it in `#[ignore = "needs A, B"]`, directly above its `fn`. xtask reads these lines.
 
 pub mod binaries;
 pub mod certs;

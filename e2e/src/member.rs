@@ -14,11 +14,12 @@ use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit from the start of a member to its first healthy answer.
+/// Timeout for a started member to become healthy.
 const READY_LIMIT: Duration = Duration::from_secs(60);
-/// Time limit of a call. After it, the outcome is unknown.
+/// Timeout for a call. After it, the outcome is unknown.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// Numbers of threads that members use in turn. One thread and several threads need different runtimes, and users have both.
+/// `GOMAXPROCS` values that members alternate between, to cover both the single-threaded and the multi-threaded
+/// runtime.
 const THREADS: [&str; 2] = ["1", "4"];
 
 /// A member with its ports and directory, running or not.
@@ -102,7 +103,7 @@ impl Member {
         self.program = Some(program.to_owned());
     }
 
-    /// Makes all later starts run the server by this command, which must replace itself with the server. An empty one runs it directly.
+    /// Sets a wrapper command for later starts. It must `exec` the server. An empty slice removes the wrapper.
     pub fn wrap(&mut self, wrapper: &[&str]) {
         self.wrapper = wrapper.iter().map(|&word| word.to_owned()).collect();
     }
@@ -114,17 +115,15 @@ impl Member {
         Ok(link)
     }
 
-    /// Returns the member's name in the cluster.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.folder.join(format!("{}.etcd", self.name))
     }
 
-    /// Returns the largest table of a store that was never replaced by a snapshot. `None` until the store is flushed.
+    /// Returns the largest SST file of a store that was never replaced by a snapshot. `None` until the store is flushed.
     pub fn largest_table(&self) -> Option<PathBuf> {
         let files = std::fs::read_dir(self.data_dir().join("member/store/rows-1")).ok()?.flatten();
         let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
@@ -186,7 +185,7 @@ impl Member {
         Ok(())
     }
 
-    /// Waits until the member is healthy: it has a leader and answers requests.
+    /// Waits until the member is healthy: it has a leader and serves requests.
     pub async fn ready(&mut self) -> Result<(), Error> {
         let address = self.metrics.as_ref().unwrap_or(&self.client).address();
         let what = format!("health of {}", self.name);
@@ -217,7 +216,7 @@ impl Member {
         self.process.take().map_or(Ok(()), Process::kill)
     }
 
-    /// Sends SIGTERM and waits until the process has ended. Returns `None` if it wasn't running.
+    /// Sends SIGTERM and waits until the process has exited. Returns `None` if it wasn't running.
     pub async fn terminate(&mut self) -> Result<Option<ExitStatus>, Error> {
         match self.process.take() {
             Some(process) => process.terminate().await.map(Some),
@@ -246,7 +245,7 @@ impl Member {
     }
 }
 
-/// Connects to the given endpoints. The client's calls have a time limit.
+/// Connects to the given endpoints. The client's calls have a timeout.
 pub async fn connect(endpoints: &[String]) -> Result<Client, Error> {
     Client::connect(endpoints, Some(connect_options()))
         .await
@@ -281,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_of_a_cluster_serve_with_one_thread_and_with_several_in_turn() {
+    fn consecutive_members_alternate_between_one_and_four_threads() {
         assert_eq!(["m0", "m1", "m2"].map(|member| threads_of("kv::b", member)), ["1", "4", "1"]);
         assert_eq!(["m0", "m1", "m2"].map(|member| threads_of("kv::a", member)), ["4", "1", "4"]);
     }

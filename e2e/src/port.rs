@@ -11,7 +11,7 @@ use crate::Error;
 ///
 /// The socket is bound with `SO_REUSEADDR` and never listens. Linux then allows another socket with `SO_REUSEADDR` to
 /// listen on the port, and the listeners of Go and tokio set this option. But Linux doesn't choose the port when a
-/// program requests any free port, either with `bind(0)` or for an outgoing connection.
+/// process requests any free port, either with `bind(0)` or for an outgoing connection.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_can_listen_on_a_reserved_port_and_again_after_it_stopped() {
+    fn reserved_port_can_be_bound_repeatedly() {
         let port = Port::reserve().unwrap();
         for _ in 0..2 {
             std::net::TcpListener::bind(port.address()).unwrap();
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_ports_are_never_given_twice() {
+    fn reserved_ports_are_unique() {
         let ports: Vec<Port> = (0..200).map(|_| Port::reserve().unwrap()).collect();
         let mut numbers: Vec<u16> = ports.iter().map(Port::number).collect();
         numbers.sort_unstable();

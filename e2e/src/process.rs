@@ -13,7 +13,7 @@ use crate::wait::{self, Look};
 
 /// Number of lines from the end of a log that an error or a failed test shows.
 const SHOWN_LINES: usize = 20;
-/// Time limit for a process to end, or to log an expected text.
+/// Timeout for a process to exit, or to log an expected string.
 const END_LIMIT: Duration = Duration::from_secs(60);
 
 /// A running child process. Dropping it kills the process. If the test is failing, dropping it also prints the end of
@@ -26,7 +26,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a command. Both of its outputs are appended to the file `log`.
+    /// Starts a command. Its stdout and stderr are appended to the file `log`.
     pub fn start(name: &str, mut command: Command, log: &Path) -> Result<Process, Error> {
         let file = File::options()
             .create(true)
@@ -56,7 +56,7 @@ impl Process {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Waits until the log contains a text.
+    /// Waits until the log contains `text`.
     pub async fn logs(&mut self, text: &str) -> Result<(), Error> {
         wait::until(&format!("{text:?} in the log of {}", self.name), END_LIMIT, async || {
             self.must_run()?;
@@ -67,10 +67,10 @@ impl Process {
 
     /// Returns the exit status, or `None` if the process is running.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>, Error> {
-        self.child.try_wait().map_err(Error::io(format!("asking for the end of {}", self.name)))
+        self.child.try_wait().map_err(Error::io(format!("polling the exit status of {}", self.name)))
     }
 
-    /// Returns an error with the end of the log if the process has ended.
+    /// Returns an error with the end of the log if the process has exited.
     pub fn must_run(&mut self) -> Result<(), Error> {
         match self.ended()? {
             None => Ok(()),
@@ -80,20 +80,20 @@ impl Process {
         }
     }
 
-    /// Sends SIGKILL and waits until the process has ended. Its ports and files are free afterwards.
+    /// Sends SIGKILL and waits until the process has exited. Its ports and files are free afterwards.
     pub fn kill(mut self) -> Result<(), Error> {
         self.end_now()
     }
 
-    /// Sends SIGTERM and waits until the process has ended.
+    /// Sends SIGTERM and waits until the process has exited.
     pub async fn terminate(mut self) -> Result<ExitStatus, Error> {
         self.signal(Signal::TERM)?;
         self.end().await
     }
 
-    /// Waits until the process ends without a signal from this method.
+    /// Waits for the process to exit, without signalling it.
     pub async fn end(&mut self) -> Result<ExitStatus, Error> {
-        let what = format!("the end of {}", self.name);
+        let what = format!("the exit of {}", self.name);
         wait::until(&what, END_LIMIT, async || {
             Ok(match self.ended()? {
                 Some(status) => Look::Yes(status),
@@ -103,12 +103,12 @@ impl Process {
         .await
     }
 
-    /// Waits without a time limit. Use it only for a process that will certainly end.
+    /// Waits without a timeout. Use it only for a process that will certainly exit.
     pub fn wait(&mut self) -> Result<ExitStatus, Error> {
         self.child.wait().map_err(Error::io(format!("waiting for {}", self.name)))
     }
 
-    /// Sends SIGSTOP. The process keeps its connections but answers nothing.
+    /// Sends SIGSTOP. The process keeps its connections but stops responding.
     pub fn pause(&self) -> Result<(), Error> {
         self.signal(Signal::STOP)
     }
@@ -118,9 +118,9 @@ impl Process {
         self.signal(Signal::CONT)
     }
 
-    /// Ends the program that traces this process, such as `strace --daemonize`. The process continues.
+    /// Terminates the tracer of this process, such as `strace --daemonize`. The process keeps running.
     pub fn end_tracer(&self) -> Result<(), Error> {
-        let what = format!("ending the tracer of {}", self.name);
+        let what = format!("stopping the tracer of {}", self.name);
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid().as_raw_nonzero()));
         let status = status.map_err(Error::io(&what))?;
         let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:")?.trim().parse().ok());
@@ -150,7 +150,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // An error usually means that the process has already ended. Other errors can't be handled here.
+        // An error usually means that the process has already exited. Other errors can't be handled here.
         let _ = self.end_now();
         if std::thread::panicking() {
             eprintln!("--- the end of the log of {} ({})\n{}", self.name, self.log.display(), self.log_end());
@@ -158,8 +158,8 @@ impl Drop for Process {
     }
 }
 
-/// Makes the kernel kill the child when the thread that started it ends, so that a killed test run leaves no servers
-/// running. Tests start their processes on the test's own thread, which exists longer than they do.
+/// Makes the kernel kill the child when the thread that started it exits, so that a killed test run leaves no servers
+/// running. Tests start their processes on the test's own thread, which outlives them.
 fn end_with_this_thread(command: &mut Command) {
     // SAFETY: between fork and exec only prctl is called, which is async-signal-safe and allocates nothing.
     unsafe {

@@ -1,5 +1,5 @@
-//! Lists the flags, commands and metrics of a program from its own output, and writes the page of differences between our programs and
-//! upstream's.
+//! Extracts a binary's flags, commands and metrics from its output, and generates the docs' tables of differences from
+//! upstream.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub fn flags(help: &str) -> Surface {
     flags
 }
 
-/// Returns all commands of a program and the flags of each. Every name begins with the program's name.
+/// Returns all subcommands of a tool and their flags, each prefixed with the tool's name.
 pub async fn commands(ctl: &Ctl, program: &str) -> Result<Surface, Error> {
     let mut surface = Surface::new();
     let mut left = vec![Vec::<String>::new()];
@@ -52,7 +52,7 @@ pub fn options(help: &str, name: &str) -> Surface {
     help.lines().filter_map(flag_of_command).map(|flag| (format!("{name} {flag}"), String::new())).collect()
 }
 
-/// Returns the long flag in a line such as `  -w, --write-out string   ...`, for the help texts of both programs.
+/// Returns the long flag in a line such as `  -w, --write-out string   ...`, in cobra's or clap's help format.
 fn flag_of_command(line: &str) -> Option<String> {
     let text = line.trim_start();
     if text.len() == line.len() {
@@ -157,13 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn flags_have_their_defaults() {
+    fn flags_are_parsed_with_defaults() {
         let help = "Usage:\n    --not-one of these\n\nMember:\n  --name 'default'\n    Text --of it.\n  --bare\n  --empty ''\n";
         assert_eq!(flags(help), surface(&[("--bare", ""), ("--empty", ""), ("--name", "default")]));
     }
 
     #[test]
-    fn commands_and_their_flags_are_found_in_either_help() {
+    fn subcommands_and_flags_are_parsed_from_cobra_and_clap_help() {
         let theirs =
             "Usage:\n  etcdctl [command]\n\nKey-value commands\n  get  Gets --it\n\nUtility commands\n  help  Help\n";
         let ours = "Usage: etcdctl [COMMAND]\n\nCommands:\n  get   Gets it\n  help  Print\n\nOptions:\n  -h, --help  Print help\n";
@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn metrics_have_types_and_labels() {
+    fn metrics_are_parsed_with_types_and_labels() {
         let scraped = "# TYPE a counter\na{x=\"1,2\",y=\"}\"} 1\n# TYPE b histogram\nb_bucket{le=\"1\"} 2\nb_sum 1\n# TYPE c gauge\nc 1\n";
         assert_eq!(metrics(scraped), surface(&[("a", "counter by x,y"), ("b", "histogram"), ("c", "gauge")]));
     }
 
     #[test]
-    fn a_table_keeps_its_reasons_and_loses_rows_without_a_difference() {
+    fn table_update_keeps_reasons_and_drops_obsolete_rows() {
         let theirs = surface(&[("gone", "1"), ("kept", "1"), ("same", "1")]);
         let ours = surface(&[("kept", "2"), ("new", ""), ("same", "1")]);
         let page = "before\n<!-- t -->\n| `kept` | old | a reason |\n| `same` | old | another |\n<!-- end -->\nafter\n";

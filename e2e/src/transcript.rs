@@ -1,4 +1,4 @@
-//! Normalises the output of command lines, so that tests can compare two programs. Values that differ between runs are replaced, and
+//! Normalises the output of command lines, so that tests can compare our tools with upstream's. Values that differ between runs are replaced, and
 //! everything else must be equal.
 
 use crate::Error;
@@ -18,7 +18,7 @@ pub struct Step {
     /// Arguments, separated by spaces. A `_` stands for a space within an argument. Variables can come first, as in a shell.
     pub line: &'static str,
     pub input: &'static str,
-    /// Answers to the tool's questions. If there are any, the tool runs on a terminal.
+    /// Replies to password prompts. If there are any, the tool runs on a pseudoterminal.
     pub answers: &'static [Answer],
 }
 
@@ -27,7 +27,7 @@ pub const fn step(line: &'static str) -> Step {
     typed(line, "")
 }
 
-/// Returns a step with a text as its standard input.
+/// Returns a step with `input` on stdin.
 pub const fn typed(line: &'static str, input: &'static str) -> Step {
     Step { line, input, answers: &[] }
 }
@@ -63,7 +63,7 @@ pub async fn record(ctl: &Ctl, steps: &[Step]) -> Result<String, Error> {
             answers => ctl.run_on_terminal(&arguments, answers).await?,
         };
         let Output { stdout, stderr, code } = output;
-        // The help texts of the programs have different words, so only their presence is compared.
+        // Our help is worded differently from upstream's, so only its presence is compared.
         let is_help = stdout.lines().any(|line| line.starts_with("Usage:"));
         let stdout = if is_help { "(help)\n".to_owned() } else { normalise(&stdout) };
         let (said, usage) = match stderr.find("Usage:").filter(|at| *at == 0 || stderr[..*at].ends_with('\n')) {
@@ -95,7 +95,7 @@ pub fn difference(part: &str, expected: &str, got: &str) -> String {
 }
 
 /// Replaces ids, addresses, durations and sizes. Removes the client's log lines and the messages of stty: upstream's tools run stty before
-/// they ask for a password, and it fails without a terminal.
+/// they prompt for a password, and it fails without a terminal.
 pub fn normalise(text: &str) -> String {
     let is_noise = |line: &&str| line.starts_with(r#"{"level":"#) || line.starts_with("stty: ");
     text.lines().filter(|line| !is_noise(line)).map(|line| normal_line(line) + "\n").collect()
@@ -147,7 +147,7 @@ fn replacement(word: &str, field: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns whether the word is a duration in Go's format, such as `1.234ms`, `0.5s` or `2m0.5s`. Whole seconds don't count: both programs
+/// Returns whether the word is a duration in Go's format, such as `1.234ms`, `0.5s` or `2m0.5s`. Whole seconds don't count: both tools
 /// must print the same.
 fn is_duration(word: &str) -> bool {
     let number = |unit: &str| {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_replaced_and_revisions_stay() {
+    fn normalise_masks_ids_but_keeps_revisions() {
         check(
             r#"{"header":{"cluster_id":1484,"member_id":10276657743932975437,"revision":12,"raft_term":2}}"#,
             r#"{"header":{"cluster_id":NUMBER,"member_id":ID,"revision":12,"raft_term":2}}"#,
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_durations_are_replaced() {
+    fn normalise_masks_addresses_and_durations() {
         check(
             "127.0.0.1:4711 is healthy: successfully committed proposal: took = 1.892ms",
             "ADDRESS is healthy: successfully committed proposal: took = DURATION",
@@ -194,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn words_are_not_taken_for_ids() {
+    fn normalise_keeps_short_hex_words() {
         check("deadbeef feedfacecafe 123456", "deadbeef feedfacecafe 123456");
         check("Error: etcdserver: key not found", "Error: etcdserver: key not found");
     }
 
     #[test]
-    fn log_lines_of_the_client_are_dropped() {
+    fn normalise_drops_client_log_lines() {
         assert_eq!(normalise("{\"level\":\"warn\",\"ts\":\"x\"}\nOK\n"), "OK\n");
     }
 }

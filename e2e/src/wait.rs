@@ -4,25 +4,24 @@ use std::time::{Duration, Instant};
 
 use crate::Error;
 
-/// Time between two checks of a condition.
 const STEP: Duration = Duration::from_millis(20);
 
 /// Result of a check.
 pub enum Look<T> {
     /// The condition is true.
     Yes(T),
-    /// The condition isn't true yet. If time runs out, the error contains this text.
+    /// The condition isn't true yet. The string describes the observed state for the timeout error.
     NotYet(String),
 }
 
 impl<T> Look<T> {
-    /// Takes an error as a reason to check again.
+    /// Maps `Err` to [`Look::NotYet`], so that the check is retried.
     pub fn ok(result: Result<T, impl ToString>) -> Look<T> {
         result.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes)
     }
 }
 
-/// Checks a condition until it is true, at most for `limit`. An error of the check itself ends the wait.
+/// Polls a condition until it is true or `limit` expires. An error from the check is returned immediately.
 pub async fn until<T>(
     what: &str,
     limit: Duration,

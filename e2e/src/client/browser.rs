@@ -1,4 +1,4 @@
-//! Controls a real Chromium by the WebDriver protocol, as a person would: it clicks what has a text, and types.
+//! Drives a headless Chromium through WebDriver.
 
 use std::path::Path;
 use std::process::Command;
@@ -20,11 +20,12 @@ use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit for a command. A browser starts slowly if the CPUs are busy.
+/// Timeout for a command. A browser starts slowly if the CPUs are busy.
 const LIMIT: Duration = Duration::from_secs(60);
 /// What chromedriver logs when it accepts commands.
 const STARTED: &str = "successfully on port";
-/// Without these, Chromium looks for updates and for its makers' hosts. It ends when the pipe to its driver is closed.
+/// Keeps Chromium from checking for updates or making background requests. With `--remote-debugging-pipe`, it exits
+/// when chromedriver does.
 const ARGUMENTS: [&str; 9] = [
     "--headless",
     "--disable-gpu",
@@ -37,7 +38,7 @@ const ARGUMENTS: [&str; 9] = [
     "--remote-debugging-pipe",
 ];
 
-/// A browser with one window. Dropping it ends the browser.
+/// A browser with one window. Dropping it kills the browser.
 pub struct Browser {
     client: Client,
     _driver: Process,
@@ -48,9 +49,9 @@ pub struct Browser {
 impl Browser {
     /// Starts Chromium with a window of this size.
     pub async fn start(width: u32, height: u32) -> Result<Browser, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
         let mut command = Command::new("chromedriver");
-        // With port 0, chromedriver takes a free port of IPv6, and ends if the same port of IPv4 is in use.
+        // With port 0, chromedriver picks a free IPv6 port and exits if the same IPv4 port is in use.
         let port = Port::reserve()?;
         command.arg(format!("--port={}", port.number()));
         let mut driver = Process::start("chromedriver", command, &folder.path().join("chromedriver.log"))?;
@@ -73,7 +74,7 @@ impl Browser {
         limited(url, self.client.goto(url)).await
     }
 
-    /// Clicks the link or the button with this text. A page that changes may replace it meanwhile, so this tries again.
+    /// Clicks the link or button with this label. Retries, because a live page may replace the element.
     pub async fn click(&self, text: &str) -> Result<(), Error> {
         let path = format!("//*[self::a or self::button][not(@hidden)][normalize-space()=\"{text}\"]");
         self.act(Locator::XPath(&path), async |element| element.click().await).await
@@ -88,7 +89,7 @@ impl Browser {
         .await
     }
 
-    /// Chooses a file.
+    /// Selects a file in a file input.
     pub async fn choose(&self, selector: &str, file: &Path) -> Result<(), Error> {
         self.act(Locator::Css(selector), async |field| field.send_keys(&file.to_string_lossy()).await).await
     }
@@ -100,33 +101,34 @@ impl Browser {
         limited(keys, self.client.perform_actions(actions)).await
     }
 
-    /// Runs the body of a function, and returns its result.
+    /// Runs a JavaScript function body and returns its result.
     pub async fn run(&self, script: &str) -> Result<Value, Error> {
         limited(script, self.client.execute(script, Vec::new())).await
     }
 
-    /// Sends a command of Chromium's own protocol, which can for example imitate another screen.
+    /// Sends a Chrome DevTools Protocol command, for example to emulate another screen size.
     pub async fn command(&self, name: &str, parameters: &Value) -> Result<(), Error> {
         limited(name, self.client.issue_cmd(DevTools(json!({ "cmd": name, "params": parameters })))).await.map(drop)
     }
 
-    /// Returns what a reader sees of the page. Returns an empty text until its script has run, because keys and some buttons need that.
+    /// Returns the page's visible text, or an empty string while it is loading: keyboard shortcuts and some buttons
+    /// work only after its script has run.
     pub async fn text(&self) -> Result<String, Error> {
         let text = self.run("return document.readyState === 'complete' ? document.body.innerText : ''").await?;
         Ok(text.as_str().unwrap_or_default().to_owned())
     }
 
-    /// Waits until the page shows a text, and returns all that it shows.
+    /// Waits until the page's visible text contains `wanted`, and returns that text.
     pub async fn shows(&self, wanted: &str) -> Result<String, Error> {
         wait::until(&format!("{wanted:?} on the page"), LIMIT, async || {
-            // While another page is loaded, there is no text.
+            // The script fails during navigation.
             let text = self.text().await.unwrap_or_default();
             Ok(if text.contains(wanted) { Look::Yes(text) } else { Look::NotYet(text) })
         })
         .await
     }
 
-    /// Writes a picture of the window to a PNG file.
+    /// Saves a screenshot as a PNG file.
     pub async fn photograph(&self, file: &Path) -> Result<(), Error> {
         let picture = limited("a screenshot", self.client.screenshot()).await?;
         std::fs::write(file, picture).map_err(Error::io(format!("writing {}", file.display())))
@@ -158,7 +160,7 @@ impl WebDriverCompatibleCommand for DevTools {
     }
 }
 
-/// fantoccini has no time limits of its own.
+/// fantoccini has no timeouts of its own.
 async fn limited<T, E: ToString>(what: &str, command: impl Future<Output = Result<T, E>>) -> Result<T, Error> {
     let failed = |answer: String| Error::Answer { what: what.to_owned(), answer };
     let done = tokio::time::timeout(LIMIT, command).await.map_err(|late| failed(late.to_string()))?;

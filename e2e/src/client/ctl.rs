@@ -1,4 +1,4 @@
-//! Runs etcdctl, etcdutl and other tools, and waits until they end.
+//! Runs etcdctl, etcdutl and other command-line tools, and captures their output.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::client::terminal::{self, Answer};
 
-/// Time limit after which a command is killed. [`Ctl::limit`] changes it.
+/// Timeout after which a command is killed. [`Ctl::limit`] changes it.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// A command-line tool, with arguments that every call starts with.
@@ -28,7 +28,7 @@ pub struct Ctl {
 pub struct Output {
     pub stdout: String,
     pub stderr: String,
-    /// Exit code, or -1 if a signal ended the process.
+    /// Exit code, or -1 if a signal killed the process.
     pub code: i32,
 }
 
@@ -52,17 +52,15 @@ impl Ctl {
         Ok(Ctl { first_arguments, ..Ctl::of(flavour.etcdctl()?) })
     }
 
-    /// Returns etcdutl.
     pub fn etcdutl(flavour: Flavour) -> Result<Ctl, Error> {
         Ok(Ctl::of(flavour.etcdutl()?))
     }
 
-    /// Returns any other tool.
     pub fn of(binary: PathBuf) -> Ctl {
         Ctl { binary, first_arguments: Vec::new(), variables: Vec::new(), limit: LIMIT }
     }
 
-    /// Returns a tool with the program and the arguments of a command.
+    /// Copies the binary and arguments of `command`, but not its environment.
     pub(crate) fn like(command: &std::process::Command) -> Ctl {
         command.get_args().map(OsStr::to_string_lossy).fold(Ctl::of(command.get_program().into()), Ctl::argument)
     }
@@ -79,7 +77,7 @@ impl Ctl {
         self
     }
 
-    /// Sets the time limit after which a call is killed.
+    /// Sets the timeout after which a call is killed.
     pub fn limit(mut self, limit: Duration) -> Ctl {
         self.limit = limit;
         self
@@ -90,25 +88,25 @@ impl Ctl {
         self.run_with_input(arguments, "").await
     }
 
-    /// Runs the tool on a terminal and gives the responses when it asks for them.
+    /// Runs the tool on a pseudoterminal and replies to its password prompts.
     pub async fn run_on_terminal<A: AsRef<OsStr>>(&self, arguments: &[A], answers: &[Answer]) -> Result<Output, Error> {
         terminal::run(self.command(arguments), answers).await
     }
 
-    /// Runs the tool with a text as its standard input.
+    /// Runs the tool with `input` on stdin.
     pub async fn run_with_input<A: AsRef<OsStr>>(&self, arguments: &[A], input: &str) -> Result<Output, Error> {
         let what = format!("{}", self.binary.display());
         let mut command = tokio::process::Command::from(self.command(arguments));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(Error::io(format!("starting {what}")))?;
         if let Some(mut stdin) = child.stdin.take() {
-            // A tool that doesn't read its input may have ended before the text is written.
+            // A tool that doesn't read stdin may already have exited.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
         let ended = tokio::time::timeout(self.limit, child.wait_with_output()).await;
         let output = ended
             .map_err(|_| Error::TooLate {
-                what: format!("the end of {what}"),
+                what: format!("the exit of {what}"),
                 waited_ms: self.limit.as_millis(),
                 last: "running".into(),
             })?
@@ -124,7 +122,7 @@ impl Ctl {
         let mut command = std::process::Command::new(&self.binary);
         command.args(&self.first_arguments).args(arguments);
         // The developer's environment variables, such as `ETCDCTL_*` or proxy settings, must not affect the tool. Some tools need `HOME`.
-        // Some need `PATH` to start other programs: the command that runs under a lock, or stty, which hides a typed password.
+        // Some need `PATH` to start subprocesses: the command that runs under a lock, or stty, which hides a typed password.
         command.env_clear().env("HOME", std::env::temp_dir());
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));

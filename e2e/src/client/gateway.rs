@@ -1,4 +1,4 @@
-//! Sends requests to the JSON gateway, and normalises answers so that tests can compare two servers.
+//! Sends requests to the JSON gateway, and normalises responses so that tests can compare two servers.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::Error;
 use crate::binaries::Flavour;
 use crate::cluster::Cluster;
 
-/// Time limit for a response.
+/// Timeout for a response.
 const LIMIT: Duration = Duration::from_secs(10);
-/// Maximum number of requests in a stream that wait to be sent.
+/// Capacity of a stream's request queue.
 const WAITING_REQUESTS: usize = 8;
 /// Fields that differ between runs, or between servers because they describe the server itself.
 const VARIABLE_FIELDS: [&str; 11] = [
@@ -39,7 +39,7 @@ const VARIABLE_FIELDS: [&str; 11] = [
 const ID_DIGITS: usize = 15;
 /// Minimum length of the address of a running member. Its port has more digits than the ports that the tests choose.
 const ADDRESS_CHARS: usize = "http://127.0.0.1:1024".len();
-/// Beginnings of error messages about malformed JSON. The rest of such a message depends on the parser.
+/// Prefixes of error messages about malformed JSON. The rest of such a message depends on the parser.
 const PARSERS_WORDS: [&str; 4] = ["proto:", "invalid character", "unexpected EOF", "invalid value"];
 
 /// A request in a table of test steps.
@@ -68,7 +68,7 @@ pub const fn of(method: &'static str, path: &'static str, body: &'static str) ->
     Step { method, path, body, only_first_line: false }
 }
 
-/// A complete answer.
+/// A fully buffered HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub code: u16,
@@ -86,8 +86,7 @@ impl Answer {
     }
 }
 
-/// Parses a text that has a JSON value on each line, and normalises the values. Returns any other text unchanged as one
-/// value.
+/// Parses and normalises newline-delimited JSON. Any other input is returned unchanged as a single string.
 pub fn lines(text: &str) -> Vec<Value> {
     let parsed: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     match parsed {
@@ -135,7 +134,7 @@ fn in_order(list: Value) -> Value {
     }
 }
 
-/// Returns the full time to live if only a few seconds of it have passed since the lease was granted.
+/// Rounds a TTL just below 600 s up to 600, to hide the seconds since the lease was granted.
 fn seconds(given: Value) -> Value {
     match given.as_str().and_then(|text| text.parse::<i64>().ok()) {
         Some(seconds) if (590..600).contains(&seconds) => Value::from("600"),
@@ -167,7 +166,7 @@ impl Gateway {
         Gateway { client: legacy::Client::builder(TokioExecutor::new()).build_http(), endpoint: endpoint.to_owned() }
     }
 
-    /// Sends a request and returns the complete answer.
+    /// Sends a request and buffers the whole response.
     pub async fn ask(&self, method: &str, path: &str, body: String) -> Result<Answer, Error> {
         self.ask_with(method, path, &[], body).await
     }
@@ -193,7 +192,7 @@ impl Gateway {
         tokio::time::timeout(LIMIT, answer).await.map_err(|_| too_late(&what))?
     }
 
-    /// Sends the steps one after the other, and returns the text of each request with its normalised answer.
+    /// Sends the steps in order, and returns each request with its normalised response.
     pub async fn record(&self, steps: &[Step]) -> Result<Vec<String>, Error> {
         let mut known = Known::default();
         let mut session = Vec::new();
@@ -222,7 +221,7 @@ impl Gateway {
         Ok(format!("{code}\n{}", stream.line().await?.unwrap_or_default()))
     }
 
-    /// Opens a call with streams of requests and replies.
+    /// Opens a bidirectional streaming RPC.
     pub fn open(&self, path: &str) -> Stream {
         let (requests, body) = mpsc::channel::<Bytes>(WAITING_REQUESTS);
         let body = futures::stream::unfold(body, async |mut body| {
@@ -230,7 +229,7 @@ impl Gateway {
             Some((Ok(Frame::data(chunk)), body))
         });
         let (gateway, owned_path) = (self.clone(), path.to_owned());
-        // Runs in a task, because the server may send the head of its response only after the first request.
+        // Runs in a task, because the server may send its response headers only after the first request.
         let answer = tokio::spawn(async move {
             let body = Body::new(StreamBody::new(body));
             Ok(gateway.request("POST", &owned_path, &[], body).await?.into_body())
@@ -256,7 +255,7 @@ impl Gateway {
     }
 }
 
-/// Values from earlier answers that later requests need.
+/// Values from earlier responses that later requests need.
 #[derive(Default)]
 struct Known {
     /// Id of the member that was added last.
@@ -278,11 +277,11 @@ impl Known {
     }
 }
 
-/// A call with streams of requests and replies. Dropping it closes the connection.
+/// A bidirectional streaming RPC. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Stream {
     path: String,
-    /// `None` after the end of the requests.
+    /// `None` once the request stream is closed.
     requests: Option<mpsc::Sender<Bytes>>,
     answer: Replies,
     /// Received bytes of a line that isn't complete yet.
@@ -297,7 +296,7 @@ enum Replies {
 
 impl Stream {
     pub async fn send(&self, request: &str) -> Result<(), Error> {
-        let gone = || Error::Answer { what: self.path.clone(), answer: "the requests have ended".into() };
+        let gone = || Error::Answer { what: self.path.clone(), answer: "the request stream is closed".into() };
         let requests = self.requests.as_ref().ok_or_else(gone)?;
         requests.send(Bytes::from(request.to_owned())).await.map_err(|_| gone())
     }
@@ -347,7 +346,7 @@ fn unanswered(what: &str, error: &dyn std::error::Error) -> Error {
 }
 
 fn too_late(what: &str) -> Error {
-    Error::TooLate { what: what.to_owned(), waited_ms: LIMIT.as_millis(), last: "no answer".into() }
+    Error::TooLate { what: what.to_owned(), waited_ms: LIMIT.as_millis(), last: "no response".into() }
 }
 
 #[cfg(test)]
@@ -355,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_and_parsers_words_are_replaced_and_the_rest_stays() {
+    fn normalisation_masks_ids_addresses_and_parser_errors() {
         let text = [
             r#"{"header":{"cluster_id":"1","revision":"7"},"ID":"10276657743932975437","TTL":"599"}"#,
             r#"{"message":"proto: bad","peerURLs":["http://127.0.0.1:4711","http://127.0.0.1:1"]}"#,
@@ -368,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_not_json_is_compared_unchanged() {
+    fn non_json_body_is_not_normalised() {
         assert_eq!(lines("404 page not found"), [Value::from("404 page not found")]);
     }
 }

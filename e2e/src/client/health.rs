@@ -8,11 +8,11 @@ use tokio::net::TcpStream;
 
 use crate::Error;
 
-/// Time limit of a health probe.
+/// Timeout for a health probe.
 const PROBE_LIMIT: Duration = Duration::from_secs(3);
-/// Time limit of a request. The first profile of a process takes seconds, and longer on a busy machine.
+/// Timeout for a request. The first profile of a process takes seconds, and longer on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Maximum number of bytes that are read of a response.
+/// Maximum response size.
 const ANSWER_LIMIT_BYTES: u64 = 4 << 20;
 
 /// Sends `GET path` and returns the status code and body.
@@ -33,7 +33,7 @@ pub async fn send(method: &str, address: SocketAddr, path: &str) -> Result<(u16,
 
 async fn send_with(method: &str, address: SocketAddr, path: &str, body: &str) -> Result<(u16, String), Error> {
     let what = format!("{method} http://{address}{path}");
-    let too_late = || Error::TooLate { what: what.clone(), waited_ms: LIMIT.as_millis(), last: "no answer".into() };
+    let too_late = || Error::TooLate { what: what.clone(), waited_ms: LIMIT.as_millis(), last: "no response".into() };
     tokio::time::timeout(LIMIT, exchange(method, address, path, body, &what)).await.map_err(|_| too_late())?
 }
 
@@ -45,7 +45,7 @@ async fn exchange(
     what: &str,
 ) -> Result<(u16, String), Error> {
     let mut stream = TcpStream::connect(address).await.map_err(Error::io(what))?;
-    // Answers to HTTP/1.0 aren't chunked, so the body needs no decoding.
+    // HTTP/1.0 responses aren't chunked, so the body needs no decoding.
     let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
     let request = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{length}\r\n{body}");
     stream.write_all(request.as_bytes()).await.map_err(Error::io(what))?;
@@ -61,17 +61,17 @@ async fn exchange(
     }
 }
 
-/// Returns an error unless the member reports that it is healthy: it has a leader and can answer a linearizable read.
+/// Returns an error unless the member reports that it is healthy: it has a leader and can serve a linearizable read.
 pub async fn is_healthy(address: SocketAddr) -> Result<(), String> {
     match tokio::time::timeout(PROBE_LIMIT, get(address, "/health")).await {
         Ok(Ok((200, body))) if body.contains(r#""health":"true""#) => Ok(()),
         Ok(Ok((code, body))) => Err(format!("{code} {body}")),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer in {PROBE_LIMIT:?}")),
+        Err(_) => Err(format!("no response in {PROBE_LIMIT:?}")),
     }
 }
 
-/// Returns whether the response has as many bytes as its `Content-Length` says. Without that header, the response ends with the
+/// Returns whether the response has as many bytes as its `Content-Length` declares. Without that header, the response ends with the
 /// connection.
 fn is_whole(answer: &[u8]) -> bool {
     let text = String::from_utf8_lossy(answer);

@@ -1,7 +1,8 @@
-//! Scrapes the metrics of members like Prometheus does, and evaluates etcd's alerting rules with them, and the dashboards of etcd and of the
-//! operator's chart.
+//! Scrapes member metrics, and uses promtool to evaluate etcd's alerting rules and the queries of etcd's and the
+//! operator chart's dashboards.
 //!
-//! A test can take scrapes as fast as it likes. promtool treats them as [`INTERVAL_SECONDS`] apart, so half an hour passes in seconds.
+//! Tests can scrape at any rate. promtool treats the scrapes as [`INTERVAL_SECONDS`] apart, so half an hour passes in
+//! seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -53,7 +54,7 @@ impl Scrapes {
         let names = expressions.iter().chain(&panels).flat_map(|text| names(text)).collect();
         let members = cluster.members().iter().map(|member| {
             let address = member.endpoint().parse().map_err(|_| Error::Answer {
-                what: format!("the endpoint of {} is no address", member.name()),
+                what: format!("the endpoint of {} is not a socket address", member.name()),
                 answer: member.endpoint(),
             })?;
             Ok((member.name().to_owned(), address))
@@ -69,7 +70,7 @@ impl Scrapes {
         })
     }
 
-    /// Scrapes every member once. A member that doesn't answer gets the value 0 in the series `up`.
+    /// Scrapes every member once. An unreachable member gets `up` = 0.
     pub async fn take(&mut self) {
         for (name, address) in self.members.clone() {
             let scraped = match health::get(address, "/metrics").await {
@@ -124,7 +125,7 @@ impl Scrapes {
     async fn check(&self, checks: &[Value]) -> Result<(), Error> {
         let series = self.series.iter().map(|(series, values)| {
             let values = values.iter().map(|value| value.as_deref().unwrap_or("stale"));
-            // A series that has ended is filled up with stale values. Otherwise promtool would continue to use its last value.
+            // Pad a series that disappeared with staleness markers, or promtool would keep using its last value.
             let rest = std::iter::repeat_n("stale", self.count - values.len());
             json!({ "series": series, "values": values.chain(rest).collect::<Vec<_>>().join(" ") })
         });
@@ -197,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scraped_line_gets_the_labels_of_its_target() {
+    fn parse_adds_job_and_instance_labels() {
         let told = |line| parse(line, "m0");
         assert_eq!(told("a 1"), Some((r#"a{job="etcd",instance="m0"}"#.into(), 1.0)));
         assert_eq!(told(r#"a{b="c d"} 2e+09"#), Some((r#"a{job="etcd",instance="m0",b="c d"}"#.into(), 2e9)));
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_names_its_metrics() {
+    fn metric_names_are_extracted_from_promql() {
         let text = r#"sum(rate(etcd_a_total{grpc_code="x"}[5m])) / grpc_server_b > 1"#;
         assert_eq!(names(text).collect::<Vec<_>>(), ["etcd_a_total", "grpc_server_b"]);
     }

@@ -1,4 +1,4 @@
-//! Runs a command on a terminal and answers its questions.
+//! Runs a command on a pseudoterminal and replies to its password prompts.
 
 use std::fs::File;
 use std::io::Read;
@@ -13,10 +13,10 @@ use crate::Error;
 use crate::client::ctl::Output;
 use crate::wait::{self, Look};
 
-/// Time limit for a tool to ask a question, and to end.
+/// Timeout for a prompt to appear, and for the command to exit.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A question and its response. The terminal must hide the response while it is typed.
+/// A password prompt and the reply to type. The command must turn off echo first.
 pub type Answer = (&'static str, &'static str);
 
 /// Runs a command on a new terminal. The returned output has both standard output and standard error, as a user sees
@@ -48,14 +48,14 @@ struct Screen {
     master: File,
     child: Child,
     shown: String,
-    /// Number of bytes of `shown` up to the end of the last answered question.
+    /// Offset in `shown` just after the last prompt that was handled.
     seen: usize,
 }
 
 impl Screen {
-    /// Waits until the question is shown and the terminal hides typed text, then types the response.
+    /// Waits until the prompt is shown and echo is off, then types the reply.
     async fn answer(&mut self, question: &str, answer: &str) -> Result<(), Error> {
-        wait::until(&format!("the question {question:?}"), LIMIT, async || {
+        wait::until(&format!("the prompt {question:?}"), LIMIT, async || {
             self.read()?;
             let is_hidden = tcgetattr(&self.master).is_ok_and(|modes| !modes.local_modes.contains(LocalModes::ECHO));
             let unseen = self.shown.get(self.seen..).unwrap_or_default();
@@ -69,11 +69,11 @@ impl Screen {
         })
         .await?;
         let typed = format!("{answer}\n");
-        std::io::Write::write_all(&mut self.master, typed.as_bytes()).map_err(Error::io("typing an answer"))
+        std::io::Write::write_all(&mut self.master, typed.as_bytes()).map_err(Error::io("replying to a prompt"))
     }
 
     async fn end(mut self) -> Result<Output, Error> {
-        let status = wait::until("the end of a command on a terminal", LIMIT, async || {
+        let status = wait::until("the exit of a command on a terminal", LIMIT, async || {
             self.read()?;
             let ended = self.child.try_wait().map_err(Error::io("waiting for a command on a terminal"))?;
             Ok(ended.map_or_else(|| Look::NotYet(self.shown.clone()), Look::Yes))

@@ -1,4 +1,4 @@
-//! A Debian that starts as on a machine of its own, with systemd as its first process. It has no compiler and no network.
+//! A Debian container booted by systemd-nspawn, with systemd as PID 1. It has no compiler and no network.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Only one may run at a time, because all of them use the cgroup of the test run.
 pub struct Debian {
-    /// Ends with everything in it when this process is killed.
+    /// The `unshare` process. Killing it kills the whole container.
     holder: Process,
     /// Contains the root directory `root` and the log.
     folder: TempDir,
@@ -24,11 +24,11 @@ pub struct Debian {
 impl Debian {
     /// Copies the prepared root directory and starts it.
     pub async fn start() -> Result<Debian, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
         let root = folder.path().join("root");
         let copy = Ctl::of("cp".into()).argument("--archive").argument("--reflink=auto");
         copy.run(&[&binaries::debian()?, &root]).await?.success()?;
-        // The container is in a process namespace of `unshare`, because it would survive the death of systemd-nspawn alone.
+        // `unshare` adds a PID namespace, because the container would otherwise outlive a killed systemd-nspawn.
         let mut command = Command::new("unshare");
         command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "systemd-nspawn", "--quiet", "--boot"]);
         command.args(["--register=no", "--keep-unit", "--private-network"]);
@@ -67,7 +67,7 @@ impl Debian {
         .await
     }
 
-    /// Returns the id of systemd, which is the child of systemd-nspawn, which is the child of the holder.
+    /// Returns the host PID of systemd. The process tree is `unshare`, systemd-nspawn, systemd.
     fn first_process(&self) -> Result<String, Error> {
         let holder = self.holder.pid().as_raw_nonzero().to_string();
         child(&holder).and_then(|nspawn| child(&nspawn))

@@ -1,4 +1,4 @@
-//! Simulates a disk whose syncs are slow or fail.
+//! Injects fsync latency and errors through seccomp.
 //!
 //! The kernel suspends the process at each fsync and fdatasync, but at no other system call, until this module lets it continue: see
 //! seccomp_unotify(2). Attaching `strace` to a running member would stop it at every system call, which uses as much CPU time as the
@@ -23,7 +23,7 @@ use rustix::net::{
 
 use crate::Error;
 
-/// Simulated disk for a program and its child processes.
+/// Controls the fsync faults of a process and its children.
 #[derive(Debug)]
 pub struct Disk(Arc<State>);
 
@@ -34,16 +34,16 @@ struct State {
 }
 
 impl Disk {
-    /// Makes the command, when it is started, sync to a new simulated disk without a delay.
+    /// Intercepts the fsyncs of `command` once it is spawned. Initially, no fault is injected.
     pub fn below(command: &mut Command) -> Result<Disk, Error> {
-        let (near, far) = UnixStream::pair().map_err(Error::io("making a pair of sockets"))?;
+        let (near, far) = UnixStream::pair().map_err(Error::io("creating a pair of sockets"))?;
         // SAFETY: between fork and exec, the closure only makes system calls and allocates no memory.
         unsafe {
             command.pre_exec(move || hand_over(&far, &hold_syncs()?));
         }
         let state = Arc::new(State::default());
         let seen = state.clone();
-        // The thread ends when the program ends. If the program never starts, the thread ends when the command is dropped.
+        // The thread exits with the process, or when the command is dropped without being spawned.
         std::thread::spawn(move || {
             if let Some(syncs) = take_over(&near) {
                 serve(&syncs, &seen);
@@ -52,19 +52,19 @@ impl Disk {
         Ok(Disk(state))
     }
 
-    /// Makes each later sync take longer by this time.
+    /// Sets the latency that is added to each subsequent fsync.
     pub fn delay(&self, by: Duration) {
         self.0.delay_ms.store(by.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Makes all later syncs fail, like those of a broken disk.
+    /// Makes all subsequent fsyncs fail with `EIO`.
     pub fn fail(&self) {
         self.0.is_broken.store(true, Ordering::Relaxed);
     }
 }
 
-/// Makes the kernel suspend this process and its children at each sync. Returns the descriptor that receives a notification for each of
-/// them.
+/// Installs a seccomp filter that suspends this process and its children at each fsync. Returns the notification
+/// descriptor.
 fn hold_syncs() -> std::io::Result<OwnedFd> {
     let instruction = |code: u32, k: u32, jt, jf| libc::sock_filter { code: code as u16, jt, jf, k };
     let is_equal = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
@@ -79,7 +79,7 @@ fn hold_syncs() -> std::io::Result<OwnedFd> {
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     // `WAIT_KILLABLE_RECV` lets only fatal signals interrupt a suspended sync. Otherwise any signal would restart the sync and its delay.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
-    // SAFETY: the program and its length belong together and outlive the calls. The new descriptor has no other owner.
+    // SAFETY: the filter's pointer and length match, and it outlives the calls. The new descriptor has no other owner.
     unsafe {
         // Without `NO_NEW_PRIVS`, only root can install a filter.
         if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
@@ -101,7 +101,7 @@ fn hand_over(to: &UnixStream, syncs: &OwnedFd) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Receives the descriptor for notifications, or returns `None` if the program was not started.
+/// Receives the descriptor for notifications, or returns `None` if the process was not started.
 fn take_over(from: &UnixStream) -> Option<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -112,7 +112,7 @@ fn take_over(from: &UnixStream) -> Option<OwnedFd> {
     })
 }
 
-/// Lets each sync continue, or fail, when its delay has passed. Returns when the last process has ended.
+/// Resumes or fails each fsync after its delay. Returns when the last process has exited.
 fn serve(syncs: &OwnedFd, state: &State) {
     let mut held: VecDeque<(Instant, u64)> = VecDeque::new();
     loop {
@@ -133,7 +133,7 @@ fn serve(syncs: &OwnedFd, state: &State) {
     }
 }
 
-/// Returns the next suspended sync, or `None` if its thread has been killed.
+/// Returns the notification ID of the next suspended fsync, or `None` if its thread was killed.
 fn next(syncs: &OwnedFd) -> Option<u64> {
     // SAFETY: the kernel requires a structure of zeros and fills it in.
     unsafe {
@@ -155,7 +155,7 @@ mod tests {
 
     const DELAY: Duration = Duration::from_millis(300);
 
-    /// Runs this number of programs at the same time. Each syncs one file.
+    /// Runs concurrent processes that each fsync one file, and returns the elapsed time.
     fn run(programs: usize, delay: Duration) -> Duration {
         let folder = tempfile::tempdir().unwrap();
         let script = r#"for at in $(seq "$0"); do dd if=/dev/zero of="$at" count=1 conv=fdatasync & done; wait"#;
@@ -170,12 +170,12 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_takes_the_delay() {
+    fn fsync_is_delayed() {
         assert!(run(1, DELAY) >= DELAY);
     }
 
     #[test]
-    fn syncs_at_a_time_do_not_wait_for_each_other() {
+    fn concurrent_fsync_delays_overlap() {
         assert!(run(20, DELAY) < 20 * DELAY);
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::port::Port;
 
-/// Maximum number of delayed pieces of data in one direction of a connection.
+/// Maximum number of delayed chunks in one direction of a connection.
 const PIECES: usize = 1024;
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -52,7 +52,7 @@ impl Link {
         Ok(Link { port, state, task })
     }
 
-    /// Delays all data that is sent later by this time, in each direction.
+    /// Sets the one-way latency for subsequent data, in both directions.
     pub fn delay(&self, by: Duration) {
         self.state.delay_ms.store(by.as_millis() as u64, Ordering::Relaxed);
     }
@@ -62,12 +62,12 @@ impl Link {
         self.state.bytes_per_second.store(bytes_per_second.unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Lets no data pass until [`Link::mend`] is called. Connections that send any are closed.
+    /// Partitions the link until [`Link::mend`] is called. A connection is closed when it sends data.
     pub fn cut(&self) {
         self.state.is_cut.store(true, Ordering::Relaxed);
     }
 
-    /// Lets data pass again.
+    /// Heals the partition.
     pub fn mend(&self) {
         self.state.is_cut.store(false, Ordering::Relaxed);
     }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn sent_data_arrives_complete_and_late() {
+    async fn link_delivers_all_data_after_delay() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let link = Link::start(listener.local_addr().unwrap()).await.unwrap();
         let delay = Duration::from_millis(50);

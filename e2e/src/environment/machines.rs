@@ -28,14 +28,14 @@ use crate::wait::{self, Look};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
-/// Time limit for the members to be healthy and to have a leader.
+/// Timeout for the members to be healthy and to have a leader.
 const LIMIT: Duration = Duration::from_secs(60);
 const BRIDGE: &str = "ip link set lo up
 ip link add members type bridge
 ip address add 10.201.0.1/24 dev members
 ip link set members up";
 
-/// Simulated machines and their members. Dropping this value ends the members, then their machines, and removes the directory.
+/// Simulated machines and their members. Dropping this value kills the members, then their machines, and removes the directory.
 #[derive(Debug)]
 pub struct Machines {
     machines: Vec<Machine>,
@@ -66,7 +66,7 @@ impl Machines {
         let folder = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .map_err(Error::io("making a temporary directory"))?;
+            .map_err(Error::io("creating a temporary directory"))?;
         let log = folder.path().join("machines.log");
         let bridge = Sandbox::start::<&str>("the machines' bridge", Kind::Network, &log, BRIDGE, &[]).await?;
         enter(bridge.pid())?;
@@ -88,7 +88,7 @@ impl Machines {
         Ok(Machines { machines, flavour, flags, _bridge: bridge, folder })
     }
 
-    /// Starts or restarts a member on a disk without a delay.
+    /// Starts or restarts a member, without fsync latency.
     pub fn launch(&mut self, at: usize) -> Result<(), Error> {
         let mut command = self.machines[at].sandbox.command(self.flavour.etcd()?);
         let name = format!("m{at}");
@@ -111,7 +111,7 @@ impl Machines {
         Ok(())
     }
 
-    /// Waits until all running members are healthy, and returns the index of their leader. Returns `None` after a time limit.
+    /// Waits until all running members are healthy, and returns the index of their leader. Returns `None` on timeout.
     pub async fn leader(&mut self) -> Result<Option<usize>, Error> {
         let found = wait::until("the health of all members and a leader", LIMIT, async || {
             let mut leader = None;
@@ -144,12 +144,11 @@ impl Machines {
         false
     }
 
-    /// Returns the number of machines.
     pub fn size(&self) -> usize {
         self.machines.len()
     }
 
-    /// Returns the client endpoints of all members, including those that don't run.
+    /// Returns the client endpoints of all members, including stopped ones.
     pub fn endpoints(&self) -> Vec<String> {
         (0..self.size()).map(|at| client_address(at).to_string()).collect()
     }
@@ -159,13 +158,14 @@ impl Machines {
         self.machines[at].member.as_ref()
     }
 
-    /// Kills the member with SIGKILL and waits until it has ended.
+    /// Kills the member with SIGKILL and waits until it has exited.
     pub async fn kill(&mut self, at: usize) -> Result<(), Error> {
         let Some(member) = self.machines[at].member.take() else { return Ok(()) };
-        // A process that is syncing ends only after its simulated disk has answered. Other tasks of this thread continue meanwhile.
+        // A process in an intercepted fsync exits only once that returns. Don't block this thread's other tasks
+        // meanwhile.
         tokio::task::spawn_blocking(|| member.process.kill())
             .await
-            .map_err(|error| Error::Answer { what: format!("a thread that ends m{at}"), answer: error.to_string() })?
+            .map_err(|error| Error::Answer { what: format!("the task that kills m{at}"), answer: error.to_string() })?
     }
 
     /// Drops all later packets from machine `from` to machine `to`.

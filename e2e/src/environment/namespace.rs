@@ -1,4 +1,4 @@
-//! Linux namespaces that exist as long as a process.
+//! Linux namespaces that are kept alive by a holder process.
 
 use std::ffi::OsStr;
 use std::path::Path;

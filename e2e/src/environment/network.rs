@@ -1,4 +1,4 @@
-//! A separate network with a name server, which is a CoreDNS with one zone.
+//! A network namespace with its own DNS server: CoreDNS with a single zone.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Starts the network and its name server. `zone` has the records of `example.test`.
+    /// Starts the network and its DNS server. `zone` has the records of `example.test`.
     pub async fn start(folder: &Path, zone: &str) -> Result<Network, Error> {
         let resolver = folder.join("resolv.conf");
         write(&resolver, "nameserver 127.0.0.1\noptions timeout:2 attempts:2\n")?;
@@ -58,7 +58,7 @@ impl Network {
         enter(&self.holder, program)
     }
 
-    /// Returns the process of the name server.
+    /// Returns the process of the DNS server.
     pub fn server(&self) -> &Process {
         &self.server
     }

@@ -1,4 +1,5 @@
-//! Runs programs in a root directory that has only what a test puts there, with a network of their own. Nothing on this machine can help them.
+//! Runs binaries in an otherwise empty chroot with its own network namespace, to show that they need nothing from the
+//! host.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +12,7 @@ use crate::client::ctl::{Ctl, Output};
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit for the first put. An emulated server needs a while to start.
+/// Timeout for the first put. An emulated server needs a while to start.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Name of the emulator in the root directory.
 const EMULATOR: &str = "/emulator";
@@ -23,14 +24,14 @@ pub struct Root {
 }
 
 impl Root {
-    /// Makes an empty root directory.
+    /// Creates an empty root directory.
     pub fn new() -> Result<Root, Error> {
-        let folder = tempfile::tempdir().map_err(Error::io("making a temporary directory"))?;
-        std::fs::create_dir(folder.path().join("root")).map_err(Error::io("making a root directory"))?;
+        let folder = tempfile::tempdir().map_err(Error::io("creating a temporary directory"))?;
+        std::fs::create_dir(folder.path().join("root")).map_err(Error::io("creating a root directory"))?;
         Ok(Root { folder, is_emulated: false })
     }
 
-    /// Makes a root directory for programs of a 64-bit ARM, which qemu emulates.
+    /// Creates a root directory for arm64 binaries, which run under QEMU.
     pub fn emulated() -> Result<Root, Error> {
         let root = Root::new()?;
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -54,7 +55,7 @@ impl Root {
         tar.run(&[Path::new("--file"), archive, Path::new("--directory"), &target]).await?.success().map(|_| ())
     }
 
-    /// Copies the shared libraries that a program in the root directory needs from this machine.
+    /// Copies the host's shared libraries that a binary in the root directory needs.
     pub async fn copy_libraries(&self, program: &str) -> Result<(), Error> {
         let listed = Ctl::of("ldd".into()).run(&[self.path().join(program)]).await?.success()?;
         let copy = Ctl::of("cp".into()).argument("--parents").argument("--dereference");
@@ -62,8 +63,8 @@ impl Root {
         libraries.fold(copy, Ctl::argument).run(&[self.path()]).await?.success().map(drop)
     }
 
-    /// Starts a server with its default settings, puts a key with `etcdctl`, and gets it. The programs are in `programs` in the root directory.
-    /// The server runs in `working` as the user and group with the number `user`.
+    /// Smoke test: starts a server with default settings, then puts and gets a key with `etcdctl`. `programs` and
+    /// `working` are paths inside the chroot. `user` is the server's UID and GID.
     pub async fn must_serve(&self, programs: &str, working: &str, user: u32) -> Result<(), Error> {
         let user = user.to_string();
         let mut start = Command::new("unshare");
@@ -89,7 +90,7 @@ impl Root {
         }
     }
 
-    /// Returns the command that runs a program of the root directory.
+    /// Returns the command line for a binary in the chroot, prefixed with the emulator if needed.
     fn command(&self, program: &str) -> Vec<String> {
         let emulator = self.is_emulated.then(|| EMULATOR.to_owned());
         emulator.into_iter().chain([program.to_owned()]).collect()

@@ -34,7 +34,7 @@ impl Volume {
         Ok(Volume { holder })
     }
 
-    /// Creates an ext4 on which all free blocks, about 1 GiB, are reserved for root. Needs root and loop devices.
+    /// Creates an ext4 file system on which all free blocks, about 1 GiB, are reserved for root. Needs root and loop devices.
     pub async fn reserved_for_root(folder: &Path) -> Result<Volume, Error> {
         let setup = r#"truncate --size=2G "$1" && mkfs.ext4 -q -m 50 -E lazy_itable_init,lazy_journal_init "$1" &&
             mount -o loop,noinit_itable "$1" /mnt &&
@@ -43,7 +43,7 @@ impl Volume {
         Ok(Volume { holder: namespace::hold("an ext4", &["--mount"], setup, image, &log).await? })
     }
 
-    /// Mounts the directory `source` a second time, but read-only. `folder` receives the log.
+    /// Bind-mounts `source` read-only. `folder` receives the log.
     pub async fn for_reading(source: &Path, folder: &Path) -> Result<Volume, Error> {
         let setup = r#"mount --bind "$1" /mnt && mount -o remount,bind,ro /mnt"#;
         let holder =
@@ -63,7 +63,7 @@ impl Volume {
     /// Fills all remaining space.
     pub fn fill(&self) -> Result<(), Error> {
         let filled = File::options().create(true).append(true).open(self.filler()).and_then(|mut file| {
-            // The last pieces are smaller, so that no space remains.
+            // The last writes are smaller, so that no space remains.
             for bytes in [PIECE.len(), 4096, 1] {
                 loop {
                     match file.write_all(&PIECE[..bytes]) {

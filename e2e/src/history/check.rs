@@ -10,7 +10,7 @@ use super::operation::{Call, Operation, Outcome, Version};
 pub struct Verdict {
     /// Number of acknowledged writes.
     pub writes: usize,
-    /// Number of answered reads.
+    /// Number of successful reads.
     pub reads: usize,
     /// Number of writes without a response that were applied.
     pub appeared: usize,
@@ -27,7 +27,7 @@ pub enum Violation {
     Lost(Box<Operation>),
     #[error("no client wrote this: {0:?}")]
     Phantom(Event),
-    #[error("a refused write appeared: {0:?}")]
+    #[error("a failed write was applied: {0:?}")]
     RefusedAppeared(Event),
     #[error("a write was applied more than once: {0:?}")]
     Repeated(Event),
@@ -39,11 +39,11 @@ pub enum Violation {
     WrongRead { operation: Box<Operation>, expected: Option<Version> },
     #[error("a transaction took the wrong branch; the key was {actual:?}: {operation:?}")]
     WrongCondition { operation: Box<Operation>, actual: Option<Version> },
-    #[error("an answer is newer than the whole history, which ends at revision {end}: {operation:?}")]
+    #[error("a response is newer than the whole history, which ends at revision {end}: {operation:?}")]
     Future { operation: Box<Operation>, end: i64 },
-    #[error("an answer that does not fit its call: {0:?}")]
+    #[error("a response does not match its request type: {0:?}")]
     Misfit(Box<Operation>),
-    #[error("two writes have the same value; the history cannot be judged: {0}")]
+    #[error("two writes have the same value; the history cannot be checked: {0}")]
     AmbiguousValue(String),
 }
 
@@ -166,7 +166,7 @@ impl<'a> OpenDeletes<'a> {
     }
 }
 
-/// Checks one answer against the committed events.
+/// Checks one response against the committed events.
 fn check_answer(operation: &Operation, versions: &Versions<'_>, end: i64) -> Result<(), Violation> {
     if operation.outcome.revision().is_some_and(|revision| revision > end) {
         return Err(Violation::Future { operation: Box::new(operation.clone()), end });
@@ -212,8 +212,8 @@ fn judged(operation: &Operation, expected: i64, actual: Option<Version>, held: b
     }
 }
 
-/// Checks the order in real time. If an operation ended before another one began, the revision of the later one must
-/// not be lower. If the later one is a write, its revision must be higher.
+/// Checks real-time order: an operation invoked after another has returned must not have a lower revision, and a write
+/// must have a higher one.
 fn check_real_time(operations: &[Operation], appeared: &HashMap<usize, i64>) -> Result<(), Violation> {
     let mut ended: Vec<(u64, i64)> = operations
         .iter()
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_honest_history_is_accepted() {
+    fn valid_history_is_accepted() {
         let operations = [
             put("a", written(2), (0, 10)),
             get(2, Some(("a", 2)), (20, 30)),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_may_appear_or_not() {
+    fn indeterminate_write_may_or_may_not_be_applied() {
         let operations = [
             put("a", Outcome::Unknown, (0, 10)),
             put("b", Outcome::Unknown, (0, 10)),
@@ -321,26 +321,26 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_writes_may_have_any_order() {
+    fn concurrent_writes_may_commit_in_any_order() {
         let operations = [put("a", written(3), (0, 10)), put("b", written(2), (5, 15))];
         check(&operations, &committed(&[(2, "b"), (3, "a")])).unwrap();
     }
 
     #[test]
-    fn a_lost_acknowledged_write_is_rejected() {
+    fn lost_acknowledged_write_is_rejected() {
         let lost = put("a", written(2), (0, 10));
         let got = check(&[lost.clone(), put("b", written(3), (20, 30))], &committed(&[(3, "b")]));
         assert_eq!(got, Err(Violation::Lost(Box::new(lost))));
     }
 
     #[test]
-    fn one_revision_for_two_writes_is_rejected() {
+    fn two_writes_with_same_revision_are_rejected() {
         let operations = [put("a", written(2), (0, 10)), put("b", written(2), (0, 10))];
         assert!(matches!(check(&operations, &committed(&[(2, "a")])), Err(Violation::Lost(_))));
     }
 
     #[test]
-    fn a_stale_read_is_rejected() {
+    fn stale_linearizable_read_is_rejected() {
         let operations =
             [put("a", written(2), (0, 10)), put("b", written(3), (20, 30)), get(2, Some(("a", 2)), (40, 50))];
         let got = check(&operations, &committed(&[(2, "a"), (3, "b")]));
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_serializable_read_is_accepted_and_a_wrong_one_rejected() {
+    fn serializable_read_may_be_stale_but_must_match_its_revision() {
         let stale = |value: &str| {
             let found = Some(Version { value: value.into(), mod_revision: 2 });
             let call = Call::Get { key: "k".into(), serializable: true };
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_a_value_that_is_not_newest_at_its_revision_is_rejected() {
+    fn read_of_value_overwritten_at_its_revision_is_rejected() {
         let operations =
             [put("a", written(2), (0, 10)), put("b", written(3), (20, 30)), get(3, Some(("a", 2)), (25, 50))];
         let got = check(&operations, &committed(&[(2, "a"), (3, "b")]));
@@ -369,21 +369,21 @@ mod tests {
     }
 
     #[test]
-    fn a_write_with_a_revision_below_an_earlier_answer_is_rejected() {
+    fn write_violating_real_time_order_is_rejected() {
         let operations = [put("a", written(3), (0, 10)), put("b", written(2), (20, 30))];
         let got = check(&operations, &committed(&[(2, "b"), (3, "a")]));
         assert!(matches!(got, Err(Violation::TimeTravel { revision: 2, floor: 3, .. })), "{got:?}");
     }
 
     #[test]
-    fn an_unanswered_write_before_its_own_call_is_rejected() {
+    fn indeterminate_write_applied_before_invocation_is_rejected() {
         let operations = [put("a", written(3), (0, 10)), put("b", Outcome::Unknown, (20, 30))];
         let got = check(&operations, &committed(&[(2, "b"), (3, "a")]));
         assert!(matches!(got, Err(Violation::TimeTravel { revision: 2, .. })), "{got:?}");
     }
 
     #[test]
-    fn a_write_that_appears_twice_is_rejected() {
+    fn write_applied_twice_is_rejected() {
         for outcome in [Outcome::Unknown, written(2), written(3)] {
             let got = check(&[put("a", outcome, (0, 10))], &committed(&[(2, "a"), (3, "a")]));
             assert!(matches!(got, Err(Violation::Repeated(_))), "{got:?}");
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_write_that_appears_is_rejected() {
+    fn failed_write_that_was_applied_is_rejected() {
         let got = check(&[put("a", Outcome::Failed, (0, 10))], &committed(&[(2, "a")]));
         assert!(matches!(got, Err(Violation::RefusedAppeared(_))), "{got:?}");
         let refused = put_if(0, "a", Outcome::Read { revision: 2, found: None }, (0, 10));
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_or_a_delete_that_no_client_sent_is_rejected() {
+    fn phantom_put_or_delete_is_rejected() {
         for events in [[(2, "a"), (3, "x")], [(2, "a"), (3, "")]] {
             let got = check(&[put("a", written(2), (0, 10))], &committed(&events));
             assert!(matches!(got, Err(Violation::Phantom(_))), "{got:?}");
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_judged_wrongly_is_rejected() {
+    fn txn_taking_wrong_branch_is_rejected() {
         let operations = [put("a", written(2), (0, 10)), put_if(0, "b", written(3), (20, 30))];
         let got = check(&operations, &committed(&[(2, "a"), (3, "b")]));
         assert!(matches!(got, Err(Violation::WrongCondition { .. })), "{got:?}");
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn events_out_of_order_and_answers_from_the_future_are_rejected() {
+    fn unordered_events_and_future_revisions_are_rejected() {
         let operations = [put("a", written(2), (0, 10)), put("b", written(3), (0, 10))];
         let got = check(&operations, &committed(&[(3, "b"), (2, "a")]));
         assert!(matches!(got, Err(Violation::Disorder { .. })), "{got:?}");
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_that_found_nothing_where_something_was_is_rejected() {
+    fn noop_delete_of_existing_key_is_rejected() {
         let operations =
             [put("a", written(2), (0, 10)), delete(Outcome::Deleted { revision: 2, deleted: 0 }, (20, 30))];
         let got = check(&operations, &committed(&[(2, "a")]));

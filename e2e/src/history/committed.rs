@@ -8,7 +8,7 @@ use etcd_client::{Client, EventType, GetOptions, WatchOptions};
 use super::operation::Version;
 use crate::Error;
 
-/// Time limit for the watch to return all events up to the current revision.
+/// Timeout for the watch to return all events up to the current revision.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Change of a key at a revision.

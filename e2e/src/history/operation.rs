@@ -39,9 +39,10 @@ pub enum Outcome {
     Deleted { revision: i64, deleted: i64 },
     /// A get, or a `PutIf` whose condition was false.
     Read { revision: i64, found: Option<Version> },
-    /// The server certainly refused the call, so the write must never appear.
+    /// The request definitely failed, so the write must never be applied.
     Failed,
-    /// Timeout or lost connection. The write may appear at any time after the start of the call, or never.
+    /// Indeterminate, after a timeout or lost connection. The write may be applied at any time after the invocation, or
+    /// never.
     Unknown,
 }
 
@@ -70,7 +71,6 @@ pub struct Operation {
 }
 
 impl Call {
-    /// Returns the key of the call.
     pub fn key(&self) -> &str {
         match self {
             Call::Put { key, .. } | Call::Delete { key } | Call::Get { key, .. } | Call::PutIf { key, .. } => key,

@@ -1,4 +1,4 @@
-//! Clients that make random calls and record the results.
+//! A random workload whose clients record each request and its outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,13 +14,13 @@ use super::operation::{Call, Operation, Outcome, Version};
 use crate::Error;
 use crate::member;
 
-/// Time limit of a call. After it, the outcome is unknown.
+/// Timeout for a call. After it, the outcome is unknown.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
 /// Maximum number of calls that a client records, so that a history fits in memory: 4 million calls of 8 clients.
 const CALLS_LIMIT: usize = 500_000;
 /// Pause after a failure, so that a stopped member doesn't fill the history with refused connections.
 const REST: Duration = Duration::from_millis(20);
-/// Pause between two calls of a light client.
+/// Pause between the requests of a client of [`Traffic::start_light`].
 const LIGHT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Endpoints and connection options of clients.
@@ -81,7 +81,8 @@ impl Traffic {
         Self::start_with_pause(dial.into(), prefix, clients, keys, seed, None)
     }
 
-    /// Starts such clients, which pause between their calls. They leave the CPUs to a Kubernetes that runs beside them.
+    /// Like [`Traffic::start`], but pauses between requests to leave CPU time for a Kubernetes cluster on the same
+    /// machine.
     pub fn start_light(dial: Dial, prefix: &str, clients: usize, keys: u32, seed: u64) -> Traffic {
         Self::start_with_pause(dial, prefix, clients, keys, seed, Some(LIGHT_PAUSE))
     }
@@ -128,7 +129,7 @@ impl Traffic {
         let mut operations = Vec::new();
         for client in self.clients {
             let recorded = client.await.map_err(|error| Error::Answer {
-                what: "a client of the traffic ended badly".into(),
+                what: "a workload client task failed".into(),
                 answer: error.to_string(),
             })?;
             operations.extend(recorded);
@@ -214,7 +215,7 @@ impl Worker {
     }
 
     fn now_ns(&self) -> u64 {
-        // A `u64` has room for 584 years.
+        // Overflows only after 584 years.
         self.start.elapsed().as_nanos() as u64
     }
 }

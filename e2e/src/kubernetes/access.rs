@@ -1,4 +1,4 @@
-//! Certificates, tokens and kubeconfigs for the users of the tests' Kubernetes.
+//! Certificates, tokens and kubeconfigs for the users of the test Kubernetes cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -6,12 +6,12 @@ use super::network::{self, Stack};
 use crate::Error;
 use crate::certs::{Authority, Signed, Wanted};
 
-/// Files with which the components of a Kubernetes authenticate each other.
+/// Credentials with which the Kubernetes components authenticate each other.
 #[derive(Debug)]
 pub struct Access {
     folder: PathBuf,
     pub(super) stack: Stack,
-    /// Certificate of the authority that signs the API server's certificate. Pods get it too.
+    /// The CA certificate that verifies the API server. Pods get it too.
     pub authority: PathBuf,
     pub api_server: Signed,
     /// Key that signs the tokens of service accounts.
@@ -23,7 +23,7 @@ pub struct Access {
 /// A user of the Kubernetes API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum User {
-    /// Has all rights.
+    /// Member of `system:masters`, with all permissions.
     Admin,
     Controllers,
     Scheduler,
@@ -33,7 +33,7 @@ pub enum User {
 
 impl User {
     /// Returns the user's name and group. Kubernetes grants its default roles to these names, and a kubelet gets only
-    /// the rights for its own node.
+    /// the permissions for its own node.
     fn identity(&self) -> (String, &'static str) {
         match self {
             User::Admin => ("admin".into(), "system:masters"),
@@ -56,7 +56,7 @@ impl User {
 impl Access {
     /// Writes all files, including a kubeconfig for each user.
     pub fn write(folder: &Path, users: &[User], stack: Stack) -> Result<Access, Error> {
-        std::fs::create_dir_all(folder).map_err(Error::io(format!("making {}", folder.display())))?;
+        std::fs::create_dir_all(folder).map_err(Error::io(format!("creating {}", folder.display())))?;
         let mut authority = Authority::new(folder, "ca")?;
         let versions = stack.versions().iter();
         let addresses = versions.flat_map(|version| [version.control_plane(), version.api_service()]);

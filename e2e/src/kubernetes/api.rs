@@ -1,4 +1,4 @@
-//! Plain HTTP calls to the API server of the tests' Kubernetes.
+//! Plain HTTP calls to the API server of the test Kubernetes cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,10 +18,9 @@ use crate::binaries::tool;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit of a call. It includes the time that the datastore may need to elect a leader.
+/// Timeout for a call. It includes the time that the datastore may need to elect a leader.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// Time between two reads of an object. Each read takes a millisecond of CPU time in the API server and its
-/// proxy.
+/// Each poll costs a millisecond of CPU time in the API server and its proxy.
 const STEP: Duration = Duration::from_millis(230);
 
 /// The Kubernetes API, reached through a Unix socket. Its path is the same in every network namespace.
@@ -50,7 +49,7 @@ impl Api {
     pub async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<(u16, Value), Error> {
         let what = format!("{method} {path}");
         let too_late =
-            || Error::TooLate { what: what.clone(), waited_ms: CALL_LIMIT.as_millis(), last: "no answer".into() };
+            || Error::TooLate { what: what.clone(), waited_ms: CALL_LIMIT.as_millis(), last: "no response".into() };
         tokio::time::timeout(CALL_LIMIT, self.exchange(method, path, body, &what)).await.map_err(|_| too_late())?
     }
 
@@ -83,7 +82,7 @@ impl Api {
         tokio::pin!(answer);
         tokio::select! {
             answer = &mut answer => answer,
-            // If the connection ended without an error, the response has arrived.
+            // If the connection closed without an error, the response has arrived.
             ended = connection => match ended {
                 Ok(()) => answer.await,
                 Err(error) => Err(failed(error)),

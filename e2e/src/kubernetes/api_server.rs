@@ -18,11 +18,11 @@ use crate::port::Port;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
+/// Timeout from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
 const READY_LIMIT: Duration = Duration::from_secs(180);
-/// Time limit of a call. It includes the time that the cluster may need to elect a leader.
+/// Timeout for a call. It includes the time that the cluster may need to elect a leader.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// Token of the only user, which has all rights.
+/// Token of the only user, which has all permissions.
 const TOKEN: &str = "e2e-admin-token";
 
 /// A kube-apiserver behind `kubectl proxy`. The proxy adds TLS and the token, so that tests can use plain HTTP.
@@ -40,7 +40,7 @@ impl ApiServer {
     /// subdirectory `name` of `folder`.
     pub async fn start(endpoints: &[String], folder: &Path, name: &str, flags: &[&str]) -> Result<ApiServer, Error> {
         let folder = folder.join(name);
-        std::fs::create_dir_all(&folder).map_err(Error::io(format!("making {}", folder.display())))?;
+        std::fs::create_dir_all(&folder).map_err(Error::io(format!("creating {}", folder.display())))?;
         let key = folder.join("service-account.key");
         make_key(&key)?;
         let tokens = folder.join("tokens.csv");
@@ -84,7 +84,7 @@ impl ApiServer {
         Ok(api_server)
     }
 
-    /// Waits until `/readyz` succeeds. Returns an error if the process has ended.
+    /// Waits until `/readyz` succeeds. Returns an error if the process has exited.
     pub async fn ready(&mut self) -> Result<(), Error> {
         wait::until("readiness of kube-apiserver", READY_LIMIT, async || {
             self.must_run()?;
@@ -97,7 +97,7 @@ impl ApiServer {
         .await
     }
 
-    /// Returns an error if the server or its proxy has ended. A kube-apiserver ends if it can't reach its storage for
+    /// Returns an error if the server or its proxy has exited. kube-apiserver exits if it can't reach its storage for
     /// too long.
     pub fn must_run(&mut self) -> Result<(), Error> {
         self.server.must_run()?;
@@ -116,7 +116,7 @@ impl ApiServer {
             Ok((code, json.unwrap_or_else(|_| Value::String(String::from_utf8_lossy(&bytes).into_owned()))))
         };
         tokio::time::timeout(CALL_LIMIT, exchange).await.unwrap_or_else(|_| {
-            Err(Error::TooLate { what: what.clone(), waited_ms: CALL_LIMIT.as_millis(), last: "no answer".into() })
+            Err(Error::TooLate { what: what.clone(), waited_ms: CALL_LIMIT.as_millis(), last: "no response".into() })
         })
     }
 
@@ -160,7 +160,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Returns the next event, or `None` if the server has ended the watch.
+    /// Returns the next event, or `None` if the server has closed the watch.
     pub async fn next(&mut self) -> Result<Option<Value>, Error> {
         let bad = |answer: String| Error::Answer { what: "reading a watch".into(), answer };
         loop {

@@ -45,7 +45,7 @@ spec:
   volumes: [{name: data, emptyDir: {}}]
 "#;
 
-/// Returns the store in the form that the resources for backups use.
+/// Returns the `spec.store` of an EtcdBackup or EtcdBackupSchedule for this bucket.
 pub fn store() -> Value {
     json!({"s3": {"bucket": "backups", "endpoint": "http://store.default.svc:7070", "credentialsSecret": "store"}})
 }

@@ -1,4 +1,4 @@
-//! The API server, the controllers and the scheduler of the tests' Kubernetes.
+//! The API server, the controllers and the scheduler of the test Kubernetes cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,9 +12,9 @@ use crate::binaries::tool;
 use crate::process::Process;
 use crate::{Error, wait};
 
-/// Time limit from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
+/// Timeout from the start until `/readyz` succeeds. Before that, the server writes a few hundred objects.
 const READY_LIMIT: Duration = Duration::from_secs(120);
-/// Seconds without a sign of life after which a node counts as lost. The default of 50 s is too long for tests. The
+/// Seconds without a heartbeat after which a node is marked NotReady. The default of 50 s is too long for tests. The
 /// tests' kubelets renew their leases every [`super::node::settings::LEASE_S`] / 4 seconds.
 const SILENCE_LIMIT_S: u32 = 12;
 /// Seconds after which pods are evicted from a lost node, unless they have their own toleration. The default is 300 s.
@@ -60,10 +60,9 @@ impl ControlPlane {
         .map(drop)
     }
 
-    /// Kills the API server and the controllers, and starts them again after `away`. This is like a restart of a
-    /// machine that runs both. If the controllers kept running, they would end if they had just started. Otherwise they
-    /// would wait longer after each failed attempt, up to 1000 s, and meanwhile create no EndpointSlice and no DNS name
-    /// for a new pod.
+    /// Kills the API server and the controller manager, and restarts them after `away`, as if their machine had
+    /// rebooted. A controller manager left running would exit if it had just started. Otherwise it would back off
+    /// exponentially, up to 1000 s, and meanwhile new pods would get no EndpointSlice or DNS name.
     pub(super) async fn interrupt(&mut self, sandbox: &Sandbox, access: &Access, away: Duration) -> Result<(), Error> {
         self.kill("kube-controller-manager")?;
         self.kill("kube-apiserver")?;
@@ -101,7 +100,7 @@ impl ControlPlane {
         &self.api
     }
 
-    /// Returns an error if a process has ended.
+    /// Returns an error if a process has exited.
     pub fn must_run(&mut self) -> Result<(), Error> {
         self.processes.iter_mut().try_for_each(Process::must_run)
     }
@@ -129,7 +128,7 @@ fn api_server(sandbox: &Sandbox, access: &Access, endpoints: &[String]) -> Resul
         .arg(&access.service_account_key)
         .args(["--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction"])
         .arg("--allow-privileged")
-        // By default, `exec` and `logs` would resolve the names of nodes, which no name server knows.
+        // By default, `exec` and `logs` would resolve the names of nodes, which no DNS server knows.
         .arg("--kubelet-preferred-address-types=InternalIP")
         .arg(format!("--default-not-ready-toleration-seconds={TOLERATION_S}"))
         .arg(format!("--default-unreachable-toleration-seconds={TOLERATION_S}"));

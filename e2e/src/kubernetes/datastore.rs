@@ -1,4 +1,4 @@
-//! The etcd in which a Kubernetes stores its objects.
+//! The etcd cluster that backs the Kubernetes API server.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,10 +1,9 @@
-//! The name server for pods: a Deployment of CoreDNS, and the Service that every pod uses as its resolver.
+//! Cluster DNS: a CoreDNS Deployment and the `kube-dns` Service.
 
 use super::network::{self, Version};
 use super::node::image::Image;
 
-/// Returns the manifest of the name server. Its responses expire after a second, so that tests don't wait for changed
-/// names.
+/// Returns the CoreDNS manifest. The TTL is one second, so that tests don't wait for stale records to expire.
 #[allow(clippy::too_many_lines, reason = "one manifest")]
 pub(super) fn manifest(replicas: usize, version: Version) -> String {
     let (image, address, domain) = (Image::Coredns.name(), version.name_service(), network::DOMAIN);
@@ -56,7 +55,7 @@ spec:
       priorityClassName: system-cluster-critical
       dnsPolicy: Default
       terminationGracePeriodSeconds: 1
-      # One a node, so that the loss of a node leaves one.
+      # At most one replica per node, so that DNS survives a node failure.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

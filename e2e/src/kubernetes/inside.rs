@@ -1,4 +1,4 @@
-//! Runs code of a test in the control plane's network, from which pods and Services can be reached.
+//! Runs test code in the control plane's network namespace, where pods and Services are reachable.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -12,17 +12,17 @@ use tokio::sync::oneshot;
 
 use crate::Error;
 
-/// A thread in the control plane's network that runs tasks for a test.
+/// A single-threaded tokio runtime in the control plane's network namespace.
 #[derive(Debug)]
 pub struct Inside {
     handle: Handle,
-    /// Dropping this sender ends the thread.
+    /// Dropping this sender stops the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Inside {
-    /// Starts a thread in the network of a process.
+    /// Starts the runtime in the network namespace of `process`.
     pub(super) fn start(process: Pid) -> Result<Inside, Error> {
         let path = format!("/proc/{}/ns/net", process.as_raw_nonzero());
         let network = File::open(&path).map_err(Error::io(format!("opening {path}")))?;
@@ -40,7 +40,7 @@ impl Inside {
                 Err(error) => drop(started.send(Err(error))),
             }
         });
-        let ended = || std::io::Error::other("its thread has ended");
+        let ended = || std::io::Error::other("its thread has exited");
         let handle = outcome.recv().unwrap_or_else(|_| Err(ended())).map_err(Error::io("entering a network"))?;
         Ok(Inside { handle, stop: Some(stop), thread: Some(thread) })
     }
@@ -56,7 +56,7 @@ impl Inside {
         self.handle
             .spawn(future)
             .await
-            .map_err(|error| Error::Answer { what: "a task inside ended badly".into(), answer: error.to_string() })
+            .map_err(|error| Error::Answer { what: "a task in the network namespace failed".into(), answer: error.to_string() })
     }
 }
 

@@ -1,5 +1,5 @@
-//! Addresses and names in the tests' Kubernetes. Each Kubernetes has its own network, so all of them use the same
-//! addresses.
+//! Addresses and names in the test Kubernetes cluster. Each cluster has its own network namespace, so all can use the
+//! same addresses.
 
 use std::borrow::Borrow;
 
@@ -16,7 +16,7 @@ pub enum Stack {
     #[default]
     V4,
     V6,
-    /// Nodes and pods have an address of each version. Services have an IPv4 address unless they ask for more.
+    /// Nodes and pods have an address of each version. Services have an IPv4 address unless they request dual-stack.
     Dual,
 }
 
@@ -29,7 +29,7 @@ impl Stack {
         }
     }
 
-    /// Returns the version that the API server and the name server use.
+    /// Returns the version that the API server and the DNS server use.
     pub(super) fn first(self) -> Version {
         if self == Stack::V6 { Version::V6 } else { Version::V4 }
     }
@@ -74,7 +74,7 @@ impl Version {
         self.choose("10.96.0.1", "fd00:96::1")
     }
 
-    /// Returns the address of the name server's Service.
+    /// Returns the address of the DNS server's Service.
     pub(super) fn name_service(self) -> &'static str {
         self.choose("10.96.0.10", "fd00:96::a")
     }
@@ -92,7 +92,7 @@ impl Version {
         }
     }
 
-    /// Returns the range with all addresses.
+    /// Returns the destination CIDR of the default route.
     pub(super) fn everything(self) -> &'static str {
         self.choose("0.0.0.0/0", "::/0")
     }
@@ -114,8 +114,8 @@ impl Version {
         self.choose("iptables", "ip6tables")
     }
 
-    /// Returns a shell command that adds an address in the nodes' network. Without `nodad`, an IPv6 address could be used only after the
-    /// kernel has searched for another owner for a second.
+    /// Returns a shell command that adds an address in the node network. `nodad` skips IPv6 duplicate address
+    /// detection, which would delay its use by a second.
     pub(super) fn add_address(self, address: &str, device: &str) -> String {
         let (length, options) = (self.choose("24", "64"), self.choose("", "nodad"));
         format!("ip address add {address}/{length} dev {device} {options}\n")
@@ -126,7 +126,8 @@ impl Version {
         format!("ip {} route replace {route}\n", self.choose("-4", "-6"))
     }
 
-    /// Returns a shell command that makes a machine forward packets. Then the gateways of new pods can be used at once, as above.
+    /// Returns a shell command that enables IP forwarding. It also disables IPv6 duplicate address detection, so that
+    /// new pods can use their gateways at once.
     pub(super) fn forward(self) -> &'static str {
         self.choose(
             "echo 1 >/proc/sys/net/ipv4/ip_forward\n",
@@ -135,7 +136,7 @@ impl Version {
     }
 }
 
-/// Returns an address in the form that URLs have.
+/// Formats an IP address as a URL host, with brackets for IPv6.
 pub(super) fn host(address: &str) -> String {
     if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }

@@ -1,5 +1,5 @@
-//! Treats pods as OpenShift does by its security context constraint `restricted-v2`. Admission policies take the place of OpenShift's own API
-//! server. The other rules of this constraint are those of the Pod Security level `restricted`.
+//! Emulates OpenShift's `restricted-v2` security context constraint (SCC) with admission policies that assign and check
+//! UIDs. The Pod Security level `restricted` covers the SCC's other rules.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// First of the 10,000 user and group ids that the namespaces may use. OpenShift gives each namespace a range of its own.
 pub const FIRST_ID: u64 = 1_000_650_000;
 
-/// The definition makes the API server look like OpenShift's to programs such as Helm.
+/// The CRD makes tools such as Helm detect OpenShift.
 const MANIFEST: &str = r#"
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -83,7 +83,7 @@ metadata: {name: allowed-ids}
 spec: {policyName: allowed-ids, validationActions: [Deny]}
 "#;
 
-/// Makes Kubernetes choose the ids of all pods that are created from now on, and refuse pods with other ids.
+/// Assigns a UID and `fsGroup` to all new pods, and rejects pods with IDs outside the range.
 pub async fn enforce(kubernetes: &Kubernetes) -> Result<(), Error> {
     kubernetes.apply(MANIFEST).await?;
     // Policies take effect some time after their creation.

@@ -1,5 +1,5 @@
-//! A Kubernetes with the operator. The operator runs in pods, as for users, or as a process next to the control plane, so that a test can
-//! kill it at any time.
+//! A Kubernetes cluster with the operator. The operator runs in pods, as in production, or as a local process that a
+//! test can kill at any time.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::history::Dial;
 use crate::process::Process;
 use crate::wait::{self, Look};
 
-/// Time limit for adding or removing members on a busy machine.
+/// Timeout for adding or removing members on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(150);
 const CLUSTERS: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters";
 const CALL_LIMIT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Returns connection options with the current content of the Secret for clients.
+/// Returns mTLS connection options from the current client Secret.
 async fn options(api: &Api, name: &str) -> Result<ConnectOptions, Error> {
     let secret =
         api.expect(Method::GET, &format!("/api/v1/namespaces/default/secrets/{name}-client-tls"), None).await?;
@@ -48,15 +48,14 @@ async fn options(api: &Api, name: &str) -> Result<ConnectOptions, Error> {
     Ok(ConnectOptions::new().with_connect_timeout(CALL_LIMIT).with_timeout(CALL_LIMIT).with_tls(tls))
 }
 
-/// An operator and its Kubernetes. The clusters are in the namespace `default`.
+/// The operator and its Kubernetes cluster. The methods refer to EtcdClusters in the namespace `default`.
 pub struct Operated {
-    // Declared first, so that the operator ends before its Kubernetes.
+    // Declared first, so that the operator is killed before the Kubernetes cluster.
     operator: Runs,
     pub kubernetes: Kubernetes,
     image: Image,
 }
 
-/// The form in which the operator runs.
 enum Runs {
     Process(Option<Process>),
     /// Pods that helm has installed.
@@ -66,7 +65,7 @@ enum Runs {
 const OPERATOR: [&str; 2] = ["--namespace=quorate-system", "--selector=app.kubernetes.io/name=quorate-operator"];
 
 impl Operated {
-    /// Starts a Kubernetes and installs the operator with helm, as users do. Members run the server of this flavour.
+    /// Starts a Kubernetes cluster and installs the operator with helm, as users do. Members run the server of this flavour.
     pub async fn install(nodes: usize, flavour: Flavour, datastore: Datastore) -> Result<Operated, Error> {
         let image = Image::server(flavour);
         let builder = Kubernetes::builder().nodes(nodes).datastore(datastore);
@@ -82,7 +81,7 @@ impl Operated {
         Ok(Operated { operator: Runs::Pods, kubernetes, image })
     }
 
-    /// Starts a Kubernetes with this number of nodes, and the operator as a process.
+    /// Starts a Kubernetes cluster with this number of nodes, and the operator as a process.
     pub async fn start(nodes: usize) -> Result<Operated, Error> {
         Operated::with_images(nodes, &[]).await
     }
@@ -108,7 +107,7 @@ impl Operated {
         self.launch_with(&self.image.name())
     }
 
-    /// Does the same as [`Operated::launch`], with another default image for members.
+    /// Like [`Operated::launch`], but with another default image for members.
     pub fn launch_with(&mut self, image: &str) -> Result<(), Error> {
         let Runs::Process(operator) = &mut self.operator else { return Ok(()) };
         let mut command = self.kubernetes.command(&binaries::operator()?);
@@ -118,7 +117,7 @@ impl Operated {
         Ok(())
     }
 
-    /// Starts an additional operator. It takes part in the election of the active one, and serves health and metrics at this port in the
+    /// Starts an additional operator. It takes part in leader election, and serves health and metrics at this port in the
     /// control plane's network.
     pub fn replica(&self, name: &str, port: u16) -> Result<Process, Error> {
         let mut command = self.kubernetes.command(&binaries::operator()?);
@@ -161,7 +160,7 @@ impl Operated {
         self.until_within(name, what, LIMIT, is_wanted).await
     }
 
-    /// Does the same as [`Operated::until`], with another time limit.
+    /// Like [`Operated::until`], but with another timeout.
     pub async fn until_within(
         &mut self,
         name: &str,
@@ -197,13 +196,13 @@ impl Operated {
         self.until(name, &format!("{replicas} members of {name}"), is_done).await
     }
 
-    /// Returns the means to connect to the client Service with TLS, from the control plane's network.
+    /// Returns an mTLS dialer for the client Service, for use in the control plane's network.
     pub async fn dial(&self, name: &str) -> Result<Dial, Error> {
         let endpoint = format!("https://{}", self.address(name).await?);
         Ok(Dial::new(vec![endpoint], options(self.kubernetes.api(), name).await?))
     }
 
-    /// Returns the means to connect to the client Service in plain text.
+    /// Returns a plaintext dialer for the client Service.
     pub async fn plain_dial(&self, name: &str) -> Result<Dial, Error> {
         Ok(Dial::from(&[format!("http://{}", self.address(name).await?)]))
     }
@@ -215,8 +214,8 @@ impl Operated {
         Ok(format!("{}:2379", host(service["spec"]["clusterIP"].as_str().unwrap_or_default())))
     }
 
-    /// Does the same as [`Operated::dial`], and also reads the Secret again every few seconds, like a program with a mounted Secret.
-    /// Dropping the returned task ends this.
+    /// Like [`Operated::dial`], but reloads the Secret every few seconds, as an application with a mounted Secret
+    /// would, until the returned task is dropped.
     pub async fn dial_and_follow(&self, name: &str) -> Result<(Dial, AbortOnDrop), Error> {
         let dial = self.dial(name).await?;
         let (api, name, followed) = (self.kubernetes.api().clone(), name.to_owned(), dial.clone());
@@ -239,7 +238,7 @@ impl Operated {
 
     /// Waits until an object has been deleted.
     pub async fn gone(&self, path: &str) -> Result<(), Error> {
-        wait::until(&format!("the end of {path}"), LIMIT, async || {
+        wait::until(&format!("the deletion of {path}"), LIMIT, async || {
             let (code, object) = self.kubernetes.api().call(Method::GET, path, None).await?;
             Ok(if code == 404 { Look::Yes(()) } else { Look::NotYet(object.to_string()) })
         })

@@ -12,7 +12,7 @@ use crate::process::Process;
 use crate::wait::{self, Look};
 
 const LIMIT: Duration = Duration::from_secs(20);
-/// Search path with the directories of system programs, which not every user's `PATH` contains.
+/// Search path with the directories of system binaries, which not every user's `PATH` contains.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
@@ -49,23 +49,22 @@ for controller in /sys/fs/cgroup/*/ /sys/fs/cgroup; do
 done
 "#;
 
-/// Network and mount namespaces, and for a machine also a namespace of process ids. They exist as long as this value.
+/// Network and mount namespaces, plus a PID namespace for a machine. They live as long as this value.
 #[derive(Debug)]
 pub struct Sandbox {
-    /// The process `unshare`. It is in the network and mount namespaces, and waits for the first process of the
-    /// machine.
+    /// The process `unshare`. It is in the network and mount namespaces, and waits for the machine's PID 1.
     holder: Process,
     kind: Kind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Namespaces without process ids. The processes in them are children of the test and end with it.
+    /// No PID namespace. The processes are children of the test and die with it.
     Network,
-    /// Namespaces of a separate machine. Its processes may leave their parents, as containers do. They end when the
-    /// first process of the machine ends.
+    /// Adds PID and cgroup namespaces. Processes may daemonize, as containers do, and still die with the machine's PID
+    /// 1.
     Machine {
-        /// Name of the machine's control groups, which is unique on the real machine.
+        /// Name of the machine's cgroup, unique on the host.
         groups: String,
     },
 }
@@ -86,8 +85,7 @@ impl Sandbox {
         let join = if has_cgroup_v2() { JOIN_V2 } else { JOIN_V1 };
         let (join, show, hold, groups) = match &kind {
             Kind::Network => ("exec unshare \"$@\"", "", "exec sleep infinity", "sh"),
-            // The shell is the first process, so it inherits all processes whose parents have ended. It reaps them
-            // while it waits.
+            // As PID 1, the shell inherits orphaned processes, and reaps them while it waits.
             Kind::Machine { groups } => (join, SHOW_GROUPS, "sleep infinity & wait", groups.as_str()),
         };
         let mut command = Command::new("sh");
@@ -119,11 +117,11 @@ impl Sandbox {
         self.enter(Command::new("nsenter"), &[], program)
     }
 
-    /// Returns a command that runs inside the machine. All processes that it starts end with the machine.
+    /// Returns a command that runs inside the machine. All processes that it starts die with the machine.
     pub fn command_inside(&self, program: impl AsRef<OsStr>) -> Command {
         match &self.kind {
             Kind::Network => self.command(program),
-            // The holder itself is outside the namespace of process ids, but its children are inside.
+            // The holder itself is outside the PID namespace, but its children are inside.
             Kind::Machine { groups } => {
                 let mut command = Command::new(if has_cgroup_v2() { "sh" } else { "nsenter" });
                 if has_cgroup_v2() {
@@ -138,29 +136,30 @@ impl Sandbox {
     /// Completes a command that ends with `nsenter`.
     fn enter(&self, mut command: Command, more: &[&str], program: impl AsRef<OsStr>) -> Command {
         command.args(["--target", &self.pid().as_raw_nonzero().to_string(), "--net", "--mount"]).args(more);
-        // Programs in Go take less CPU time if they collect their garbage less often.
+        // A higher `GOGC` saves CPU time in Go binaries.
         command.arg("--").arg(program).env_clear().env("PATH", PATH).env("GOGC", "300");
         command
     }
 
-    /// Ends all processes in the machine and waits until they have ended. Also removes the machine's control groups.
+    /// Kills all processes in the machine, waits for them to exit, and removes its cgroups.
     pub fn end(&mut self) -> Result<(), Error> {
         let Kind::Machine { groups } = &self.kind else { return Ok(()) };
         if self.holder.ended()?.is_none() {
-            // When the first process is killed, the kernel ends all others before it, and `unshare` ends after it.
+            // Killing PID 1 makes the kernel kill all other processes in the namespace. `unshare` exits last.
             let pid = self.pid().as_raw_nonzero();
             let children = format!("/proc/{pid}/task/{pid}/children");
             let listed = std::fs::read_to_string(&children).map_err(Error::io(format!("reading {children}")))?;
             for child in listed.split_whitespace().filter_map(|child| child.parse().ok()).filter_map(Pid::from_raw) {
                 kill_process(child, Signal::KILL).map_err(|errno| Error::Io {
-                    what: "ending the first process of a machine".into(),
+                    what: "killing PID 1 of a machine".into(),
                     source: errno.into(),
                 })?;
             }
             self.holder.wait()?;
         }
         if has_cgroup_v2() {
-            // The `nsenter` processes in the leaf end just after the machine. A cgroup that stayed couldn't be joined at the next boot.
+            // The `nsenter` processes in the leaf exit just after the machine. A leftover cgroup couldn't be joined at
+            // the next boot.
             let (group, begun) = (Path::new(CONTROL_GROUPS).join(groups), Instant::now());
             while group.exists() && begun.elapsed() < LIMIT {
                 #[expect(clippy::disallowed_methods, reason = "a destructor calls this, and can't await")]
@@ -178,7 +177,7 @@ impl Sandbox {
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        // If this fails, the holder is still killed when it is dropped, and the kernel then ends all processes in the
+        // If this fails, the holder is still killed when it is dropped, and the kernel then kills all processes in the
         // machine.
         let _ = self.end();
     }
@@ -189,7 +188,7 @@ fn has_cgroup_v2() -> bool {
     Path::new(CONTROL_GROUPS).join("cgroup.procs").exists()
 }
 
-/// Removes a control group after its subgroups. The files in a group disappear with it. A group that isn't empty or
+/// Removes a cgroup after its subgroups. The files in a group disappear with it. A group that isn't empty or
 /// doesn't exist is skipped.
 fn remove_groups(group: &Path) {
     for entry in std::fs::read_dir(group).into_iter().flatten().flatten() {

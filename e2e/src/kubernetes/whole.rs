@@ -1,4 +1,4 @@
-//! A complete Kubernetes: a control plane and nodes that run pods. It has its own Linux namespaces and a temporary
+//! A complete Kubernetes cluster: a control plane and nodes that run pods. It has its own Linux namespaces and a temporary
 //! directory.
 
 use std::ffi::OsStr;
@@ -25,13 +25,13 @@ use crate::binaries::{plugin, tool};
 use crate::client::ctl::{Ctl, Output};
 use crate::{Error, wait};
 
-/// Time limit from the start of a kubelet until its node is ready, on a busy machine.
+/// Timeout from the start of a kubelet until its node is ready, on a busy machine.
 const NODE_LIMIT: Duration = Duration::from_secs(120);
 const DNS_LIMIT: Duration = Duration::from_secs(120);
-/// Time limit of kubectl, helm and other tools. It is longer than the limits that tests give them.
+/// Timeout for kubectl, helm and other tools. It is longer than the limits that tests give them.
 const TOOL_LIMIT: Duration = Duration::from_secs(300);
 
-/// Shell script that prepares the control plane's network. Programs in it use the same name server as pods.
+/// Shell script that prepares the control plane's network. Processes in it use the same DNS server as pods.
 const PREPARATION: &str = r#"
 ip link set lo up
 ip link add "$1" type bridge
@@ -39,10 +39,10 @@ ip link set "$1" up
 mount --bind "$2" /etc/resolv.conf
 "#;
 
-/// A running Kubernetes. Dropping it ends all of its processes.
+/// A running Kubernetes cluster. Dropping it kills all of its processes.
 #[derive(Debug)]
 pub struct Kubernetes {
-    // Fields are dropped in this order, so the components end in this order.
+    // Field order is shutdown order.
     _provisioner: Provisioner,
     nodes: Vec<Node>,
     control_plane: ControlPlane,
@@ -52,7 +52,7 @@ pub struct Kubernetes {
     folder: Folder,
 }
 
-/// Settings of a Kubernetes to start.
+/// Settings of a Kubernetes cluster to start.
 #[derive(Debug)]
 pub struct Builder {
     nodes: usize,
@@ -86,7 +86,7 @@ impl Builder {
         self
     }
 
-    /// Starts everything, and waits until all nodes are ready and the name server is available.
+    /// Starts everything, and waits until all nodes are ready and the DNS server is available.
     pub async fn start(self) -> Result<Kubernetes, Error> {
         let folder = Folder::make()?;
         let logs = folder.logs();
@@ -142,7 +142,8 @@ fn addresses(stack: Stack) -> String {
     for version in stack.versions() {
         script += version.forward();
         script += &version.add_address(version.control_plane(), network::BRIDGE);
-        // Addresses of Services are on no link. Without a way out, they would be unreachable before kube-proxy's rules see them.
+        // Service IPs are on no link. Without a default route, they would be unreachable before kube-proxy's rules
+        // apply.
         script += &version.add_route(&format!("default dev {}", network::BRIDGE));
     }
     script
@@ -178,7 +179,7 @@ impl Kubernetes {
         self.kubectl_with_input(arguments, "").await
     }
 
-    /// Runs kubectl as the administrator, with a text as its standard input.
+    /// Runs kubectl as the administrator, with `input` on stdin.
     pub async fn kubectl_with_input(&self, arguments: &[&str], input: &str) -> Result<Output, Error> {
         self.tool("kubectl")?.run_with_input(arguments, input).await
     }
@@ -201,7 +202,7 @@ impl Kubernetes {
         Ok(self.with(kubeconfig).argument(path).argument(tool("kubectl")?.to_string_lossy()).argument("quorate"))
     }
 
-    /// Returns a foreign tool that runs in the control plane's network as the administrator.
+    /// Returns a third-party tool that runs in the control plane's network as the administrator.
     pub fn tool(&self, name: &str) -> Result<Ctl, Error> {
         Ok(self.with(&self.kubeconfig()).argument(tool(name)?.to_string_lossy()))
     }
@@ -213,7 +214,7 @@ impl Kubernetes {
         ctl.argument(home).argument(format!("KUBECONFIG={}", kubeconfig.display()))
     }
 
-    /// Returns a command that runs a program of this machine in the control plane's network as the administrator.
+    /// Returns a command that runs a host binary in the control plane's network as the administrator.
     /// Services, pods and their names can be reached from there. An operator can run in this way during its
     /// development.
     pub fn command(&self, program: &Path) -> Command {
@@ -273,7 +274,7 @@ impl Kubernetes {
         self.api().until(&format!("the loss of {name}"), NODE_LIMIT, &path, is_lost).await.map(drop)
     }
 
-    /// Simulates a power failure of node `number`: its processes end at once, and its disk stays.
+    /// Simulates a power failure of node `number`: kills its processes and keeps its disk.
     pub fn lose(&mut self, number: usize) -> Result<(), Error> {
         self.nodes[number - 1].lose(&self.sandbox)
     }
@@ -306,14 +307,14 @@ impl Kubernetes {
         self.members.kill(at)
     }
 
-    /// Returns a list of objects, which helps to find the reason for a failed test.
+    /// Returns the output of `kubectl get`, for diagnosing a failed test.
     fn listing(&self, what: &[&str]) -> Result<String, Error> {
         let mut command = self.command(&tool("kubectl")?);
         command.args(["--request-timeout=5s", "get", "--all-namespaces", "--output=wide"]).args(what);
         run(command)
     }
 
-    /// Returns an error if a component has ended unexpectedly.
+    /// Returns an error if a component has exited unexpectedly.
     pub fn must_run(&mut self) -> Result<(), Error> {
         self.control_plane.must_run()?;
         self.nodes.iter_mut().try_for_each(Node::must_run)
@@ -343,9 +344,9 @@ impl Folder {
         let folder = tempfile::Builder::new()
             .prefix("quorate-e2e-")
             .tempdir()
-            .map_err(Error::io("making a temporary directory"))?;
+            .map_err(Error::io("creating a temporary directory"))?;
         let logs = folder.path().join("logs");
-        std::fs::create_dir(&logs).map_err(Error::io(format!("making {}", logs.display())))?;
+        std::fs::create_dir(&logs).map_err(Error::io(format!("creating {}", logs.display())))?;
         Ok(Folder { folder, is_up: false })
     }
 
@@ -367,7 +368,7 @@ impl Drop for Folder {
         if self.has_failed() {
             let kept = PathBuf::from(format!("{}-logs", self.path().display()));
             if std::fs::rename(self.logs(), &kept).is_ok() {
-                eprintln!("--- the logs of this Kubernetes are kept in {}", kept.display());
+                eprintln!("--- the logs of this Kubernetes cluster are kept in {}", kept.display());
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Checks the users and roles that an `EtcdCluster` declares. Each client must have exactly its declared rights while members come and go,
-//! passwords change, and data is restored from a backup.
+//! Checks the users and roles that an `EtcdCluster` declares. Each client must have exactly its declared permissions across membership changes, password changes and restores.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -46,7 +45,7 @@ async fn until_auth(site: &mut Operated, name: &str, reason: &str) -> Value {
     site.until(name, reason, |status| state(status, "AuthReady").1 == reason).await.unwrap()
 }
 
-/// Creates a client certificate for this user with the cluster's own authority, as docs/operator/auth.md describes.
+/// Creates a client certificate for this user with the cluster's own CA, as docs/operator/auth.md describes.
 async fn certificate(site: &Operated, cluster: &str, user: &str) -> (PathBuf, PathBuf) {
     let file = |kind: &str| site.kubernetes.folder().join(format!("{cluster}-{user}.{kind}"));
     for (key, kind) in [("tls.crt", "ca.crt"), ("tls.key", "ca.key")] {
@@ -92,7 +91,7 @@ async fn refused(site: &Operated, cluster: &str, user: &str, arguments: &[&str],
     assert!(code != 0 && stderr.contains(words), "{user} {arguments:?}: {code} {stdout}{stderr}");
 }
 
-/// Repeats a call until its output is as wanted.
+/// Retries an etcdctl command until `is_wanted` accepts its output.
 async fn until(site: &Operated, cluster: &str, user: &str, arguments: &[&str], is_wanted: impl Fn(&Output) -> bool) {
     wait::until(&format!("{user} {arguments:?}"), LIMIT, async || {
         let output = as_user(site, cluster, user, arguments).await;
@@ -102,7 +101,7 @@ async fn until(site: &Operated, cluster: &str, user: &str, arguments: &[&str], i
     .unwrap();
 }
 
-/// Uses the commands of kubectl's plugin that need a user.
+/// Runs the kubectl plugin's commands that must authenticate.
 async fn plugin_acts_as_root(site: &Operated, cluster: &Value) {
     let plugin = site.kubernetes.plugin(&site.kubernetes.kubeconfig()).unwrap();
     plugin.run_with_input(&["ctl", "sample", "put", "piped"], "value").await.unwrap().success().unwrap();
@@ -116,7 +115,7 @@ async fn plugin_acts_as_root(site: &Operated, cluster: &Value) {
 }
 
 #[tokio::test]
-async fn each_client_has_exactly_the_declared_permissions() {
+async fn clients_get_exactly_their_declared_permissions() {
     let mut site = Operated::start(1).await.unwrap();
     set_password(&site, "app-password", "one").await;
     let by_password = json!({"name": "app", "passwordSecret": {"name": "app-password"}, "roles": ["app"]});
@@ -135,7 +134,7 @@ async fn each_client_has_exactly_the_declared_permissions() {
     set_password(&site, "late-password", "later").await;
     let ready = until_auth(&mut site, "sample", "AuthAsDeclared").await;
 
-    // Each user is identified and has only its own rights.
+    // Each user is authenticated and has only its own permissions.
     refused(&site, "sample", "stranger", &["get", "app/a"], "permission denied").await;
     refused(&site, "sample", "robot", &["put", "other", "1"], "permission denied").await;
     refused(&site, "sample", "robot", &["put", "shared", "1"], "permission denied").await;
@@ -185,7 +184,7 @@ async fn each_client_has_exactly_the_declared_permissions() {
 }
 
 #[tokio::test]
-async fn users_come_back_with_a_backup_and_passwords_are_those_of_the_secrets() {
+async fn restore_keeps_users_and_secrets_override_their_passwords() {
     let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
     site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
     set_password(&site, "app-password", "one").await;
@@ -221,7 +220,7 @@ async fn users_come_back_with_a_backup_and_passwords_are_those_of_the_secrets() 
     allowed(&site, "again", "stranger", &[&format!("--user=root:{root}"), "user", "list"]).await;
 }
 
-/// Charts of several applications expect a password for `root` and no certificates.
+/// The Helm charts of several applications expect a `root` password and no TLS.
 pub async fn a_cluster_without_tls_serves_after_authentication_was_enabled_by_hand(kubernetes: &Kubernetes) {
     const CLUSTER: &str = "etcdclusters/sample";
     let namespace = Namespace::create(kubernetes, "password").await;

@@ -1,4 +1,4 @@
-//! Runs a kube-apiserver on a cluster of the operator, with the manifest and the flags from docs/operator/control-plane.md.
+//! Runs a kube-apiserver on an EtcdCluster, with the manifest and the flags from docs/operator/control-plane.md.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Look};
 use serde_json::Value;
 
-/// Time limit for the first start, in which the API server writes a few hundred objects.
+/// Timeout for the first start, in which the API server writes a few hundred objects.
 const READY: Duration = Duration::from_secs(120);
 const PORT: &str = "16443";
 const TOKEN: &str = "token-of-the-tenant";
 
-/// Returns the code block of the page that contains a text.
+/// Returns the page's first code block that contains `text`.
 fn block(page: &str, text: &str) -> String {
     page.split("```").find(|block| block.contains(text)).unwrap().trim_start_matches("yaml\n").to_owned()
 }
@@ -30,7 +30,7 @@ async fn tenant(kubernetes: &Kubernetes, arguments: &[&str]) -> Result<String, q
     kubernetes.kubectl(&all).await?.success()
 }
 
-/// Writes the files of the client's Secret to `folder`, which replaces the directory that the page mounts.
+/// Writes the client Secret's files to `folder`, which stands in for the documented mount path.
 async fn files(kubernetes: &Kubernetes, folder: &Path) {
     let secret = "/api/v1/namespaces/default/secrets/tenant-client-tls";
     let secret = kubernetes.api().expect(Method::GET, secret, None).await.unwrap();
@@ -72,7 +72,7 @@ fn start(kubernetes: &Kubernetes, page: &str, folder: &Path) -> Process {
 }
 
 #[tokio::test]
-async fn a_control_plane_runs_on_a_cluster_and_through_the_loss_of_its_leader() {
+async fn kube_apiserver_on_etcdcluster_survives_leader_loss() {
     let page = std::fs::read_to_string(repository().join("docs/operator/control-plane.md")).unwrap();
     let mut site = Operated::start(1).await.unwrap();
     let manifest = block(&page, "kind: EtcdCluster").replace("spec:\n", "spec:\n  image: {pullPolicy: Never}\n");

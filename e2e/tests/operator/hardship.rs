@@ -1,5 +1,5 @@
-//! Problems of a cluster must be named in its status, and the operator must continue when they are solved. Objects that users delete must
-//! be created again, or the status must report the loss.
+//! Tests quotas, full disks, API server outages and deleted objects. The status must report each fault, and the
+//! operator must recover once it is fixed.
 
 use std::time::Duration;
 
@@ -34,30 +34,30 @@ fn says(status: &Value, words: &str) -> bool {
 }
 
 #[tokio::test]
-async fn the_status_names_each_obstacle_and_its_remedy_works() {
+async fn status_reports_quota_and_scheduling_errors_until_fixed() {
     let mut site = Operated::start(1).await.unwrap();
     let quota_is_known = |quota: &Value| quota["status"]["hard"]["pods"] == "1";
     site.kubernetes.apply(QUOTA).await.unwrap();
     site.kubernetes.api().until("the quota", LIMIT, QUOTAS, quota_is_known).await.unwrap();
     let manifest = THREE.replace("  storage:", "  etcd: {quotaBackendBytes: 16777216}\n  storage:");
     site.kubernetes.apply(&manifest).await.unwrap();
-    site.until("sample", "a word about the quota", |status| says(status, "exceeded quota")).await.unwrap();
+    site.until("sample", "a message about the quota", |status| says(status, "exceeded quota")).await.unwrap();
     site.kubernetes.api().expect(Method::DELETE, QUOTAS, None).await.unwrap();
     site.running("sample", 3).await.unwrap();
 
     site.change("sample", json!({"podTemplate": {"nodeSelector": {"disk": "fast"}}})).await.unwrap();
     let stops = |status: &Value| says(status, "Unschedulable") && status["ready"] == "2/3";
-    site.until("sample", "a word about the selector", stops).await.unwrap();
+    site.until("sample", "a message about the selector", stops).await.unwrap();
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
     site.kubernetes.kubectl(&["label", "node", "node-1", "disk=fast"]).await.unwrap().success().unwrap();
     site.running("sample", 3).await.unwrap();
 
     site.change("sample", json!({"podTemplate": {"priorityClassName": "none-such"}})).await.unwrap();
-    site.until("sample", "a word about the class", |status| says(status, "none-such")).await.unwrap();
+    site.until("sample", "a message about the class", |status| says(status, "none-such")).await.unwrap();
     site.change("sample", json!({"podTemplate": {"priorityClassName": null}})).await.unwrap();
     site.running("sample", 3).await.unwrap();
 
-    // A full database must not end a member. The message names a remedy, which must work.
+    // Exceeding the backend quota must not crash a member, and the fix that the status suggests must work.
     let dial = site.dial("sample").await.unwrap();
     let refusal = async move {
         for number in 0..64 {
@@ -72,7 +72,7 @@ async fn the_status_names_each_obstacle_and_its_remedy_works() {
     };
     let refusal = site.inside().unwrap().run(refusal).await.unwrap();
     assert!(refusal.contains("database space exceeded"), "{refusal}");
-    site.until("sample", "a word about the database", |status| says(status, "raise spec.etcd.quotaBackendBytes"))
+    site.until("sample", "a message about the database", |status| says(status, "raise spec.etcd.quotaBackendBytes"))
         .await
         .unwrap();
     site.change("sample", json!({"etcd": {"quotaBackendBytes": 1 << 28}})).await.unwrap();
@@ -80,9 +80,9 @@ async fn the_status_names_each_obstacle_and_its_remedy_works() {
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
 }
 
-/// Each of four keys of a megabyte is overwritten until the old revisions fill the database.
+/// Overwrites four 1 MiB values until old revisions exceed the backend quota.
 #[tokio::test]
-async fn a_database_full_of_old_revisions_takes_writes_again_if_the_operator_may_remove_them() {
+async fn auto_maintenance_compacts_and_clears_nospace_alarm() {
     let mut site = Operated::start(1).await.unwrap();
     let spec = "  replicas: 1\n  etcd: {quotaBackendBytes: 16777216}\n  maintenance: {auto: All}\n  storage:";
     let manifest = THREE.replace("  storage:", spec);
@@ -104,7 +104,7 @@ async fn a_database_full_of_old_revisions_takes_writes_again_if_the_operator_may
     site.inside().unwrap().run(full).await.unwrap().expect("the database becomes full");
     let has_room =
         |status: &Value| status["phase"] == "Running" && !status["maintenance"]["compactedRevision"].is_null();
-    site.until("sample", "room in the database", has_room).await.unwrap();
+    site.until("sample", "free space in the database", has_room).await.unwrap();
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
 }
 
@@ -116,7 +116,7 @@ async fn put(dial: &Dial, number: u32) -> Result<(), String> {
 }
 
 #[tokio::test]
-async fn a_member_with_a_full_volume_says_so_while_the_others_serve() {
+async fn full_volume_is_reported_while_other_members_serve() {
     let mut site = Operated::start(1).await.unwrap();
     let shell = Image::Debug.name();
     site.kubernetes.load(Image::Debug).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_member_with_a_full_volume_says_so_while_the_others_serve() {
     let fill = ["exec", follower, "-c", "shell", "--", "dd", "if=/dev/zero", "of=/data/filler", "bs=1M"];
     let filled = site.kubernetes.kubectl(&fill).await.unwrap();
     assert!(filled.code != 0 && filled.stderr.contains("No space left"), "{filled:?}");
-    // The member has reserved space for its log, so it takes a while until it fails. Clients that were connected to it then use another
+    // The member has preallocated its WAL, so it takes a while until it fails. Clients that were connected to it then use another
     // member.
     let dial = site.dial("sample").await.unwrap();
     let puts = async move {
@@ -152,7 +152,7 @@ async fn a_member_with_a_full_volume_says_so_while_the_others_serve() {
     };
     let puts = tokio::time::timeout(LIMIT, puts);
     site.inside().unwrap().run(puts).await.unwrap().unwrap();
-    site.until("sample", "a word about the volume", |status| says(status, "No space left")).await.unwrap();
+    site.until("sample", "a message about the volume", |status| says(status, "No space left")).await.unwrap();
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
     let free = ["exec", follower, "-c", "shell", "--", "rm", "/data/filler"];
     site.kubernetes.kubectl(&free).await.unwrap().success().unwrap();
@@ -162,7 +162,7 @@ async fn a_member_with_a_full_volume_says_so_while_the_others_serve() {
 }
 
 #[tokio::test]
-async fn the_api_server_may_fail_during_a_change() {
+async fn scaling_completes_despite_api_server_restarts() {
     let mut site = Operated::start(1).await.unwrap();
     site.kubernetes.apply(THREE).await.unwrap();
     site.running("sample", 3).await.unwrap();
@@ -179,20 +179,20 @@ async fn the_api_server_may_fail_during_a_change() {
 }
 
 #[tokio::test]
-async fn objects_that_users_delete_are_created_again_or_reported() {
+async fn deleted_objects_are_recreated_or_reported() {
     let mut site = Operated::start(1).await.unwrap();
     let verdicts = Verdicts::start(&site.kubernetes);
     site.kubernetes.apply(THREE).await.unwrap();
     let cluster = site.running("sample", 3).await.unwrap();
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["put", "greeting", "hello"]).await, "OK\n");
 
-    // Deletes a member record. The member is still in etcd's list, and only a user may decide to remove it there.
+    // Deletes an EtcdMember. The member is still in etcd's list, and only a user may decide to remove it there.
     let members = cluster["status"]["members"].as_array().unwrap();
     let follower = members.iter().find(|member| member["role"] == "Follower").unwrap();
     let (name, id) = (follower["name"].as_str().unwrap(), follower["id"].as_str().unwrap());
     site.kubernetes.api().expect(Method::DELETE, &format!("{MEMBERS}/{name}"), None).await.unwrap();
     let remedy = format!("etcdctl member remove {id}");
-    site.until("sample", "a word about the member", |status| says(status, &remedy)).await.unwrap();
+    site.until("sample", "a message about the member", |status| says(status, &remedy)).await.unwrap();
     // etcd refuses the removal until all members have been connected for five seconds.
     wait::until("the removal", LIMIT, async || {
         let output = etcdctl::run(&site.kubernetes, "sample", "default", &["member", "remove", id]).await;
@@ -203,7 +203,7 @@ async fn objects_that_users_delete_are_created_again_or_reported() {
     site.running("sample", 3).await.unwrap();
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Deletes all pods at once. The new pods must use the old volumes.
+    // Deletes all pods at once. The new pods must use the old PVCs.
     site.kubernetes
         .kubectl(&["delete", "pods", "--all", "--grace-period=0", "--force"])
         .await
@@ -224,15 +224,15 @@ async fn objects_that_users_delete_are_created_again_or_reported() {
     export::until_all_have_owners(namespace).await;
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old volumes are kept.
+    // Deletes the cluster during a change. A new cluster with the same name must start empty, but the old PVCs are kept.
     site.change("sample", json!({"replicas": 5})).await.unwrap();
     site.until("sample", "a fourth member", |status| status["members"].as_array().is_some_and(|all| all.len() > 3))
         .await
         .unwrap();
     site.kubernetes.api().expect(Method::DELETE, CLUSTER, None).await.unwrap();
     let none = |list: &Value| list["items"].as_array().is_some_and(Vec::is_empty);
-    site.kubernetes.api().until("the end of all members", LIMIT, MEMBERS, none).await.unwrap();
-    site.kubernetes.api().until("the end of all pods", LIMIT, PODS, none).await.unwrap();
+    site.kubernetes.api().until("the deletion of all members", LIMIT, MEMBERS, none).await.unwrap();
+    site.kubernetes.api().until("the deletion of all pods", LIMIT, PODS, none).await.unwrap();
     let volumes = site.kubernetes.api().expect(Method::GET, CLAIMS, None).await.unwrap();
     assert!(volumes["items"].as_array().unwrap().len() >= 3, "{volumes:#}");
     site.kubernetes.apply(THREE).await.unwrap();

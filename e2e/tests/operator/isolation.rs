@@ -10,16 +10,17 @@ use crate::support::namespace::{
     Namespace, condition, is_current, items, once, plural, resource, single, text, to_bucket,
 };
 
-/// Seed of the generated objects, unless `QUORATE_E2E_SEED` has another one.
+/// Default seed of the generated objects. `QUORATE_E2E_SEED` overrides it.
 const SEED: u64 = 1;
 const OBJECTS_OF_A_KIND: usize = 16;
-/// Most extreme values in one object. With many of them, the first that the operator refuses would hide the others.
+/// Maximum number of extreme values per object. With more, the first value that the operator rejects would mask the
+/// others.
 const VALUES_LIMIT: usize = 4;
-/// Changes that are tried for one object.
+/// Maximum number of mutations tried per object.
 const ATTEMPTS: usize = 40;
 
-/// Returns resources whose values the previous release's definitions accept, although its operator can't read them. Each has the name of
-/// its field.
+/// Returns resources that the previous release's CRDs accept but its operator can't deserialize, each with the
+/// offending field.
 fn unreadable() -> [(Value, &'static str); 4] {
     let latest = json!({"backupName": "absent", "select": {"time": "9999-12-31T23:59:59Z"}});
     let sidecar =
@@ -34,9 +35,10 @@ fn unreadable() -> [(Value, &'static str); 4] {
     ]
 }
 
-/// Creates the resources of [`unreadable`]. The previous release's definitions must be installed.
+/// Creates the resources of [`unreadable`]. The previous release's CRDs must be installed.
 pub async fn store_unreadable_resources(namespace: Namespace<'_>) {
-    // Kubernetes 1.34 ignores the format `int32`, but the tests' Kubernetes enforces it. So the definition lacks it for a moment.
+    // Kubernetes 1.34 ignores the format `int32`, but the version under test enforces it, so widen it in the CRD
+    // temporarily.
     let (api, path) = (namespace.kubernetes.api(), definition_of("EtcdCluster"));
     let versions = api.expect(Method::GET, &path, None).await.unwrap()["spec"]["versions"].take();
     let unbounded: Value = serde_json::from_str(&versions.to_string().replace(r#""int32""#, r#""int64""#)).unwrap();
@@ -58,12 +60,12 @@ fn definition_of(kind: &str) -> String {
     format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{}.quorate.io", plural(kind))
 }
 
-/// Checks that the resources of [`unreadable`] are reported in their own status, and that the current definitions refuse them.
+/// Checks that the resources of [`unreadable`] are reported in their own status, and that the current CRDs refuse them.
 pub async fn unreadable_resources_name_their_fields(namespace: Namespace<'_>) {
     for (mut object, field) in unreadable() {
         let (plural, name) = (plural(text(&object["kind"])), text(&object["metadata"]["name"]).to_owned());
         let is_stalled = |found: &Value| condition(found, "Stalled")["status"] == "True";
-        let found = namespace.until(&format!("a word about {field}"), &format!("{plural}/{name}"), is_stalled).await;
+        let found = namespace.until(&format!("a message about {field}"), &format!("{plural}/{name}"), is_stalled).await;
         let (ready, stalled) = (condition(&found, "Ready"), condition(&found, "Stalled"));
         assert_eq!([&ready["status"], &ready["reason"], &stalled["reason"]], ["False", "InvalidSpec", "InvalidSpec"]);
         assert!(is_current(&found) && text(&found["status"]["message"]).contains(field), "{found:#}");
@@ -84,7 +86,7 @@ async fn dry_run(namespace: Namespace<'_>, object: &Value) -> (u16, Value) {
     namespace.kubernetes.api().call(Method::POST, &path, Some(object)).await.unwrap()
 }
 
-/// Creates objects of a kind. Each begins as a valid spec, and gets those extreme values that the API server accepts.
+/// Creates objects of a kind by mutating valid specs with extreme values that the API server accepts.
 async fn generate(namespace: Namespace<'_>, kind: &str, valid: &[Value], seed: u64) {
     let definition = namespace.kubernetes.api().expect(Method::GET, &definition_of(kind), None).await.unwrap();
     let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
@@ -127,7 +129,7 @@ async fn fill(kubernetes: &Kubernetes, seed: u64) -> Namespace<'_> {
     namespace
 }
 
-/// Checks that the operator makes a member's pod again, and takes a backup.
+/// Checks that the operator recreates a member's pod, and takes a backup.
 async fn is_repaired_and_backed_up(namespace: Namespace<'_>, backup: &str) {
     let cluster = namespace.get("etcdclusters/sample").await;
     let pod = format!("pods/{}", text(&cluster["status"]["members"][0]["name"]));
@@ -138,7 +140,7 @@ async fn is_repaired_and_backed_up(namespace: Namespace<'_>, backup: &str) {
 }
 
 #[tokio::test]
-async fn no_resource_with_extreme_values_disturbs_another_cluster() {
+async fn resources_with_extreme_values_do_not_affect_other_clusters() {
     let seed = std::env::var("QUORATE_E2E_SEED").map_or(SEED, |seed| seed.parse().unwrap());
     let mut site = scenarios::start().await;
     let other = Namespace::create(&site.kubernetes, "other").await;
@@ -149,7 +151,7 @@ async fn no_resource_with_extreme_values_disturbs_another_cluster() {
         generated.until(&format!("a status of all {plural}"), plural, |list| items(list).iter().all(is_current)).await;
     }
 
-    // At its start, the operator reads all objects of a kind in one list.
+    // On startup the operator lists all objects of a kind at once, so one bad object could fail the whole list.
     site.kill().await.unwrap();
     site.launch().unwrap();
     is_repaired_and_backed_up(Namespace { kubernetes: &site.kubernetes, name: "other" }, "after").await;

@@ -1,4 +1,4 @@
-//! Changes and disturbs a cluster in many ways while clients write to it and the operator is killed repeatedly. No
+//! Runs a cluster through scaling, rolling updates, CA rotation and node failures while clients write to it and the operator is killed repeatedly. No
 //! acknowledged write may be lost, and the clients' history must be linearizable.
 
 use std::time::{Duration, Instant};
@@ -16,8 +16,7 @@ use crate::support::writer::Writer;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
-/// Manifest of a cluster that soon replaces members on a lost node. In the tests' Kubernetes, a node counts as lost
-/// after about 16 s.
+/// A cluster that quickly replaces members on a failed node. In these tests, a node becomes NotReady after about 16 s.
 const MANIFEST: &str = "
 apiVersion: quorate.io/v1alpha1
 kind: EtcdCluster
@@ -35,7 +34,7 @@ async fn disturb(site: &mut Operated) {
     site.launch().unwrap();
 }
 
-/// Objects that make the API server refuse all requests of the operator with "too many requests".
+/// API Priority and Fairness objects that reject all of the operator's requests with 429 Too Many Requests.
 const THROTTLE: &str = r#"
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: PriorityLevelConfiguration
@@ -103,7 +102,7 @@ impl Watch {
     }
 }
 
-/// Kills a pod, deletes a volume, and drains a node. After each loss, the cluster must become complete again.
+/// Kills a pod, deletes a PVC, and drains a node. The cluster must return to three members after each.
 async fn lose_parts(site: &mut Operated, watch: &mut Watch, cluster: Value) -> Value {
     let (leader, _) = role(&cluster, "Leader");
     let pod = format!("{PODS}/{leader}");
@@ -175,7 +174,7 @@ async fn change_version(site: &mut Operated) -> Value {
     rolled
 }
 
-/// Replaces the authorities of all certificates.
+/// Rotates the CA of all certificates.
 async fn exchange_authorities(site: &mut Operated, cluster: &Value) -> Value {
     let authorities = cluster["status"]["certificates"].clone();
     let annotate = ["annotate", "etcdcluster", "sample", "quorate.io/rotate-ca=1"];
@@ -193,13 +192,13 @@ async fn exchange_authorities(site: &mut Operated, cluster: &Value) -> Value {
             })
         })
     };
-    // Upstream's server reads its authorities only when it starts. The operator waits long enough to be sure that a
-    // member doesn't know the new one, and then restarts it.
-    site.until_within("sample", "another authority", 3 * LIMIT, is_exchanged).await.unwrap();
+    // Upstream's server reads its CA bundle only when it starts. The operator waits long enough to be sure that a
+    // member doesn't trust the new CA, and then restarts it.
+    site.until_within("sample", "CA rotation", 3 * LIMIT, is_exchanged).await.unwrap();
     site.running("sample", 3).await.unwrap()
 }
 
-/// Cuts off or ends the node of a member, which must be replaced.
+/// Partitions or powers off a member's node. The member must be replaced.
 async fn lose_node(site: &mut Operated, watch: &mut Watch, flavour: Flavour, cluster: &Value) {
     let (gone, node) = alone(cluster);
     let number = node.trim_start_matches(|letter: char| !letter.is_ascii_digit()).parse().unwrap();
@@ -212,7 +211,7 @@ async fn lose_node(site: &mut Operated, watch: &mut Watch, flavour: Flavour, clu
     site.running("sample", 3).await.unwrap();
     watch.lap("a node cut off or lost");
     if flavour == Flavour::Quorate {
-        // The member on the disconnected node has kept running. When the node returns, its pod must end.
+        // The member on the disconnected node has kept running. When the node returns, its pod must be deleted.
         site.kubernetes.join(number).unwrap();
         site.gone(&format!("{PODS}/{gone}")).await.unwrap();
         site.running("sample", 3).await.unwrap();
@@ -237,7 +236,7 @@ async fn life(flavour: Flavour, datastore: Datastore) {
     let rolled = change_version(&mut site).await;
     watch.lap("another version");
     let rotated = exchange_authorities(&mut site, &rolled).await;
-    watch.lap("another authority");
+    watch.lap("CA rotation");
     let cluster = match flavour {
         Flavour::Quorate => lose_parts(&mut site, &mut watch, rotated).await,
         // The operator's steps after these losses don't depend on the server, so they are tested only with ours.
@@ -251,17 +250,17 @@ async fn life(flavour: Flavour, datastore: Datastore) {
 }
 
 #[tokio::test]
-async fn no_acknowledged_write_is_lost_on_a_kubernetes_that_runs_on_three_members_itself() {
+async fn lifecycle_faults_lose_no_acknowledged_write_with_quorate() {
     life(Flavour::Quorate, Datastore::Quorate).await;
 }
 
 #[tokio::test]
-async fn no_acknowledged_write_is_lost_by_members_of_upstreams() {
+async fn lifecycle_faults_lose_no_acknowledged_write_with_upstream_etcd() {
     life(Flavour::Upstream, Datastore::Upstream).await;
 }
 
 #[tokio::test]
-async fn a_bad_image_stops_at_one_member_and_a_lost_quorum_waits_for_consent() {
+async fn bad_image_halts_rollout_and_quorum_recovery_needs_consent() {
     let mut watch = Watch(Instant::now());
     let mut site = Operated::start(1).await.unwrap();
     site.kubernetes.apply(MANIFEST).await.unwrap();
@@ -275,11 +274,11 @@ async fn a_bad_image_stops_at_one_member_and_a_lost_quorum_waits_for_consent() {
         status["message"].as_str().is_some_and(|message| message.contains("ErrImageNeverPull"))
             && status["ready"] == "2/3"
     };
-    site.until("sample", "a roll that stops", stopped).await.unwrap();
+    site.until("sample", "a halted rolling update", stopped).await.unwrap();
     site.change("sample", json!({"image": {"tag": null}})).await.unwrap();
     let cluster = site.running("sample", 3).await.unwrap();
     assert_eq!((names(&cluster), &cluster["status"]["image"]), (before, &image));
-    watch.lap("a bad image taken back");
+    watch.lap("a bad image reverted");
 
     let writer = Writer::start(&site).await;
     let (survivor, _) = role(&cluster, "Follower");

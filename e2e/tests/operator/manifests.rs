@@ -1,4 +1,4 @@
-//! Values must work in the spellings that users know from Kubernetes, cron and etcd.
+//! The CRDs must accept the value formats that users know from Kubernetes, cron and etcd.
 
 use quorate_e2e::kubernetes::Kubernetes;
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ pub async fn usual_spellings_and_long_names_work(kubernetes: &Kubernetes) {
     assert!(store::ids(kubernetes, "with/slash").await.contains(text(&backup["status"]["id"])), "{backup:#}");
     assert_eq!(next_hour(namespace).await, 0);
 
-    // The API server's rules compare a changed resource with the stored one, so they read all of these values again.
+    // CEL transition rules compare a changed resource with the stored one, so they read all of these values again.
     kubernetes.apply(&MANIFEST.replace("@daily", "0 0/6 * * *").replace("size: 1Gi", "size: 2Gi")).await.unwrap();
     assert_eq!(next_hour(namespace).await % 6, 0);
     namespace.change(CLUSTER, json!({"repair": {"auto": "DataLoss"}})).await;

@@ -1,5 +1,4 @@
-//! Checks how the operator uses Kubernetes. It must make no unnecessary requests, restore what others have changed or deleted, and have
-//! exactly one active replica.
+//! Tests the operator as a Kubernetes controller: API load when idle, drift correction and leader election.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +27,9 @@ async fn looks(inside: &Inside) -> u64 {
 /// Waits for another reconcile.
 async fn another_look(inside: &Inside) {
     let before = looks(inside).await;
-    wait::until("another look at the cluster", LIMIT, async || {
+    wait::until("another reconcile", LIMIT, async || {
         let now = looks(inside).await;
-        Ok(if now > before { Look::Yes(()) } else { Look::NotYet(format!("{now} looks")) })
+        Ok(if now > before { Look::Yes(()) } else { Look::NotYet(format!("{now} reconciles")) })
     })
     .await
     .unwrap();
@@ -72,7 +71,7 @@ fn writes(counts: &BTreeMap<String, u64>) -> u64 {
 }
 
 #[tokio::test]
-async fn an_operator_at_rest_writes_nothing_and_recreates_deleted_objects() {
+async fn idle_operator_writes_nothing_and_reverts_drift() {
     let mut site = Operated::start(1).await.unwrap();
     site.kubernetes.apply(crate::SINGLE).await.unwrap();
     site.running("sample", 1).await.unwrap();
@@ -97,7 +96,7 @@ async fn an_operator_at_rest_writes_nothing_and_recreates_deleted_objects() {
     another_look(&inside).await;
     let after = about(&requests(&site).await);
     assert_eq!(writes(&before), writes(&after), "{before:#?} {after:#?}");
-    assert_eq!(before, after, "a reconcile at rest asks for nothing");
+    assert_eq!(before, after, "an idle reconcile must send no requests");
 
     for (path, field, edit) in [
         (
@@ -119,7 +118,7 @@ async fn an_operator_at_rest_writes_nothing_and_recreates_deleted_objects() {
         api.expect(Method::DELETE, path, None).await.unwrap();
         let is_new =
             |object: &Value| object["metadata"]["uid"] != uid && object["metadata"]["deletionTimestamp"].is_null();
-        api.until("another in its place", LIMIT, path, is_new).await.unwrap();
+        api.until("the recreated object", LIMIT, path, is_new).await.unwrap();
     }
 
     let events = site.kubernetes.kubectl(&["events", "--for", "etcdcluster/sample"]).await.unwrap().success().unwrap();
@@ -129,7 +128,7 @@ async fn an_operator_at_rest_writes_nothing_and_recreates_deleted_objects() {
 }
 
 #[tokio::test]
-async fn one_of_two_replicas_acts_and_the_other_takes_over() {
+async fn standby_replica_takes_over_when_leader_is_killed() {
     let mut site = Operated::start(1).await.unwrap();
     site.kill().await.unwrap();
     let inside = site.inside().unwrap();
@@ -151,7 +150,7 @@ async fn one_of_two_replicas_acts_and_the_other_takes_over() {
     site.change("sample", json!({"replicas": 2})).await.unwrap();
     site.running("sample", 2).await.unwrap();
 
-    // An operator that is stopped gives up its Lease, so that another replica needn't wait until it expires.
+    // On graceful shutdown the operator releases its Lease, so that a standby needn't wait for it to expire.
     assert!(second.terminate().await.unwrap().success());
     let lease = "/apis/coordination.k8s.io/v1/namespaces/default/leases/quorate-operator";
     let lease = site.kubernetes.api().expect(Method::GET, lease, None).await.unwrap();
@@ -163,7 +162,7 @@ async fn leads(inside: &Inside, port: u16) -> bool {
 }
 
 async fn until_leads(inside: &Inside, port: u16) {
-    wait::until("a replica that acts", LIMIT, async || {
+    wait::until("an elected leader", LIMIT, async || {
         Ok(if leads(inside, port).await { Look::Yes(()) } else { Look::NotYet("it stands by".to_owned()) })
     })
     .await

@@ -1,4 +1,4 @@
-//! Checks that the tests' Kubernetes has everything that an operator needs, with upstream's etcd and with ours as its
+//! Checks that the test Kubernetes cluster has everything that an operator needs, with upstream's etcd and with ours as its
 //! storage.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use quorate_e2e::kubernetes::{Datastore, Image, Kubernetes};
 use quorate_e2e::wait::{self, Look};
 use serde_json::Value;
 
-/// Time limit for a pod to run or to end, on a busy machine.
+/// Timeout for a pod to start or terminate on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -44,7 +44,7 @@ spec:
     )
 }
 
-/// Returns a member with a claim. Its pod meets the standard for restricted pods.
+/// Returns the manifest of a member's pod and PVC. The pod meets the `restricted` Pod Security Standard.
 fn member() -> String {
     let image = Image::server(Flavour::under_test()).name();
     // Upstream's image runs as root by default.
@@ -137,7 +137,7 @@ async fn exec(kubernetes: &Kubernetes, pod: &str, command: &[&str]) -> String {
 async fn greeting(kubernetes: &Kubernetes, from: &str, address: &str) -> String {
     let url = format!("http://{address}/index.html");
     let arguments = ["exec", from, "--", "timeout", "3", "wget", "-qO-", &url];
-    wait::until(&format!("an answer of {url}"), LIMIT, async || {
+    wait::until(&format!("a response from {url}"), LIMIT, async || {
         let output = kubernetes.kubectl(&arguments).await?;
         Ok(if output.code == 0 { Look::Yes(output.stdout) } else { Look::NotYet(output.stderr) })
     })
@@ -163,9 +163,9 @@ async fn pods_reach_each_other(kubernetes: &Kubernetes) {
     });
     assert_eq!(log.await.unwrap(), "this is two\n");
 
-    // Programs in the control plane's network can reach pods by the same names.
+    // Processes in the control plane's network can reach pods by the same names.
     let url = "http://two.default.svc.cluster.local/index.html";
-    let answer = wait::until("an answer beside the control plane", LIMIT, async || {
+    let answer = wait::until("a response in the control plane's network", LIMIT, async || {
         let mut command = kubernetes.command("curl".as_ref());
         command.args(["--silent", "--show-error", "--fail", "--max-time", "10", url]);
         let output = tokio::process::Command::from(command).output().await.unwrap();
@@ -182,23 +182,23 @@ async fn a_member_keeps_its_data(kubernetes: &Kubernetes) {
     is_ready(kubernetes, "member").await;
     assert_eq!(exec(kubernetes, "member", &["etcdctl", "put", "key", "value"]).await, "OK\n");
 
-    // The claim grows while a pod uses it.
+    // Expand the PVC while a pod uses it.
     let claim = "/api/v1/namespaces/default/persistentvolumeclaims/data";
     let more = serde_json::json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}});
     kubernetes.api().expect(Method::PATCH, claim, Some(&more)).await.unwrap();
     let has_grown = |claim: &Value| claim["status"]["capacity"]["storage"] == "2Gi";
-    kubernetes.api().until("the growth of a claim", LIMIT, claim, has_grown).await.unwrap();
+    kubernetes.api().until("PVC expansion", LIMIT, claim, has_grown).await.unwrap();
 
     kubernetes.kubectl(&["delete", "pod", "member"]).await.unwrap().success().unwrap();
     kubernetes.apply(&member().replace("1Gi", "2Gi")).await.unwrap();
     is_ready(kubernetes, "member").await;
     assert_eq!(exec(kubernetes, "member", &["etcdctl", "get", "key"]).await, "key\nvalue\n");
 
-    // A volume is deleted with its claim.
+    // The PV is deleted with its PVC.
     kubernetes.kubectl(&["delete", "pod/member", "pvc/data"]).await.unwrap().success().unwrap();
     let volumes = "/api/v1/persistentvolumes";
     let is_empty = |volumes: &Value| volumes["items"].as_array().is_some_and(Vec::is_empty);
-    kubernetes.api().until("the end of a volume", LIMIT, volumes, is_empty).await.unwrap();
+    kubernetes.api().until("PV deletion", LIMIT, volumes, is_empty).await.unwrap();
 }
 
 async fn members_find_each_other(kubernetes: &Kubernetes) {
@@ -230,7 +230,7 @@ async fn a_lost_node_comes_back(kubernetes: &mut Kubernetes) {
     assert_eq!(greeting(kubernetes, "one", "three").await, "this is three\n");
 }
 
-/// Returns the processes that were started for a directory or see mounts of it, and its control groups.
+/// Returns the processes and cgroups whose command line, mounts or name mention a directory.
 fn users(folder: &str) -> Vec<String> {
     let mut users = Vec::new();
     for process in std::fs::read_dir("/proc").unwrap().flatten() {
@@ -259,7 +259,7 @@ async fn check(mut kubernetes: Kubernetes) {
     let folder = kubernetes.folder().file_name().unwrap().to_string_lossy().into_owned();
     assert!(!users(&folder).is_empty());
     drop(kubernetes);
-    assert_eq!(users(&folder), [""; 0], "something is left");
+    assert_eq!(users(&folder), [""; 0], "leaked processes or cgroups");
 }
 
 async fn start(datastore: Datastore) -> Kubernetes {
@@ -269,12 +269,12 @@ async fn start(datastore: Datastore) -> Kubernetes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pods_names_disks_and_lost_nodes_are_as_anywhere() {
+async fn test_kubernetes_supports_pods_dns_pvcs_and_node_failures() {
     check(start(Datastore::Upstream).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubernetes_runs_pods_on_three_members_of_which_one_dies() {
+async fn kubernetes_on_quorate_works_with_one_member_down() {
     let mut kubernetes = start(Datastore::Quorate).await;
     kubernetes.kill_member(0).unwrap();
     check(kubernetes).await;

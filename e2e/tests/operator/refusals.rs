@@ -1,5 +1,5 @@
-//! If Kubernetes refuses an object, the status must name the object and the field, and the operator must continue with all others. No
-//! member may be removed in favour of a pod that Kubernetes would refuse.
+//! If Kubernetes rejects an object, the status must name the object and the field, and the operator must continue with all others. No
+//! member may be removed in favour of a pod that Kubernetes would reject.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::support::namespace::state;
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SAMPLES_EVERY: Duration = Duration::from_millis(50);
 
-/// Returns a cluster whose pods have a second container that ends immediately.
+/// Returns a cluster whose pods have a sidecar that exits immediately.
 fn manifest() -> Value {
     let image = Image::server(Flavour::under_test()).name();
     json!({
@@ -104,14 +104,14 @@ async fn the_guides_examples_are_taken(site: &Operated) {
         }
     }
     assert!(count >= 10, "{count}");
-    // Catalogues of operators show these.
+    // OLM catalogues show these examples.
     let examples = binaries::repository().join("dev/packaging/olm/examples.yaml").display().to_string();
     let checks = ["create", "--dry-run=server", "--validate=strict", "--filename", &examples];
     site.kubernetes.kubectl(&checks).await.unwrap().success().unwrap();
 }
 
 #[tokio::test]
-async fn refusals_by_kubernetes_are_reported_and_stop_no_member() {
+async fn rejected_objects_are_reported_without_stopping_members() {
     let mut site = Operated::start(1).await.unwrap();
     let verdicts = Verdicts::start(&site.kubernetes);
     the_guides_examples_are_taken(&site).await;
@@ -136,12 +136,12 @@ async fn refusals_by_kubernetes_are_reported_and_stop_no_member() {
     assert_eq!(least, 2);
     assert_eq!(etcdctl(&site.kubernetes, "sample", "default", &["put", "k", "v"]).await, "OK\n");
 
-    // Kubernetes refuses the changed Service. The operator must still replace deleted pods.
+    // Kubernetes rejects the changed Service. The operator must still replace deleted pods.
     let before = uids(&api).await;
     let bad = json!({"services": {"client": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["foo"]}}});
     site.change("sample", bad).await.unwrap();
     let told = |status: &Value| status["phase"] == "Invalid" && refuses(status, &["Service", "foo"]);
-    site.until("sample", "a word about the Service", told).await.unwrap();
+    site.until("sample", "a message about the Service", told).await.unwrap();
     site.kubernetes.kubectl(&["delete", "pods", "--all", "--wait=false"]).await.unwrap().success().unwrap();
     wait::until("other pods", LIMIT, async || {
         let pods = pods(&api).await;
@@ -155,16 +155,16 @@ async fn refusals_by_kubernetes_are_reported_and_stop_no_member() {
     .await
     .unwrap();
     let still = |status: &Value| status["ready"] == "3/3" && told(status);
-    site.until("sample", "all members, and still a word about the Service", still).await.unwrap();
+    site.until("sample", "all members, and still a message about the Service", still).await.unwrap();
     site.change("sample", json!({"services": {"client": null}})).await.unwrap();
     site.running("sample", 3).await.unwrap();
 
-    // Kubernetes would refuse the new pods, so the operator must not delete the old ones.
+    // Kubernetes would reject the new pods, so the operator must not delete the old ones.
     let before = uids(&api).await;
     let bad = json!({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "1"}}});
     site.change("sample", bad).await.unwrap();
     let told = |status: &Value| status["ready"] == "3/3" && refuses(status, &["cpu limit"]);
-    site.until("sample", "a word about the pod", told).await.unwrap();
+    site.until("sample", "a message about the pod", told).await.unwrap();
     site.change("sample", json!({"replicas": 5})).await.unwrap();
     let told = |status: &Value| refuses(status, &["cpu limit"]) && status["members"].as_array().unwrap().len() == 4;
     site.until("sample", "a member without a pod", told).await.unwrap();
@@ -173,13 +173,13 @@ async fn refusals_by_kubernetes_are_reported_and_stop_no_member() {
     site.running("sample", 3).await.unwrap();
     assert_eq!(uids(&api).await, before);
 
-    // The API server itself refuses what is no quantity.
+    // The API server itself rejects an invalid quantity.
     let bad = r#"--patch={"spec": {"resources": {"limits": {"memory": "1Gb"}}}}"#;
     let patched = site.kubernetes.kubectl(&["patch", "etcdcluster", "sample", "--type=merge", bad]).await.unwrap();
     assert!(patched.code != 0 && patched.stderr.contains("spec.resources.limits.memory"), "{patched:?}");
 
-    // The next minor release must not be skipped, so the resource can't be followed until the user changes it.
+    // An upgrade must not skip a minor version, so the spec is invalid until the user changes it.
     site.change("sample", json!({"version": "3.9.0"})).await.unwrap();
-    site.until("sample", "a word about the version", |status| status["phase"] == "Invalid").await.unwrap();
+    site.until("sample", "a message about the version", |status| status["phase"] == "Invalid").await.unwrap();
     verdicts.check(&[("EtcdCluster", "Invalid")]).await;
 }

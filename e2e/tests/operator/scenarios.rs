@@ -1,4 +1,5 @@
-//! Runs the scenarios that need only a namespace of their own. Each test is a Kubernetes with as many of them as two CPUs can serve.
+//! Runs scenarios that need only their own namespace. Each test starts one Kubernetes cluster and runs as many
+//! scenarios concurrently as two CPUs allow.
 
 use quorate_e2e::kubernetes::api::is_true;
 use quorate_e2e::kubernetes::{Operated, bucket};
@@ -7,7 +8,7 @@ use crate::data::{admission, comeback, export, permissions};
 use crate::support::namespace::{Namespace, side_by_side};
 use crate::{auth, manifests};
 
-/// Starts a Kubernetes with the operator and the bucket.
+/// Starts a Kubernetes cluster with the operator and the bucket.
 pub async fn start() -> Operated {
     let site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
     site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
@@ -17,7 +18,7 @@ pub async fn start() -> Operated {
 }
 
 #[tokio::test]
-async fn deleted_clusters_and_namespaces_come_back_with_the_right_data() {
+async fn deleted_clusters_and_namespaces_are_restored_with_their_data() {
     let site = start().await;
     side_by_side!(
         &site.kubernetes,
@@ -30,7 +31,7 @@ async fn deleted_clusters_and_namespaces_come_back_with_the_right_data() {
 }
 
 #[tokio::test]
-async fn policies_permissions_and_passwords_cost_no_member_and_no_backup() {
+async fn clusters_and_backups_survive_admission_file_and_auth_errors() {
     let site = start().await;
     side_by_side!(
         &site.kubernetes,

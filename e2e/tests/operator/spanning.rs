@@ -1,5 +1,5 @@
-//! Forms one cluster from two resources, as in two Kubernetes. Here they are in two namespaces, and their members know
-//! each other only by name.
+//! Forms one etcd cluster from two EtcdClusters. Two namespaces stand in for two Kubernetes clusters, and the members
+//! know each other only by DNS name.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
 
-/// Creates a namespace with certificates from an authority that both parts trust.
+/// Creates a namespace with certificates from a CA that both parts trust.
 async fn give(site: &Operated, authority: &mut Authority, namespace: &str) {
     site.kubernetes.kubectl(&["create", "namespace", namespace]).await.unwrap().success().unwrap();
     let names = ["*.span-peers", "span-peers", "span-client"].map(|host| format!("{host}.{namespace}.svc")).to_vec();
@@ -63,7 +63,7 @@ async fn runs(site: &Operated, namespace: &str, ready: &str, voters: i64) -> Val
 }
 
 #[tokio::test]
-async fn members_in_two_places_are_one_cluster_and_each_place_looks_after_its_own() {
+async fn cluster_spanning_two_sites_scales_and_replaces_members() {
     let site = Operated::start(1).await.unwrap();
     let folder = site.kubernetes.folder().join("authority");
     std::fs::create_dir(&folder).unwrap();
@@ -80,7 +80,7 @@ async fn members_in_two_places_are_one_cluster_and_each_place_looks_after_its_ow
     assert_eq!(etcdctl(&site.kubernetes, "span", "east", &["put", "greeting", "hello"]).await, "OK\n");
     assert_eq!(etcdctl(&site.kubernetes, "span", "west", &["get", "greeting"]).await, "greeting\nhello\n");
 
-    // Both parts grow at the same time. Then a member loses its volume.
+    // Both parts grow at the same time. Then a member loses its PVC.
     for (namespace, replicas) in [("east", 2), ("west", 3)] {
         let path = format!("/apis/quorate.io/v1alpha1/namespaces/{namespace}/etcdclusters/span");
         let body = json!({"spec": {"replicas": replicas}});

@@ -1,4 +1,4 @@
-//! Replaces certificates while clients and members use them. No connection may be refused.
+//! Rotates certificates while clients and members use them. No connection may be refused.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 const CERTIFICATES: &str = "/apis/cert-manager.io/v1/namespaces/default/certificates";
 /// Time between two new connections.
 const PACE: Duration = Duration::from_millis(50);
-/// Errors of a put that meets an election, or a member that stops.
+/// Errors that a put may return during a leader election or a member's shutdown.
 const LOST_IN_ELECTION: [&str; 3] =
     ["etcdserver: request timed out", "etcdserver: no leader", "etcdserver: server stopped"];
 const MANIFEST: &str = "
@@ -62,7 +62,7 @@ impl Visitor {
                     Err(_) if visits == 0 => {}
                     // A member has accepted the connection, but an election has lost the put.
                     Err(error) if LOST_IN_ELECTION.iter().any(|text| error.contains(text)) => {}
-                    Err(error) => refusals.push(format!("after {visits} visits, in {:?}: {error}", begin.elapsed())),
+                    Err(error) => refusals.push(format!("after {visits} connections, in {:?}: {error}", begin.elapsed())),
                 }
                 tokio::time::sleep(PACE).await;
             }
@@ -88,14 +88,14 @@ fn authorities(status: &Value) -> Vec<Value> {
     all.flat_map(|one| one["authorities"].as_array().cloned().unwrap_or_default()).collect()
 }
 
-/// Returns whether all three Secrets have one new authority each, and no change is pending.
+/// Returns whether all three Secrets have one new CA each, and no change is pending.
 fn has_changed(status: &Value, before: &[Value]) -> bool {
     let now = authorities(status);
     now.len() == 3 && !now.iter().any(|one| before.contains(one)) && state(status, "TLSReady").1 == "CertificatesValid"
 }
 
 #[tokio::test]
-async fn no_connection_is_refused_while_the_authority_changes() {
+async fn ca_rotation_rejects_no_client_connection() {
     let mut site = Operated::start(1).await.unwrap();
     site.kubernetes.apply(MANIFEST).await.unwrap();
     let cluster = site.running("sample", 3).await.unwrap();
@@ -105,7 +105,7 @@ async fn no_connection_is_refused_while_the_authority_changes() {
     let (dial, _follows) = site.dial_and_follow("sample").await.unwrap();
     let visitor = Visitor::start(&inside, dial);
 
-    // A user requests another authority. Meanwhile the operator is killed repeatedly.
+    // A user requests a CA rotation. Meanwhile the operator is killed repeatedly.
     let ask = json!({"metadata": {"annotations": {"quorate.io/rotate-ca": "1"}}});
     site.kubernetes.api().expect(Method::PATCH, CLUSTER, Some(&ask)).await.unwrap();
     for _ in 0..4 {
@@ -113,24 +113,24 @@ async fn no_connection_is_refused_while_the_authority_changes() {
         site.kill().await.unwrap();
         site.launch().unwrap();
     }
-    let cluster = site.until("sample", "another authority", |status| has_changed(status, &before)).await.unwrap();
+    let cluster = site.until("sample", "a second CA", |status| has_changed(status, &before)).await.unwrap();
 
-    // A user deletes the authority.
+    // A user deletes the CA's Secret.
     let second = authorities(&cluster["status"]);
     site.kubernetes.api().expect(Method::DELETE, &format!("{SECRETS}/sample-ca"), None).await.unwrap();
     site.kill().await.unwrap();
     site.launch().unwrap();
-    site.until("sample", "a third authority", |status| has_changed(status, &second)).await.unwrap();
+    site.until("sample", "a third CA", |status| has_changed(status, &second)).await.unwrap();
 
     let (visits, refusals) = visitor.end().await;
-    println!("{visits} visits");
+    println!("{visits} connections");
     if Flavour::under_test() == Flavour::Quorate {
-        assert!(visits > 100 && refusals.is_empty(), "{visits} visits: {refusals:#?}");
-        assert_eq!(pods(&site).await, members, "members read it by themselves");
+        assert!(visits > 100 && refusals.is_empty(), "{visits} connections: {refusals:#?}");
+        assert_eq!(pods(&site).await, members, "members must reload certificates without a restart");
     }
     let refused =
         inside.run(async move { former.connect(0).await.unwrap().get("k", None).await.map(drop) }).await.unwrap();
-    assert!(refused.is_err(), "the first authority is trusted no more");
+    assert!(refused.is_err(), "the first CA must no longer be trusted");
     site.running("sample", 3).await.unwrap();
 }
 
@@ -160,7 +160,7 @@ async fn give(site: &Operated, secret: &str, authority: &mut Authority, common_n
     site.kubernetes.apply(&object.to_string()).await.unwrap();
 }
 
-/// Returns the definition that cert-manager installs, reduced to the parts that the operator uses.
+/// Returns the CRD that cert-manager installs, reduced to the parts that the operator uses.
 fn definition() -> Value {
     json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
@@ -177,7 +177,7 @@ fn definition() -> Value {
 }
 
 #[tokio::test]
-async fn certificates_may_come_from_cert_manager_or_from_given_secrets() {
+async fn certificates_switch_between_cert_manager_secrets_and_auto() {
     let mut site = Operated::start(1).await.unwrap();
     let folder = site.kubernetes.folder().join("authorities");
     std::fs::create_dir(&folder).unwrap();
@@ -189,13 +189,13 @@ async fn certificates_may_come_from_cert_manager_or_from_given_secrets() {
     let says = |words: &'static str| {
         move |status: &Value| status["message"].as_str().is_some_and(|message| message.contains(words))
     };
-    site.until("sample", "a word about cert-manager", says("cert-manager is not installed")).await.unwrap();
+    site.until("sample", "a message about cert-manager", says("cert-manager is not installed")).await.unwrap();
 
     site.kubernetes.apply(&definition().to_string()).await.unwrap();
     let established = |definition: &Value| quorate_e2e::kubernetes::api::is_true(definition, "Established");
     let path = format!("{DEFINITIONS}/certificates.cert-manager.io");
     site.kubernetes.api().until("the kind", Duration::from_secs(60), &path, established).await.unwrap();
-    site.until("sample", "a word about the issuer", says("is not issued")).await.unwrap();
+    site.until("sample", "a message about the issuer", says("is not issued")).await.unwrap();
     issue(&site, &mut first).await;
     let cluster = site.running("sample", 1).await.unwrap();
     let before = authorities(&cluster["status"]);
@@ -215,11 +215,11 @@ async fn certificates_may_come_from_cert_manager_or_from_given_secrets() {
     });
     site.change("sample", json!({"tls": tls})).await.unwrap();
     let is_pending = |status: &Value| state(status, "TLSReady").1 == "CertificatesPending";
-    let cluster = site.until("sample", "a word about the Secret", is_pending).await.unwrap();
+    let cluster = site.until("sample", "a message about the Secret", is_pending).await.unwrap();
     let (status, _, message) = state(&cluster["status"], "TLSReady");
     assert_eq!(status, "False");
     assert!(message.starts_with("Secret server: tls.crt isn't accepted for sample-client.default.svc"), "{message}");
-    assert_eq!(cluster["status"]["ready"], "1/1", "it serves on with what it has: {cluster:#}");
+    assert_eq!(cluster["status"]["ready"], "1/1", "the member must keep serving with its old certificate: {cluster:#}");
     give(&site, "server", &mut second, "server", names(&["*.sample-peers", "sample-client"])).await;
     let cluster = site.until("sample", "the other source", |status| has_changed(status, &before)).await.unwrap();
 
@@ -232,16 +232,16 @@ async fn certificates_may_come_from_cert_manager_or_from_given_secrets() {
     site.change("sample", json!({"tls": tls})).await.unwrap();
     site.until("sample", "the operator's own", |status| has_changed(status, &before)).await.unwrap();
     let (visits, refusals) = visitor.end().await;
-    println!("{visits} visits");
+    println!("{visits} connections");
     if Flavour::under_test() == Flavour::Quorate {
-        assert!(visits > 100 && refusals.is_empty(), "{visits} visits: {refusals:#?}");
+        assert!(visits > 100 && refusals.is_empty(), "{visits} connections: {refusals:#?}");
         assert_eq!(pods(&site).await, members);
     }
     let left = site.kubernetes.api().expect(Method::GET, CERTIFICATES, None).await.unwrap();
     assert_eq!(left["items"].as_array().unwrap().len(), 0, "{left:#}");
 }
 
-/// Returns the scheme of each member's peer URL, from the member records.
+/// Returns the scheme of each member's peer URL, from the EtcdMembers.
 async fn schemes(site: &Operated) -> Vec<String> {
     let records = site.kubernetes.api().expect(Method::GET, MEMBERS, None).await.unwrap();
     let url = |record: &Value| record["spec"]["peerUrl"].as_str().unwrap().split(':').next().unwrap().to_owned();
@@ -249,7 +249,7 @@ async fn schemes(site: &Operated) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn tls_is_switched_on_and_off_while_the_cluster_serves() {
+async fn tls_is_enabled_and_disabled_under_load() {
     let mut site = Operated::start(1).await.unwrap();
     let off = json!({"mode": "Disabled"});
     let manifest = MANIFEST.replace("clientGraceSeconds: 6", &format!("client: {off}, peer: {off}"));

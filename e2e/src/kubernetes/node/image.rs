@@ -16,7 +16,7 @@ pub enum Image {
     Debug,
     /// Our operator.
     Operator,
-    /// The operator of the first release. Only checkouts with history have images of earlier releases.
+    /// The operator of the first release, 82d7c89. Only checkouts with history have images of earlier releases.
     EarlierOperator,
     /// The operator of the previous release.
     PreviousOperator,
@@ -26,9 +26,9 @@ pub enum Image {
     Released,
     /// Upstream's etcd and etcdctl, at the same paths as in our image.
     UpstreamEtcd,
-    /// The program that keeps the namespaces of a pod open.
+    /// The pod sandbox container, which holds the pod's namespaces.
     Pause,
-    /// The name server.
+    /// The DNS server.
     Coredns,
     /// An S3 store.
     Versitygw,

@@ -1,5 +1,5 @@
-//! Copies of containerd's directory with imported images. An import takes almost half of the CPU time of a Kubernetes' start, so only
-//! the first node with the same images imports them.
+//! Caches containerd's root directory after images have been imported. Importing takes almost half of the CPU time of
+//! starting a Kubernetes cluster, so it is done once per set of images.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};

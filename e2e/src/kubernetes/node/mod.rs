@@ -30,7 +30,7 @@ ip link set lo up
 mount --bind "$1" /var/lib
 mount --bind "$2" /var/log
 mount -t tmpfs tmpfs /run
-# What a kubelet sets for the whole kernel looks set already.
+# Fake the host-wide sysctls that the kubelet would otherwise change.
 for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
   name=${setting%=*}
   echo "${setting#*=}" >"/run/${name##*/}"
@@ -40,7 +40,7 @@ done
 
 /// Shell script that stands in for `ip6tables-restore`. kube-router 2.1.0 gives sets of IPv6 addresses names with the prefix `inet6:`, but
 /// leaves it out in its rules (cloudnativelabs/kube-router#1653), and then enforces nothing. The script is in the first directory of `PATH`, the
-/// real program in another one.
+/// real binary in another one.
 const RESTORE: &str = r#"#!/bin/sh
 PATH=${PATH#*:}
 sed 's/--match-set KUBE/--match-set inet6:KUBE/g' | ip6tables-restore "$@"
@@ -57,7 +57,7 @@ PATH=${PATH#*:}
 #[derive(Debug)]
 pub struct Node {
     number: usize,
-    /// Number of nodes in this Kubernetes.
+    /// Number of nodes in the cluster.
     count: usize,
     stack: Stack,
     /// Directory with the node's disk and configuration files.
@@ -70,7 +70,7 @@ pub struct Node {
 
 #[derive(Debug)]
 struct Machine {
-    // Declared first, so that all processes in the sandbox have ended before `processes` is dropped.
+    // Declared first, so that all processes in the sandbox have exited before `processes` is dropped.
     sandbox: Sandbox,
     processes: Vec<Process>,
 }
@@ -85,7 +85,7 @@ impl Node {
         logs: &Path,
     ) -> Result<Node, Error> {
         let name = name(number);
-        // Control groups are shared with other tests on this machine. The directory's name is unique.
+        // cgroups are shared with other tests on this machine. The directory's name is unique.
         let unique = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let node = Node {
             number,
@@ -97,7 +97,7 @@ impl Node {
             machine: None,
         };
         for folder in [node.disk(), node.volumes(), node.folder.join("cni"), node.logs.clone()] {
-            std::fs::create_dir_all(&folder).map_err(Error::io(format!("making {}", folder.display())))?;
+            std::fs::create_dir_all(&folder).map_err(Error::io(format!("creating {}", folder.display())))?;
         }
         let resolver = node.folder.join("resolv.conf");
         write(&resolver, "")?;
@@ -231,14 +231,14 @@ impl Node {
 
     /// Starts kube-router, which enforces NetworkPolicies. Without it, the node allows all connections.
     pub(super) fn enforce_policies(&mut self, access: &Access) -> Result<(), Error> {
-        let (name, stack, programs) = (self.name(), self.stack, self.folder.join("programs"));
+        let (name, stack, programs) = (self.name(), self.stack, self.folder.join("shims"));
         let Some(machine) = &mut self.machine else { return Ok(()) };
-        std::fs::create_dir_all(&programs).map_err(Error::io(format!("making {}", programs.display())))?;
+        std::fs::create_dir_all(&programs).map_err(Error::io(format!("creating {}", programs.display())))?;
         for (name, text) in [("ip6tables-restore", RESTORE), ("ipset", IPSET)] {
             let script = programs.join(name);
             write(&script, text)?;
             std::fs::set_permissions(&script, Permissions::from_mode(0o755))
-                .map_err(Error::io(format!("making {} executable", script.display())))?;
+                .map_err(Error::io(format!("marking {} executable", script.display())))?;
         }
         let mut command = machine.sandbox.command_inside(tool("kube-router")?);
         command
@@ -255,7 +255,7 @@ impl Node {
         Ok(())
     }
 
-    /// Simulates a power failure: all processes end at once, and the disk stays.
+    /// Simulates a power failure: kills all processes and keeps the disk.
     pub(super) fn lose(&mut self, control_plane: &Sandbox) -> Result<(), Error> {
         let Some(Machine { mut sandbox, processes }) = self.machine.take() else { return Ok(()) };
         sandbox.end()?;
@@ -277,12 +277,12 @@ impl Node {
         self.machine.is_some()
     }
 
-    /// Returns a command that runs on the node with all rights, or `None` if the node is switched off.
+    /// Returns a command that runs on the node as root, or `None` if the node is switched off.
     pub fn command(&self, program: &str) -> Option<Command> {
         self.machine.as_ref().map(|machine| machine.sandbox.command_inside(program))
     }
 
-    /// Returns an error if a process of the node has ended unexpectedly.
+    /// Returns an error if a process of the node has exited unexpectedly.
     pub(super) fn must_run(&mut self) -> Result<(), Error> {
         self.machine.iter_mut().flat_map(|machine| &mut machine.processes).try_for_each(Process::must_run)
     }

@@ -1,7 +1,7 @@
-//! Configuration files for the programs of a node.
+//! Configuration files for containerd, CNI and the kubelet.
 //!
 //! Many settings are for machines that are themselves containers or small virtual machines. Such machines can't lower
-//! `oom_score_adj`, have no AppArmor, and may use version 1 of control groups.
+//! `oom_score_adj`, have no AppArmor, and may use cgroup v1.
 
 use std::path::Path;
 
@@ -39,7 +39,7 @@ conf_dir = "{cni}"
     )
 }
 
-/// Returns the configuration of the pods' network. Each pod has its own link. All of its packets therefore pass the
+/// Returns the CNI configuration. Each pod has its own link. All of its packets therefore pass the
 /// node's rules for Services, even packets to a pod on the same node.
 pub(crate) fn cni(node: usize, stack: Stack) -> String {
     let ranges = stack.list(|version| format!(r#"[{{"subnet": "{}"}}]"#, version.pods_of(node)));
@@ -77,10 +77,10 @@ cgroupsPerQOS: false
 enforceNodeAllocatable: []
 localStorageCapacityIsolation: false
 oomScoreAdj: 0
-# The disk is not the test's own: how full it is, is nothing to act on.
+# The disk is shared with the host, so disk pressure must not evict pods.
 evictionHard: {{memory.available: 50Mi, nodefs.available: 0%, nodefs.inodesFree: 0%, imagefs.available: 0%}}
 imageGCHighThresholdPercent: 100
-# What tests wait for.
+# Settings that affect how long tests wait.
 syncFrequency: 10s
 runtimeRequestTimeout: 2m
 serializeImagePulls: false

@@ -1,8 +1,7 @@
-//! A minimal provisioner of local volumes.
+//! A minimal dynamic provisioner of local PVs.
 //!
-//! A volume is a directory on the node that the scheduler has chosen for the first pod, and it stays on that node. The directory belongs to root,
-//! like a new disk. The volume is deleted with its claim, unless its policy is to retain it. If the claim grows, only the recorded capacity
-//! changes.
+//! A PV is a directory on the node that the scheduler chose for its first pod. It is owned by root, like a new disk,
+//! and is deleted with its PVC unless the reclaim policy is `Retain`. Expansion changes only the recorded capacity.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -15,12 +14,11 @@ use tokio::task::JoinHandle;
 use crate::Error;
 use crate::kubernetes::api::Api;
 
-/// Name of the storage class. It is also the default class for claims that name no class.
+/// Name of the StorageClass, which is also the cluster's default.
 pub(crate) const CLASS: &str = "local";
 const PROVISIONER: &str = "quorate.test/local";
 /// Directory of the volumes in the mounts of a node. [`crate::kubernetes::node`] has the path outside the node.
 pub(crate) const FOLDER: &str = "/var/lib/volumes";
-/// Time between two reads of the claims.
 const STEP: Duration = Duration::from_millis(500);
 
 const CLAIMS: &str = "/api/v1/persistentvolumeclaims?resourceVersion=0";
@@ -42,7 +40,7 @@ impl Provisioner {
         let task = tokio::spawn(async move {
             loop {
                 if let Err(error) = round(&api, &nodes).await {
-                    // The next round tries again. If a test waits for a volume in vain, this log shows why.
+                    // The next iteration retries. If a test times out waiting for a PV, this log shows why.
                     note(&log, &error);
                 }
                 tokio::time::sleep(STEP).await;
@@ -84,14 +82,14 @@ async fn round(api: &Api, nodes: &[(String, PathBuf)]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates the volume for a claim if the scheduler has chosen a node.
+/// Creates the PV for a PVC once the scheduler has chosen a node.
 async fn provide(api: &Api, nodes: &[(String, PathBuf)], claim: &Value) -> Result<(), Error> {
     let chosen = &claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"];
     let Some((node, folder)) = nodes.iter().find(|(name, _)| *chosen == name.as_str()) else { return Ok(()) };
     let metadata = &claim["metadata"];
     let name = format!("pvc-{}", metadata["uid"].as_str().unwrap_or_default());
     let folder = folder.join(&name);
-    std::fs::create_dir_all(&folder).map_err(Error::io(format!("making {}", folder.display())))?;
+    std::fs::create_dir_all(&folder).map_err(Error::io(format!("creating {}", folder.display())))?;
     let here = json!([{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}]);
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": PROVISIONER}},
@@ -106,11 +104,11 @@ async fn provide(api: &Api, nodes: &[(String, PathBuf)], claim: &Value) -> Resul
             "nodeAffinity": {"required": {"nodeSelectorTerms": here}}}});
     match api.call(Method::POST, VOLUMES, Some(&volume)).await? {
         (201 | 409, _) => Ok(()),
-        (code, answer) => Err(Error::Answer { what: format!("making {name}"), answer: format!("{code} {answer}") }),
+        (code, answer) => Err(Error::Answer { what: format!("creating {name}"), answer: format!("{code} {answer}") }),
     }
 }
 
-/// Increases the capacity of a volume if its claim requests more.
+/// Expands a PV to the size that its PVC requests.
 async fn grow(api: &Api, claim: &Value) -> Result<(), Error> {
     let wanted = &claim["spec"]["resources"]["requests"]["storage"];
     if claim["status"]["capacity"]["storage"] == *wanted {

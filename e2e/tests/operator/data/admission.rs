@@ -11,18 +11,19 @@ use crate::support::namespace::{Namespace, condition, items, once, text, to_buck
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1";
 const SCHEDULE: &str = "etcdbackupschedules/nightly";
 
-/// A backup's id has the time at which its resource was created. So the delayed one is the newest backup, but has the oldest id.
+/// A backup's ID is derived from its EtcdBackup's creation time, so a delayed backup finishes last but has the oldest
+/// ID. The schedule must not prune its EtcdBackup.
 pub async fn a_delayed_backup_keeps_its_resource(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "delayed").await;
     namespace.cluster("sample", json!({})).await;
-    // The quota refuses pods without a limit.
+    // The ResourceQuota rejects pods without a CPU limit.
     namespace.limit(json!({"limits.cpu": "8"})).await;
     namespace.add("EtcdBackupSchedule", "nightly", once(json!({}))).await;
     let is_held_up = |backup: &Value| condition(backup, "Complete")["reason"] == "HeldUp";
     let list =
         namespace.until("a backup without a pod", "etcdbackups", |list| items(list).iter().any(is_held_up)).await;
     let delayed = text(&items(&list)[0]["metadata"]["name"]);
-    // Ids have whole seconds.
+    // Backup IDs have a resolution of one second.
     let created = OffsetDateTime::parse(text(&items(&list)[0]["metadata"]["creationTimestamp"]), &Rfc3339).unwrap();
     let has_passed = |_: &Value| OffsetDateTime::now_utc().unix_timestamp() > created.unix_timestamp();
     namespace.until("the next second", SCHEDULE, has_passed).await;
@@ -33,7 +34,7 @@ pub async fn a_delayed_backup_keeps_its_resource(kubernetes: &Kubernetes) {
     namespace.delete("resourcequotas/quota").await;
     assert_eq!(namespace.last_success("nightly").await, delayed);
 
-    // When the schedule knows the next backup, it has decided about the delayed one.
+    // Once the schedule reports the next backup, it has decided whether to prune the delayed one.
     namespace.back_up_for("nightly", "next").await;
     namespace.until("the next success", SCHEDULE, |found| found["status"]["lastSuccess"]["name"] == "next").await;
     assert_eq!(namespace.get(&format!("etcdbackups/{delayed}")).await["status"]["phase"], "Completed");
@@ -47,7 +48,7 @@ pub async fn a_backup_waits_for_a_policy_but_not_for_an_injected_sidecar(kuberne
 
     namespace.add("EtcdBackup", "now", to_bucket(json!({}))).await;
     let names_the_policy = |backup: &Value| text(&backup["status"]["message"]).contains("no Jobs today");
-    let held = namespace.until("a word about the policy", "etcdbackups/now", names_the_policy).await;
+    let held = namespace.until("a message about the policy", "etcdbackups/now", names_the_policy).await;
     assert_eq!(held["status"]["phase"], "Pending", "{held:#}");
     assert_eq!(condition(&held, "Complete")["reason"], "HeldUp", "{held:#}");
     let binding = format!("{POLICIES}/validatingadmissionpolicybindings/{}", namespace.name);
@@ -59,10 +60,10 @@ pub async fn a_backup_waits_for_a_policy_but_not_for_an_injected_sidecar(kuberne
     };
     namespace.until("the start of the sidecar", "events", |events| items(events).iter().any(has_started)).await;
     let workers = "pods?labelSelector=quorate.io%2Fbackup&fieldSelector=status.phase%3DRunning";
-    namespace.until("the end of the sidecar", workers, |pods| items(pods).is_empty()).await;
+    namespace.until("the exit of the sidecar", workers, |pods| items(pods).is_empty()).await;
 }
 
-/// Adds a container that never ends to all new pods, as service meshes do.
+/// Injects a sidecar that never exits into all new pods, as service meshes do.
 async fn inject_sidecars(namespace: Namespace<'_>) {
     let image = Image::Pause.name();
     let sidecar = format!("Object.spec.containers{{name: 'proxy', image: '{image}', imagePullPolicy: 'Never'}}");
@@ -75,7 +76,7 @@ async fn inject_sidecars(namespace: Namespace<'_>) {
     namespace.until_dry_run("pods", &trial_pod(), has_sidecar).await;
 }
 
-/// Refuses all new Jobs with the status code of invalid objects, which is the default of a ValidatingAdmissionPolicy.
+/// Rejects all new Jobs with 422 Invalid, the default of a ValidatingAdmissionPolicy.
 async fn refuse_jobs(namespace: Namespace<'_>) {
     let validation = json!({"expression": "false", "message": "no Jobs today"});
     let policy = json!({"matchConstraints": creations("batch", "jobs"), "validations": [validation]});

@@ -1,4 +1,4 @@
-//! Backs up clusters to an S3 store, on a schedule and with all changes in between, and creates clusters from both.
+//! Tests scheduled backups to S3, retention, restore drills, point-in-time recovery (PITR) and in-place restores.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ async fn get(site: &Operated, name: &str, key: &str) -> String {
     etcdctl(&site.kubernetes, name, "default", &["get", key, "--print-value-only"]).await
 }
 
-/// Waits until the store contains the changes up to this revision.
+/// Waits until the recorder has uploaded the change log up to this revision.
 async fn recorded(site: &Operated, revision: i64) {
     let inside = site.inside().unwrap();
     let pods = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fschedule%3Doften";
@@ -82,7 +82,7 @@ async fn revision(site: &Operated, name: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn backups_appear_and_old_ones_go_and_a_deleted_cluster_comes_back() {
+async fn scheduled_backups_support_retention_pitr_and_restore() {
     let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
     let verdicts = Verdicts::start(&site.kubernetes);
     site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
@@ -114,7 +114,7 @@ async fn backups_appear_and_old_ones_go_and_a_deleted_cluster_comes_back() {
         .unwrap();
     assert_eq!(last["status"]["backups"], 2, "{last:#}");
     let is_rehearsed = |schedule: &Value| schedule["status"]["rehearsal"]["lastPassed"].is_string();
-    let rehearsed = until(&site, "a rehearsal", "etcdbackupschedules/often", is_rehearsed).await;
+    let rehearsed = until(&site, "a restore drill", "etcdbackupschedules/often", is_rehearsed).await;
     let conditions = rehearsed["status"]["conditions"].as_array().unwrap();
     assert!(conditions.iter().any(|one| one["type"] == "Rehearsed" && one["status"] == "True"), "{rehearsed:#}");
     let name = last["status"]["lastSuccess"]["name"].as_str().unwrap().to_owned();
@@ -122,7 +122,7 @@ async fn backups_appear_and_old_ones_go_and_a_deleted_cluster_comes_back() {
     assert!(completed(&site).await.len() <= 3);
     a_deleted_schedule_leaves_no_rehearsal(&site).await;
 
-    // The cluster and its volumes are deleted. A single manifest must restore it.
+    // The cluster and its PVCs are deleted. A single manifest must restore it.
     site.kubernetes.api().expect(Method::DELETE, &format!("{API}/etcdclusters/sample"), None).await.unwrap();
     site.gone(&format!("{API}/etcdclusters/sample")).await.unwrap();
     let delete = ["delete", "persistentvolumeclaims", "--selector=quorate.io/cluster=sample", "--wait=true"];
@@ -145,8 +145,8 @@ async fn a_wrong_schedule_is_explained_and_a_right_one_makes_a_backup(site: &Ope
             "retention": {"keepLast": 2}, "recorder": {"intervalMs": 500}, "rehearsal": {"schedule": "* * * * *"}},
     });
     apply(site, &schedule).await;
-    let wrong = until(site, "a wrong line", "etcdbackupschedules/often", phase("Invalid")).await;
-    assert!(wrong["status"]["message"].as_str().unwrap().contains("is no cron line of five fields"), "{wrong:#}");
+    let wrong = until(site, "an invalid schedule", "etcdbackupschedules/often", phase("Invalid")).await;
+    assert!(wrong["status"]["message"].as_str().unwrap().contains("is not a cron expression of five fields"), "{wrong:#}");
     schedule["spec"]["schedule"] = json!("* * * * *");
     apply(site, &schedule).await;
     let is_first = |schedule: &Value| schedule["status"]["successes"].as_i64() >= Some(1);
@@ -171,10 +171,10 @@ async fn a_time_before_a_mistake_can_be_restored(site: &mut Operated) {
     assert_eq!(get(site, "past", "kept/late").await, "after the backup\n");
     let restored = &past["status"]["restored"];
     assert_eq!(restored["revision"], good, "{restored:#}");
-    assert!(revision(site, "past").await >= 1_000_000_000, "watchers begin anew");
+    assert!(revision(site, "past").await >= 1_000_000_000, "the revision must be bumped so that watchers resync");
 }
 
-/// Deletes the schedule. This also deletes the cluster of a rehearsal that may be running, and its volume.
+/// Deleting the schedule must also delete the cluster and PVC of a running restore drill.
 async fn a_deleted_schedule_leaves_no_rehearsal(site: &Operated) {
     let (path, rest) = (format!("{API}/etcdbackupschedules/often"), json!({"spec": {"suspend": true}}));
     site.kubernetes.api().expect(Method::PATCH, &path, Some(&rest)).await.unwrap();
@@ -184,13 +184,13 @@ async fn a_deleted_schedule_leaves_no_rehearsal(site: &Operated) {
         let names = list["items"].as_array().unwrap().iter().map(|object| object["metadata"]["name"].as_str().unwrap());
         names.clone().count() > 0 && names.into_iter().all(|name| !name.contains("rehearsal-"))
     };
-    until(site, "the end of rehearsals", "etcdclusters", only_ours).await;
+    until(site, "the deletion of restore drill clusters", "etcdclusters", only_ours).await;
     let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
-    site.kubernetes.api().until("the end of their volumes", LIMIT, claims, only_ours).await.unwrap();
+    site.kubernetes.api().until("the deletion of restore drill PVCs", LIMIT, claims, only_ours).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_running_cluster_gets_a_backups_data_after_its_id_was_quoted() {
+async fn in_place_restore_runs_only_after_cluster_id_is_confirmed() {
     let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
     let verdicts = Verdicts::start(&site.kubernetes);
     site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
@@ -225,7 +225,7 @@ async fn a_running_cluster_gets_a_backups_data_after_its_id_was_quoted() {
     };
     apply(&site, &restore(json!("beef"))).await;
     let id = running["status"]["clusterId"].as_str().unwrap();
-    let asks = until(&site, "a question", "etcdrestores/back", phase("Pending")).await;
+    let asks = until(&site, "a request for confirmation", "etcdrestores/back", phase("Pending")).await;
     assert!(asks["status"]["message"].as_str().unwrap().contains(&format!("set spec.confirm to {id:?}")), "{asks:#}");
     assert_eq!(get(&site, "sample", "a").await, "new\n");
     apply(&site, &restore(json!(id))).await;
@@ -240,7 +240,7 @@ async fn a_running_cluster_gets_a_backups_data_after_its_id_was_quoted() {
     let replaced = site.running("sample", 1).await.unwrap();
     assert_ne!(replaced["status"]["clusterId"], running["status"]["clusterId"]);
     assert_eq!(get(&site, "sample", "a").await, "old\n");
-    // The old member's volume is kept next to the new one.
+    // The old member's PVC is kept next to the new one.
     let claims = site
         .kubernetes
         .kubectl(&["get", "pvc", "--selector=quorate.io/cluster=sample", "--output=name"])
@@ -282,7 +282,7 @@ async fn failures_reach_restores_and_schedules(site: &Operated, cluster: &Value,
 }
 
 #[tokio::test]
-async fn the_bucket_has_only_complete_backups_whichever_process_is_killed() {
+async fn backups_complete_despite_killed_operator_and_workers() {
     const ROUNDS: usize = 20;
     const AT_ONCE: usize = 4;
     let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
@@ -311,7 +311,7 @@ async fn the_bucket_has_only_complete_backups_whichever_process_is_killed() {
         }
         for number in first..first + AT_ONCE {
             let path = format!("etcdbackups/{}", name(number));
-            until(&site, "a backup whose makers were killed", &path, phase("Completed")).await;
+            until(&site, "an interrupted backup", &path, phase("Completed")).await;
         }
     }
     // Each backup must exist once and be complete. The unfinished files of killed pods must be gone.
@@ -326,7 +326,7 @@ async fn the_bucket_has_only_complete_backups_whichever_process_is_killed() {
         let all = list["items"].as_array().unwrap();
         all.iter().all(|pod| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")))
     };
-    site.kubernetes.api().until("no pod that still carries", LIMIT, &pods, ended).await.unwrap();
+    site.kubernetes.api().until("the exit of all backup pods", LIMIT, &pods, ended).await.unwrap();
 
     // A snapshot file that was copied to the store manually isn't listed as a backup, but a cluster can be created from it.
     let file = site.kubernetes.folder().join("monday.db").display().to_string();

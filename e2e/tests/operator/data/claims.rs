@@ -1,5 +1,5 @@
-//! Users delete claims while members run. Kubernetes deletes the data when the members' pods end, so the operator must first copy it to
-//! other members.
+//! Deletes the PVCs of running members. Kubernetes deletes the data once their pods terminate, so the operator must
+//! first replicate it to new members.
 
 use hyper::Method;
 use quorate_e2e::kubernetes::operated::LIMIT;
@@ -13,7 +13,7 @@ pub const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 pub const PODS: &str = "/api/v1/namespaces/default/pods?labelSelector=quorate.io%2Fcluster%3Dsample";
 const API: &str = "/apis/quorate.io/v1alpha1/namespaces/default";
 
-/// Deletes all claims of the cluster. The quickstart's last step does the same, but after the cluster has been deleted.
+/// Deletes all PVCs of the cluster. The quickstart's last step does the same, but after the cluster has been deleted.
 pub async fn delete_claims(site: &Operated) {
     let delete = ["delete", "persistentvolumeclaims", "--selector=quorate.io/cluster=sample", "--wait=false"];
     site.kubernetes.kubectl(&delete).await.unwrap().success().unwrap();
@@ -49,7 +49,7 @@ async fn restore(site: &Operated, name: &str) {
     apply(site, "EtcdRestore", name, spec).await;
 }
 
-/// Restores a backup in place of the cluster's data. The claims are deleted before the restore, and again while the old member stops.
+/// Runs an in-place restore. The PVCs are deleted before the restore, and again while the old member stops.
 async fn restore_under_deletions(site: &mut Operated) {
     put(site, "backed up").await;
     back_up(site).await;
@@ -58,7 +58,7 @@ async fn restore_under_deletions(site: &mut Operated) {
     delete_claims(site).await;
     restore(site, "good").await;
     until(site, "etcdrestores/good", &["Restoring"]).await;
-    // Finds the claim of the old member. The claim of the new member has an additional label.
+    // Finds the PVC of the old member. The PVC of the new member has an additional label.
     let all = format!("{CLAIMS}?labelSelector=quorate.io%2Fcluster%3Dsample");
     let claims = site.kubernetes.api().expect(Method::GET, &all, None).await.unwrap();
     let is_old = |claim: &&Value| {
@@ -73,7 +73,7 @@ async fn restore_under_deletions(site: &mut Operated) {
         };
         pods["items"].as_array().is_some_and(|pods| !pods.iter().any(runs))
     };
-    site.kubernetes.api().until("the end of the old pod", LIMIT, PODS, stops).await.unwrap();
+    site.kubernetes.api().until("the termination of the old pod", LIMIT, PODS, stops).await.unwrap();
     let disk = site.kubernetes.api().expect(Method::GET, &claim, None).await.unwrap()["spec"]["volumeName"].clone();
     delete_claims(site).await;
     let done = until(site, "etcdrestores/good", &["Completed"]).await;
@@ -85,7 +85,7 @@ async fn restore_under_deletions(site: &mut Operated) {
 }
 
 #[tokio::test]
-async fn no_acknowledged_write_is_lost_with_deleted_claims_whatever_change_follows() {
+async fn deleting_pvcs_during_spec_changes_loses_no_acknowledged_write() {
     let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
     site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
     site.kubernetes.apply(crate::SINGLE).await.unwrap();
@@ -96,20 +96,20 @@ async fn no_acknowledged_write_is_lost_with_deleted_claims_whatever_change_follo
     site.change("sample", json!({"etcd": {"snapshotCount": 5000}})).await.unwrap();
     site.running("sample", 1).await.unwrap();
 
-    // Deletes the claim after the only pod has ended and before the next one starts, when no pod uses it.
+    // Deletes the PVC after the only pod has terminated and before the next one starts, when no pod uses it.
     site.change("sample", json!({"etcd": {"snapshotCount": 6000}})).await.unwrap();
-    site.kubernetes.api().until("the end of the pod", LIMIT, PODS, ends).await.unwrap();
+    site.kubernetes.api().until("the termination of the pod", LIMIT, PODS, ends).await.unwrap();
     delete_claims(&site).await;
     site.running("sample", 1).await.unwrap();
 
-    // Deletes the claims again while the members are being replaced.
+    // Deletes the PVCs again while the members are being replaced.
     site.change("sample", json!({"replicas": 2})).await.unwrap();
     site.running("sample", 2).await.unwrap();
     delete_claims(&site).await;
     let other = json!({"image": {"repository": "ghcr.io/quorate/quorate"}, "version": "3.7.3"});
     site.change("sample", other).await.unwrap();
     let grows = |status: &Value| status["voters"].as_i64() >= Some(3);
-    site.until("sample", "members in the place of the two", grows).await.unwrap();
+    site.until("sample", "replacement members", grows).await.unwrap();
     delete_claims(&site).await;
     site.running("sample", 2).await.unwrap();
 
@@ -123,7 +123,7 @@ async fn no_acknowledged_write_is_lost_with_deleted_claims_whatever_change_follo
     site.change("sample", json!({"replicas": 0})).await.unwrap();
     let sleeps = |status: &Value| {
         status["phase"] == "Hibernated"
-            && status["message"].as_str().is_some_and(|text| text.contains("their volumes are kept"))
+            && status["message"].as_str().is_some_and(|text| text.contains("their PVCs are kept"))
     };
     site.until_within("sample", "hibernation", 2 * LIMIT, sleeps).await.unwrap();
     site.change("sample", json!({"replicas": 3})).await.unwrap();
@@ -144,7 +144,7 @@ async fn no_acknowledged_write_is_lost_with_deleted_claims_whatever_change_follo
 }
 
 #[tokio::test]
-async fn claims_deleted_during_a_restore_cost_neither_the_old_data_nor_the_new() {
+async fn deleting_pvcs_during_restore_keeps_either_old_or_restored_data() {
     let mut site = Operated::with_images(1, &bucket::IMAGES).await.unwrap();
     site.kubernetes.apply(bucket::MANIFEST).await.unwrap();
     site.kubernetes.apply(&crate::SINGLE.replace("replicas: 1", "replicas: 3")).await.unwrap();

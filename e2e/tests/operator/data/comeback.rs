@@ -1,4 +1,4 @@
-//! Deletes a cluster, and starts it again from the volumes or the backups that it has left.
+//! Deletes a cluster and recreates it from its retained PVCs or its backups.
 
 use hyper::Method;
 use quorate_e2e::kubernetes::operated::LIMIT;
@@ -25,17 +25,18 @@ pub async fn a_deleted_cluster_comes_back_with_its_data_and_a_deleted_namespace_
     assert_eq!(before["status"]["clusterId"], after["status"]["clusterId"]);
     assert_eq!(namespace.contents("sample").await, "greeting hello");
 
-    // The namespace's deletion ends the pods first, and the operator retains volumes that no pod uses.
+    // Deleting the namespace terminates the pods first, and the operator normally retains PVs that no pod uses. They
+    // must not leak here.
     let ours = |list: &Value| {
         items(list).iter().filter(|volume| volume["spec"]["claimRef"]["namespace"] == namespace.name).count()
     };
     assert_eq!(ours(&kubernetes.api().expect(Method::GET, VOLUMES, None).await.unwrap()), 3);
     namespace.remove().await;
     let are_gone = |list: &Value| ours(list) == 0;
-    kubernetes.api().until("the end of the namespace's volumes", LIMIT, VOLUMES, are_gone).await.unwrap();
+    kubernetes.api().until("the deletion of the namespace's PVs", LIMIT, VOLUMES, are_gone).await.unwrap();
 }
 
-/// A manifest that is applied again makes an empty cluster, whose backups go to the same prefix as those of the deleted one.
+/// Reapplying a manifest creates an empty cluster, whose backups share the deleted cluster's prefix.
 pub async fn a_store_with_backups_of_two_clusters_is_restored_only_after_a_choice(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "twice").await;
     namespace.cluster("sample", json!({})).await;

@@ -43,7 +43,8 @@ impl Export {
         Export(objects)
     }
 
-    /// Makes the objects look as if another Kubernetes had made them. The operator knows a Kubernetes by the uid of `kube-system`.
+    /// Makes the objects appear to come from another Kubernetes cluster, which the operator identifies by the UID of
+    /// `kube-system`.
     fn pretend_another_origin(&mut self) {
         let pointer = format!("/metadata/annotations/{}", SAVED_STATE.replace('/', "~1"));
         for saved in self.0.iter_mut().filter_map(|(_, object)| object.pointer_mut(&pointer)) {
@@ -54,7 +55,7 @@ impl Export {
         }
     }
 
-    /// Deletes the namespace but not its volumes, and creates it again from the export.
+    /// Deletes the namespace but not its PVs, and creates it again from the export.
     async fn replace(self, namespace: Namespace<'_>) {
         let api = namespace.kubernetes.api();
         let names = self.0.iter().filter_map(|(_, object)| object["spec"]["volumeName"].as_str());
@@ -75,14 +76,14 @@ impl Export {
 
         Namespace::empty(namespace.kubernetes, namespace.name).await;
         for (plural, object) in &self.0 {
-            // Velero skips an object that exists, such as a Service that the operator has just made.
+            // Velero skips an object that exists, such as a Service that the operator has just created.
             let (code, answer) = api.call(Method::POST, &namespace.path(plural), Some(object)).await.unwrap();
             assert!(matches!(code, 201 | 409), "{object}: {code} {answer}");
         }
     }
 }
 
-/// Removes the fields that belong to one Kubernetes.
+/// Removes the fields that are specific to the source Kubernetes cluster.
 fn portable(mut object: Value) -> Value {
     let mut remove = |pointer: &str, fields: &[&str]| {
         if let Some(map) = object.pointer_mut(pointer).and_then(Value::as_object_mut) {
@@ -165,7 +166,7 @@ pub async fn a_restored_namespace_comes_back_with_its_data_and_its_backups(kuber
     let kept = [&taken["second"], &taken["third"], text(&next["status"]["id"])].map(str::to_owned);
     assert_eq!(stored(namespace).await, kept.into());
     let lacks_the_oldest = |list: &Value| items(list).iter().all(|backup| backup["metadata"]["name"] != first);
-    namespace.until("the end of the oldest EtcdBackup", "etcdbackups", lacks_the_oldest).await;
+    namespace.until("the deletion of the oldest EtcdBackup", "etcdbackups", lacks_the_oldest).await;
 }
 
 /// The copy has the original's cluster id and prefix, and the original may still need each of its backups.

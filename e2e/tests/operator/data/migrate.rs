@@ -1,4 +1,4 @@
-//! Migrates another etcd to a cluster of ours while clients write to it.
+//! Migrates an upstream etcd cluster to Quorate while clients write to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use crate::support::etcdctl::etcdctl;
 
 const KEYS: usize = 100_000;
 const KEYS_PER_TRANSACTION: usize = 100;
-/// Pause between two writes. Without it, six members would take the CPUs from Kubernetes.
+/// Pause between two writes. Without it, six members would starve Kubernetes of CPU.
 const PAUSE: Duration = Duration::from_millis(10);
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
@@ -68,7 +68,7 @@ async fn hash(site: &Operated, name: &str, revision: i64) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn an_etcd_under_load_moves_in_without_losing_data() {
+async fn migration_from_etcd_under_load_loses_no_data() {
     let mut site = Operated::with_images(1, &[Image::UpstreamEtcd]).await.unwrap();
     let image = Image::UpstreamEtcd.name();
     let (repository, tag) = image.rsplit_once(':').unwrap();
@@ -97,16 +97,16 @@ async fn an_etcd_under_load_moves_in_without_losing_data() {
     let is_available = |status: &Value| {
         status["conditions"].as_array().unwrap().iter().any(|one| one["type"] == "Available" && one["status"] == "True")
     };
-    assert!(!is_available(&following["status"]), "clients are not let in: {following:#}");
+    assert!(!is_available(&following["status"]), "must not be Available before the cutover: {following:#}");
 
-    // The clients stop writing, and the switch to the new cluster must be quick.
+    // Stop the writer, then cut over to the new cluster.
     stop.store(true, Ordering::Relaxed);
     writer.await.unwrap().unwrap();
     let last = acknowledged.load(Ordering::Relaxed);
     let stopped = Instant::now();
     site.change("new", json!({"cutOver": true})).await.unwrap();
     let done = site.until("new", "the cut", |status| status["migration"]["phase"] == "Done").await.unwrap();
-    println!("taken over {:?} after the last write", stopped.elapsed());
+    println!("cut over {:?} after the last write", stopped.elapsed());
     let migration = &done["status"]["migration"];
     let (revision, said) = (migration["revision"].as_i64().unwrap(), migration["hashKv"].as_i64().unwrap());
     for name in ["old", "new"] {
@@ -128,7 +128,7 @@ async fn an_etcd_under_load_moves_in_without_losing_data() {
     let leased = etcdctl(&site.kubernetes, "new", "default", &["lease", "timetolive", &lease, "--keys"]).await;
     assert!(leased.contains("leased"), "{leased}");
     assert_eq!(etcdctl(&site.kubernetes, "new", "default", &["put", "after", "the cut"]).await, "OK\n");
-    wait::until("the end of the mirror", LIMIT, async || {
+    wait::until("the deletion of the mirror", LIMIT, async || {
         let left = site.kubernetes.api().expect(Method::GET, DEPLOYMENTS, None).await?;
         let left = left["items"].as_array().map_or(0, Vec::len);
         Ok(if left == 0 { Look::Yes(()) } else { Look::NotYet(format!("{left} deployments")) })

@@ -1,5 +1,5 @@
-//! Restarts members and moves them to other nodes while users delete claims. No acknowledged write may be lost, and at the end no member
-//! may use a deleted claim. The status must never give advice that could lose data.
+//! Restarts members and moves them to other nodes while users delete PVCs. No acknowledged write may be lost, and at the end no member
+//! may use a deleted PVC. The status must never give advice that could lose data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::support::writer::Writer;
 const CLUSTER: &str = "/apis/quorate.io/v1alpha1/namespaces/default/etcdclusters/sample";
 const SAMPLES_EVERY: Duration = Duration::from_millis(100);
 
-/// Watches the status of a cluster that has already served clients. Fails if the status says that the cluster is forming, or gives advice
+/// Watches the status of a cluster that has already served clients. Fails if the status reports that the cluster is forming, or gives advice
 /// that could lose data.
 fn watch(site: &Operated) -> JoinHandle<()> {
     let api = site.kubernetes.api().clone();
@@ -44,14 +44,14 @@ async fn restart(site: &Operated) {
     plugin.run(&["restart", "sample"]).await.unwrap().success().unwrap();
 }
 
-/// Waits until no claim is being deleted and all members are ready.
+/// Waits until no PVC is being deleted and all members are ready.
 async fn settles(site: &mut Operated, replicas: usize) -> Value {
     let all_stay = |claims: &Value| {
         claims["items"]
             .as_array()
             .is_some_and(|all| all.iter().all(|one| one["metadata"]["deletionTimestamp"].is_null()))
     };
-    site.kubernetes.api().until("claims that stay", 2 * LIMIT, CLAIMS, all_stay).await.unwrap();
+    site.kubernetes.api().until("no terminating PVCs", 2 * LIMIT, CLAIMS, all_stay).await.unwrap();
     site.running("sample", replicas).await.unwrap()
 }
 
@@ -60,8 +60,8 @@ fn nodes(cluster: &Value) -> Vec<String> {
     members.iter().map(|member| member["node"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Moves members to another node, as docs/operator/operations.md describes: cordons the node and deletes the claims. Also restarts all
-/// members, and deletes the claims of members that join meanwhile.
+/// Moves members to another node, as docs/operator/operations.md describes: cordons the node and deletes the PVCs. Also restarts all
+/// members, and deletes the PVCs of members that join meanwhile.
 async fn move_and_restart(site: &mut Operated, replicas: usize) {
     let before = site.running("sample", replicas).await.unwrap();
     let left = nodes(&before).swap_remove(0);
@@ -76,10 +76,10 @@ async fn move_and_restart(site: &mut Operated, replicas: usize) {
     succeeds(site, &["uncordon", &left]).await;
 }
 
-/// Deletes the claims after the first pod of a restart has ended, when no pod uses its claim.
+/// Deletes the PVCs after the first pod of a restart has terminated, when no pod uses its PVC.
 async fn restart_between_pods(site: &mut Operated, replicas: usize) {
     restart(site).await;
-    site.kubernetes.api().until("the end of a pod", LIMIT, PODS, ends).await.unwrap();
+    site.kubernetes.api().until("the termination of a pod", LIMIT, PODS, ends).await.unwrap();
     delete_claims(site).await;
     settles(site, replicas).await;
 }
@@ -88,12 +88,12 @@ async fn lacks_its_image(site: &mut Operated) {
     site.change("sample", json!({"image": {"repository": "quorate.test/nothere"}})).await.unwrap();
     let says_cure =
         |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("correct the image (spec.image"));
-    site.until("sample", "a cure", says_cure).await.unwrap();
+    site.until("sample", "a message about the image", says_cure).await.unwrap();
     site.change("sample", json!({"image": {"repository": null}})).await.unwrap();
     site.running("sample", 1).await.unwrap();
 }
 
-/// Forces a single member to a node that doesn't have its disk, and deletes its claim. The member can't run there, but its data must not be
+/// Forces a single member to a node that doesn't have its PV, and deletes its PVC. The member can't run there, but its data must not be
 /// lost.
 async fn send_to_where_its_disk_is_not(site: &mut Operated) {
     let here = nodes(&site.running("sample", 1).await.unwrap()).swap_remove(0);
@@ -101,7 +101,7 @@ async fn send_to_where_its_disk_is_not(site: &mut Operated) {
     let selector = json!({"podTemplate": {"nodeSelector": {"kubernetes.io/hostname": there}}});
     site.change("sample", selector).await.unwrap();
     let says_why = |status: &Value| status["message"].as_str().is_some_and(|text| text.contains("kubectl uncordon"));
-    site.until("sample", "a word about the node", says_why).await.unwrap();
+    site.until("sample", "a message about the node", says_why).await.unwrap();
     let claims = site.kubernetes.api().expect(Method::GET, CLAIMS, None).await.unwrap();
     let disk = claims["items"][0]["spec"]["volumeName"].clone();
     delete_claims(site).await;
@@ -112,7 +112,7 @@ async fn send_to_where_its_disk_is_not(site: &mut Operated) {
 }
 
 #[tokio::test]
-async fn restarts_and_moves_lose_no_acknowledged_write_though_claims_are_deleted() {
+async fn moving_members_with_deleted_pvcs_loses_no_acknowledged_write() {
     let mut site = Operated::start(2).await.unwrap();
     site.kubernetes.apply(crate::SINGLE).await.unwrap();
     site.running("sample", 1).await.unwrap();

@@ -1,4 +1,4 @@
-//! A member that may not open its files still has its data. The operator must distinguish it from a member whose files are gone.
+//! The operator must not mistake wrong file permissions for data loss.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -15,7 +15,7 @@ fn members(cluster: &Value) -> &[Value] {
     cluster["status"]["members"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Panics if the operator has begun to replace a member. `records` are the EtcdMembers from before.
+/// Panics if the operator has started to replace a member. `records` are the EtcdMembers from before.
 async fn assert_same_members(namespace: Namespace<'_>, records: &Value) {
     let specs = |list: &Value| items(list).iter().map(|member| member["spec"].clone()).collect::<Vec<_>>();
     assert_eq!(specs(&namespace.get("etcdmembers").await), specs(records));
@@ -23,7 +23,8 @@ async fn assert_same_members(namespace: Namespace<'_>, records: &Value) {
 
 pub async fn a_member_is_replaced_for_lost_data_but_not_for_wrong_permissions(kubernetes: &Kubernetes) {
     let namespace = Namespace::create(kubernetes, "permissions").await;
-    // By default, a server that has lost data arranges its replacement itself. With this flag it ends, and the operator decides.
+    // By default, a server that has lost data rejoins as a new member on its own. With this flag it exits, and the
+    // operator decides.
     let etcd = json!({"extraArgs": ["--on-data-loss=stop"]});
     let cluster = namespace.cluster("sample", json!({"replicas": 3, "etcd": etcd})).await;
     namespace.put("sample", "greeting", "hello").await;
@@ -45,14 +46,14 @@ pub async fn a_member_is_replaced_for_lost_data_but_not_for_wrong_permissions(ku
         assert!(is_listed(cluster), "{name} was replaced: {cluster:#}");
         cluster["status"].to_string().contains("Permission denied")
     };
-    namespace.until("a word about the permissions", CLUSTER, names_the_error).await;
+    namespace.until("a message about the permissions", CLUSTER, names_the_error).await;
     assert_same_members(namespace, &records).await;
     let has_restarted = |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].as_i64() >= Some(1);
     namespace.until("another attempt", &pod, has_restarted).await;
     std::fs::set_permissions(&log, usual).unwrap();
     serves_again().await;
 
-    // The pod's status still has the error as the last state of its container, also while the pod ends.
+    // The error stays in the container's `lastState`, even while the pod terminates. It must not trigger a replacement.
     let corrected = namespace.get(&pod).await;
     let last = &corrected["status"]["containerStatuses"][0]["lastState"];
     assert!(text(&last["terminated"]["message"]).contains("Permission denied"), "{corrected:#}");

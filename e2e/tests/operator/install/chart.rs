@@ -16,7 +16,7 @@ fn chart(name: &str) -> String {
     binaries::repository().join("charts").join(name).display().to_string()
 }
 
-/// Runs helm without a Kubernetes. Returns its output, or its error message if it fails.
+/// Runs helm without a Kubernetes cluster. Returns its output, or its error message if it fails.
 fn helm(arguments: &[&str]) -> Result<String, String> {
     let home = tempfile::tempdir().unwrap();
     let output = Command::new(tool("helm").unwrap()).args(arguments).env("HOME", home.path()).output().unwrap();
@@ -32,13 +32,13 @@ fn template(name: &str, values: &[&str]) -> Result<String, String> {
 }
 
 #[test]
-fn helm_finds_nothing_to_complain_about() {
+fn charts_pass_helm_lint() {
     for name in ["quorate-operator", "etcd-cluster"] {
         helm(&["lint", "--strict", &chart(name)]).unwrap();
     }
 }
 
-/// Panics unless a text is in what the chart makes with this value, and only then.
+/// Asserts that the rendered chart contains `effect` with this value, and not without it.
 #[track_caller]
 fn has_effect(chart: &str, value: &str, effect: &str) {
     let made = template(chart, &[value]).unwrap();
@@ -47,7 +47,7 @@ fn has_effect(chart: &str, value: &str, effect: &str) {
 }
 
 #[test]
-fn every_value_of_the_operator_has_an_effect() {
+fn operator_chart_renders_each_value() {
     for (value, effect) in [
         ("replicas=3", "replicas: 3"),
         ("registry.mirror=r.example/copies", "image: r.example/copies/quorate/quorate-operator:v"),
@@ -100,7 +100,7 @@ fn every_value_of_the_operator_has_an_effect() {
 }
 
 #[test]
-fn parts_of_the_operator_can_be_left_out() {
+fn operator_chart_omits_disabled_parts() {
     for (value, gone) in [
         ("crds.install=false", "kind: CustomResourceDefinition"),
         ("crds.keep=false", "helm.sh/resource-policy: keep"),
@@ -124,7 +124,7 @@ fn parts_of_the_operator_can_be_left_out() {
 }
 
 #[test]
-fn every_value_of_a_cluster_has_an_effect() {
+fn cluster_chart_renders_each_value() {
     for (value, effect) in [
         ("name=other", "name: other"),
         ("spec.replicas=5", "replicas: 5"),
@@ -143,7 +143,7 @@ fn every_value_of_a_cluster_has_an_effect() {
 }
 
 #[test]
-fn errors_about_bad_values_name_the_values() {
+fn schema_errors_name_invalid_value() {
     for (name, value, place) in [
         ("quorate-operator", "replicas=0", "/replicas"),
         ("quorate-operator", "replicaCount=2", "replicaCount"),
@@ -173,11 +173,11 @@ fn errors_about_bad_values_name_the_values() {
 
 /// Two namespaces have a cluster of the same name, and one of them lacks a member.
 #[test]
-fn alerts_distinguish_clusters_of_the_same_name() {
+fn alerts_distinguish_same_named_clusters_by_namespace() {
     let folder = tempfile::tempdir().unwrap();
     let made = template("quorate-operator", &["metrics.rules.enabled=true"]).unwrap();
     let rule = made.split("---\n").find(|object| object.contains("kind: PrometheusRule")).unwrap();
-    // Prometheus reads what the Prometheus operator takes from `spec`.
+    // The `spec` of a PrometheusRule is a plain Prometheus rule file.
     let groups = rule.split_once("\nspec:\n").unwrap().1.lines().map(|line| line.get(2..).unwrap_or_default());
     std::fs::write(folder.path().join("rules.yaml"), groups.collect::<Vec<_>>().join("\n")).unwrap();
     let series = |metric: &str, namespace: &str, value: u8| {
@@ -240,7 +240,7 @@ impl Site {
         self.install_operator_of(&chart("quorate-operator"), images, &[command, release], namespace, values).await;
     }
 
-    /// Does the same as [`Site::install_operator`], with another chart, and other images of the operator and the members. `what`
+    /// Like [`Site::install_operator`], but with another chart, and other images of the operator and the members. `what`
     /// is the command and the name of the release.
     pub async fn install_operator_of(
         &self,
@@ -264,7 +264,7 @@ impl Site {
         self.install_cluster_of(&chart("etcd-cluster"), &[command, release], namespace, replicas, more).await;
     }
 
-    /// Does the same as [`Site::install_cluster`], with another chart. `what` is the command and the name of the release.
+    /// Like [`Site::install_cluster`], but with another chart. `what` is the command and the name of the release.
     pub async fn install_cluster_of(
         &self,
         chart: &str,
@@ -288,7 +288,7 @@ impl Site {
         etcdctl(&self.kubernetes, cluster, namespace, arguments).await
     }
 
-    /// Returns whether a service account has a right.
+    /// Returns whether RBAC allows a service account this action.
     async fn may(&self, account: &str, arguments: &[&str]) -> bool {
         let account = format!("--as=system:serviceaccount:{account}");
         let arguments = [&["auth", "can-i"], arguments, &[account.as_str()]].concat();
@@ -316,7 +316,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn helm_installs_and_removes_a_cluster_and_the_operator() {
+async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     let site = Site::start().await;
     site.namespace("quorate-system").await;
     site.namespace("prod").await;
@@ -344,7 +344,7 @@ async fn helm_installs_and_removes_a_cluster_and_the_operator() {
     site.nothing_was_forbidden().await;
     only_data_and_definitions_outlive_the_releases(&site).await;
 
-    // The definitions are still installed. Two operators that watch one namespace each must both be active.
+    // The CRDs are still installed. Two operators that watch one namespace each must both be active.
     for team in ["red", "blue"] {
         site.namespace(team).await;
         let release = format!("{team}-operator");
@@ -376,7 +376,7 @@ async fn an_upgrade_replaces_an_older_definition(site: &Site) {
     site.install_operator("upgrade", "quorate-operator", "quorate-system", &["replicas=1"]).await;
     let after = api.expect(Method::GET, definition, None).await.unwrap();
     assert_eq!(columns(&after), columns(&before));
-    // Helm doesn't wait for the end of the second replica, whose log could vanish while it is read.
+    // Helm doesn't wait for the second replica to terminate, and its log could vanish while it is read.
     let one = |list: &Value| list["items"].as_array().is_some_and(|pods| pods.len() == 1);
     api.until("one pod of the operator", LIMIT, "/api/v1/namespaces/quorate-system/pods", one).await.unwrap();
 }
@@ -405,7 +405,7 @@ async fn only_data_and_definitions_outlive_the_releases(site: &Site) {
     site.until_none("prod", "services", "/api/v1").await;
     site.until_none("prod", "secrets", "/api/v1").await;
     assert_eq!(site.left("prod", "poddisruptionbudgets").await, "");
-    // Volumes are kept, because they contain data, unless `storage.reclaim.onDelete` says otherwise.
+    // PVCs are retained by default; see `storage.reclaim.onDelete`.
     assert_eq!(site.left("prod", "persistentvolumeclaims").await.lines().count(), 1);
     site.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
     site.until_none("quorate-system", "pods", "/api/v1").await;
@@ -419,8 +419,8 @@ async fn only_data_and_definitions_outlive_the_releases(site: &Site) {
     assert!(kept.contains("etcdclusters.quorate.io") && kept.contains("etcdmembers.quorate.io"), "{kept}");
 }
 
-/// An operator for all namespaces has kept the member's disk. The operator that replaces it watches one namespace and
-/// has no rights for disks, but must work anyway.
+/// A cluster-wide operator has retained the member's PV. A namespaced operator that replaces it has no RBAC permissions
+/// for PVs, but must still work.
 async fn a_disk_kept_by_another_operator_is_no_trouble(site: &Site, team: &str) {
     let namespace = format!("--namespace={team}");
     let member = site.kubectl(&["get", "etcdmembers", "--output=name", &namespace]).await;
@@ -435,7 +435,8 @@ async fn a_disk_kept_by_another_operator_is_no_trouble(site: &Site, team: &str) 
     assert_eq!(of_cluster("{.status.phase}").await, "Running");
 }
 
-/// The operator may not change disks, and the cluster has no other member.
+/// Runs the documented manual recovery of a deleted PVC. The operator may not modify PVs, and the cluster has no other
+/// member.
 async fn a_claim_that_goes_while_no_pod_holds_it_can_be_saved(site: &Site, team: &str) {
     assert_eq!(site.etcdctl("small", team, &["put", "greeting", "hello"]).await, "OK\n");
     let namespace = format!("--namespace={team}");
@@ -457,7 +458,7 @@ async fn a_claim_that_goes_while_no_pod_holds_it_can_be_saved(site: &Site, team:
             .is_some_and(|message| message.contains("failure-modes.md#a-claim-was-deleted"))
     };
     let cluster = format!("/apis/quorate.io/v1alpha1/namespaces/{team}/etcdclusters/small");
-    site.kubernetes.api().until("a word about the claim", LIMIT, &cluster, told).await.unwrap();
+    site.kubernetes.api().until("a message about the PVC", LIMIT, &cluster, told).await.unwrap();
 
     let page = std::fs::read_to_string(binaries::repository().join("docs/operator/failure-modes.md")).unwrap();
     let (_, section) = page.split_once("### A claim was deleted").unwrap();
@@ -474,7 +475,7 @@ async fn a_claim_that_goes_while_no_pod_holds_it_can_be_saved(site: &Site, team:
 }
 
 #[test]
-fn the_charts_definitions_are_those_of_the_operator() {
+fn chart_crds_match_generated_crds() {
     let folder = binaries::repository();
     for file in
         ["etcdclusters.yaml", "etcdmembers.yaml", "etcdbackups.yaml", "etcdbackupschedules.yaml", "etcdrestores.yaml"]

@@ -1,4 +1,4 @@
-//! Runs the operator on a Kubernetes without IPv4, whose API server has OpenShift's rules for pods.
+//! Runs the operator on an IPv6-only Kubernetes cluster that emulates OpenShift's pod security rules.
 
 use hyper::Method;
 use quorate_e2e::kubernetes::operated::LIMIT;
@@ -20,7 +20,7 @@ async fn apply(site: &Site, api_version: &str, kind: &str, name: &str, spec: Val
     site.kubernetes.apply(&object.to_string()).await.unwrap();
 }
 
-/// Backs the cluster up to a volume and records its changes. Returns the name of the backup.
+/// Creates a backup schedule with a recorder and a PVC as its store. Returns the name of its first backup.
 pub async fn back_up(site: &Site) -> String {
     let space = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     apply(site, "v1", "PersistentVolumeClaim", "backups", space).await;
@@ -48,7 +48,7 @@ async fn restore(site: &Site, backup: &str) {
 
 #[tokio::test]
 #[ignore = "needs ipv6"]
-async fn neither_ipv4_nor_a_user_id_of_its_own_is_needed() {
+async fn operator_works_ipv6_only_with_openshift_assigned_uids() {
     let site = Site::on(Stack::V6).await;
     openshift::enforce(&site.kubernetes).await.unwrap();
     site.namespace("quorate-system").await;
@@ -89,8 +89,8 @@ async fn the_status_shows_backups_and_says_when_no_operator_runs(site: &Site) {
 
     site.helm(&["uninstall", "quorate-operator", "--namespace=quorate-system", "--wait"]).await;
     let operator = Namespace { kubernetes: &site.kubernetes, name: "quorate-system" };
-    operator.until("the end of the operator", "pods", |pods| items(pods).is_empty()).await;
-    wait::until("a word about the operator", LIMIT, async || {
+    operator.until("the termination of the operator", "pods", |pods| items(pods).is_empty()).await;
+    wait::until("a message about the operator", LIMIT, async || {
         let status = namespace.status("sample").await;
         Ok(if status.contains("No operator") { Look::Yes(()) } else { Look::NotYet(status) })
     })

@@ -107,7 +107,7 @@ fn name(member: &Value) -> &str {
 }
 
 #[tokio::test]
-async fn kubectl_quorate_shows_and_changes_a_cluster() {
+async fn kubectl_plugin_inspects_and_manages_cluster() {
     let mut site = Site { operated: Operated::start(2).await.unwrap() };
     let verdicts = Verdicts::start(&site.operated.kubernetes);
     site.operated.kubernetes.apply(MANIFEST).await.unwrap();
@@ -122,7 +122,7 @@ async fn kubectl_quorate_shows_and_changes_a_cluster() {
     hibernates(&mut site).await;
     does_everyday_work(&site).await;
 
-    // The status must list the volumes that are kept but unused.
+    // The status must list retained PVCs that no member uses.
     site.operated.change("sample", serde_json::json!({"replicas": 1})).await.unwrap();
     site.operated.running("sample", 1).await.unwrap();
     let report = site.report().await;
@@ -161,13 +161,13 @@ async fn shows(site: &Site) {
     assert!(!report["events"].as_array().unwrap().is_empty());
 }
 
-/// The console runs beside the control plane, so its pages are loaded there too.
+/// The console listens in the control plane's network namespace, so curl runs there too.
 async fn opens_a_console(site: &Site) {
     let kubernetes = &site.operated.kubernetes;
     let mut command = kubernetes.command(&binaries::plugin().unwrap());
     command.args(["console", "sample", "--no-browser"]);
     let mut console = Process::start("console", command, &kubernetes.folder().join("logs/console.log")).unwrap();
-    console.logs("Ctrl-C ends it.").await.unwrap();
+    console.logs("Ctrl-C stops it.").await.unwrap();
     let log = console.log();
     let address = log.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
     let (host, _) = address.split_once("/?").unwrap();
@@ -181,7 +181,7 @@ async fn opens_a_console(site: &Site) {
     let folder = entered.split("url=").nth(1).unwrap().split('"').next().unwrap();
     wait::until("a console with all members", LIMIT, async || {
         let page = load(&format!("{host}{folder}overview"));
-        let is_complete = page.contains("default/sample") && page.contains("3 of 3 members reached");
+        let is_complete = page.contains("default/sample") && page.contains("3 of 3 members reachable");
         Ok(if is_complete { Look::Yes(()) } else { Look::NotYet(page) })
     })
     .await
@@ -270,7 +270,7 @@ async fn hibernates(site: &mut Site) {
     assert_eq!(site.pods().await.len(), 3);
     site.operated.running("sample", 3).await.unwrap();
     site.fails(&["resume", "sample"], "sample is not hibernated: its spec.replicas is 3").await;
-    // The number of members is known after `kubectl scale` too.
+    // `resume` must also restore the replica count after a plain scale to 0.
     site.operated.change("sample", serde_json::json!({"replicas": 0})).await.unwrap();
     site.operated.until("sample", "a hibernation", |status| status["phase"] == "Hibernated").await.unwrap();
     site.succeeds(&["resume", "sample"]).await;

@@ -1,4 +1,4 @@
-//! Tests the NetworkPolicies of the charts on a network with IPv4 and IPv6 that enforces them.
+//! Tests the charts' NetworkPolicies on a dual-stack network that enforces them.
 
 use std::net::IpAddr;
 
@@ -32,10 +32,10 @@ async fn read(site: &Site, name: &str, labels: Value, limit_s: u32) -> Value {
     site.kubernetes.apply(&pod.to_string()).await.unwrap();
     let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{name}");
     let has_ended = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-    site.kubernetes.api().until("the end of a client", LIMIT, &path, has_ended).await.unwrap()["status"]["phase"].take()
+    site.kubernetes.api().until("the exit of a client", LIMIT, &path, has_ended).await.unwrap()["status"]["phase"].take()
 }
 
-/// Asks a member for its health at each address of its pod. A pod has one for each IP version.
+/// Checks `/health` at each IP of a member's pod. The pod and the client Service must have one IP per family.
 async fn every_address_answers(site: &Site, versions: usize) {
     let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=quorate.io%2Fcluster%3Dsample");
     let pods = site.kubernetes.api().expect(Method::GET, &pods, None).await.unwrap();
@@ -54,7 +54,7 @@ async fn every_address_answers(site: &Site, versions: usize) {
 
 #[tokio::test]
 #[ignore = "needs ipv6"]
-async fn members_serve_the_clients_that_the_policy_names_and_the_operators_own_pods() {
+async fn network_policy_admits_only_labelled_clients_and_operator_pods() {
     let mut site = Site::on(Stack::Dual).await;
     site.kubernetes.enforce_policies().unwrap();
     site.namespace("quorate-system").await;

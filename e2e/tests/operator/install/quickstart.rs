@@ -22,7 +22,7 @@ pub fn shell(kubernetes: &Kubernetes) -> Command {
 }
 
 #[tokio::test]
-async fn every_command_of_the_quickstart_works() {
+async fn quickstart_commands_succeed() {
     let repository = binaries::repository();
     let page = std::fs::read_to_string(repository.join("docs/operator/quickstart.md")).unwrap();
     let kubernetes = Kubernetes::builder().nodes(2).image(Image::Server).image(Image::Operator).start().await.unwrap();
@@ -38,7 +38,7 @@ async fn every_command_of_the_quickstart_works() {
     for block in blocks {
         println!("{block}");
         let mut command = shell(&kubernetes);
-        // Entering the network changes the working directory.
+        // `nsenter` changes the working directory.
         command.args(["-euc", &format!("cd {}\n{block}", checkout.display())]);
         let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -1,4 +1,4 @@
-//! Gives the operator another default image, which all clusters get one after the other.
+//! Changes the operator's default image, which is rolled out to one cluster at a time.
 
 use quorate_e2e::kubernetes::Operated;
 use quorate_e2e::kubernetes::operated::LIMIT;
@@ -13,7 +13,7 @@ fn in_phase<'a>(list: &'a Value, phase: &str) -> Vec<&'a Value> {
 }
 
 #[tokio::test]
-async fn a_default_image_that_is_missing_costs_one_cluster_and_the_others_say_why_they_wait() {
+async fn bad_default_image_halts_rollout_after_first_cluster() {
     let names = ["one", "two", "three"];
     let mut site = Operated::start(1).await.unwrap();
     for name in names {
@@ -31,7 +31,7 @@ async fn a_default_image_that_is_missing_costs_one_cluster_and_the_others_say_wh
     };
     site.kubernetes.api().until("a failed update", 2 * LIMIT, CLUSTERS, is_told).await.unwrap();
 
-    // The cure of the operator's values is that of the cluster.
+    // Reverting the operator's default image must repair the failed cluster.
     site.kill().await.unwrap();
     site.launch().unwrap();
     for name in names {

@@ -39,7 +39,7 @@ async fn install(site: &Site, charts: &Path, images: [Image; 2]) -> String {
 /// Checks that the schedule takes another backup and records changes, and that a backup from before the upgrade can be restored.
 async fn backups_work(namespace: Namespace<'_>, old: &str) {
     namespace.put("sample", "later", "too").await;
-    // The schedule makes up for the backup of the last full minute at once.
+    // The schedule immediately catches up on the run that it missed at the last full minute.
     namespace.change(SCHEDULE, json!({"schedule": "* * * * *"})).await;
     let has_another = |schedule: &Value| {
         let has_later_key = schedule["status"]["lastSuccess"]["revision"] == 3;
@@ -52,7 +52,7 @@ async fn backups_work(namespace: Namespace<'_>, old: &str) {
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn an_upgrade_from_the_first_release_restarts_no_member_and_keeps_backups() {
+async fn upgrade_from_first_release_keeps_pods_and_backups() {
     let charts = binaries::from_history("earlier-operator/charts").unwrap();
     let site = Site::start().await;
     let backup = install(&site, &charts, [Image::EarlierOperator, Image::server(Flavour::under_test())]).await;
@@ -61,7 +61,7 @@ async fn an_upgrade_from_the_first_release_restarts_no_member_and_keeps_backups(
 
     site.install_operator("upgrade", "quorate-operator", SYSTEM, &["replicas=1"]).await;
     site.install_cluster("upgrade", "sample", NAMESPACE, 3, &[]).await;
-    // The first release has neither the condition `Ready` nor the field `update`.
+    // Release 82d7c89 has neither the condition `Ready` nor the field `update`.
     let cluster = namespace.ready(CLUSTER).await;
     let update = &cluster["status"]["update"];
     assert!(update.is_object() && (update["phase"].is_null() || update["phase"] == "Done"), "{update:#}");
@@ -71,7 +71,7 @@ async fn an_upgrade_from_the_first_release_restarts_no_member_and_keeps_backups(
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn an_upgrade_from_the_previous_release_updates_members_keeps_backups_and_reports_unreadable_resources() {
+async fn upgrade_from_previous_release_rolls_members_and_keeps_backups() {
     let charts = binaries::from_history("previous/charts").unwrap();
     let site = Site::start().await;
     site.kubernetes.load(Image::PreviousServer).await.unwrap();

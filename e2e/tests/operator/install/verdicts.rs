@@ -1,5 +1,5 @@
-//! Checks that kstatus, the library by which Flux, Helm and other tools wait, judges the operator's resources as docs/operator/conditions.md
-//! says.
+//! Checks that kstatus, the library that Flux and Helm use to wait for readiness, computes the statuses documented in
+//! docs/operator/conditions.md.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// All kinds that have a status.
 const KINDS: [&str; 4] = ["etcdclusters", "etcdbackups", "etcdbackupschedules", "etcdrestores"];
-/// Verdict on a resource that is being deleted. [`Verdicts::check`] takes it as a phase.
+/// The kstatus result for a resource that is being deleted. [`Verdicts::check`] accepts it as a phase.
 pub const TERMINATING: &str = "Terminating";
 
 /// Watches that write each state of the operator's resources to files.
@@ -36,7 +36,7 @@ impl Verdicts {
         Verdicts { watches, files }
     }
 
-    /// Panics if kstatus has another verdict on a state than the page, or if the resources were never in one of these phases.
+    /// Asserts that kstatus agrees with the docs on every recorded state, and that each `(kind, phase)` was observed.
     pub async fn check(self, phases: &[(&str, &str)]) {
         drop(self.watches);
         let events: String = self.files.iter().map(|file| std::fs::read_to_string(file).unwrap()).collect();
@@ -62,7 +62,7 @@ impl Verdicts {
     }
 }
 
-/// Returns the verdict that the page promises, or `None` if it depends on more than the resource.
+/// Returns the documented kstatus result, or `None` if the resource alone doesn't determine it.
 fn expected(resource: &Value) -> Option<&'static str> {
     let (metadata, status) = (&resource["metadata"], &resource["status"]);
     if !metadata["deletionTimestamp"].is_null() {

@@ -1,6 +1,6 @@
-//! Finds the objects that Argo CD would delete. It takes an object for a part of its application if the object has the label
-//! `app.kubernetes.io/instance` with the application's name, and no owner. What the application's chart doesn't contain, it prunes. Argo CD
-//! installs a chart as a release with the name of the application.
+//! Finds the objects that Argo CD would prune. Argo CD tracks every ownerless object whose `app.kubernetes.io/instance`
+//! label is the application's name, which is also the Helm release name. It prunes tracked objects that the chart
+//! doesn't render.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn uid(object: &Value) -> String {
     object["metadata"]["uid"].as_str().unwrap().to_owned()
 }
 
-/// Returns whether Argo CD may delete the object. It takes a Service for the owner of its Endpoints.
+/// Returns whether Argo CD may prune the object. It treats Endpoints as owned by their Service.
 fn may_go(object: &Value) -> bool {
     let metadata = &object["metadata"];
     let says = |annotation: &str, word: &str| {

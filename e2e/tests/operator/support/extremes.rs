@@ -28,7 +28,7 @@ const TIMES: [&str; 9] = [
     "2026-01-01t00:00:00z",
     "2026-01-01T00:00:00.12345678901234567890Z",
 ];
-/// Quantities, durations, versions, cron lines and addresses. The names of hosts are reserved for tests.
+/// Quantities, durations, versions, cron expressions and URLs. Host names use the reserved `.invalid` TLD.
 const TEXTS: [&str; 24] = [
     "",
     " ",
@@ -58,17 +58,17 @@ const TEXTS: [&str; 24] = [
 /// Length of a long string if the schema has no limit.
 const LONG: u64 = 3000;
 
-/// A step from a schema to one of its parts.
+/// One segment of a path into a schema.
 #[derive(Clone)]
 enum Step<'a> {
     Field(&'a str),
     Item,
 }
 
-/// A field without parts: the steps that lead to it, each with the schema that it reaches.
+/// The path to a scalar field, with the subschema at each segment.
 type Leaf<'a> = Vec<(Step<'a>, &'a Value)>;
 
-/// A source of changes to the specs of one kind.
+/// Mutates the specs of one kind.
 pub struct Extremes<'a> {
     /// Fields, grouped by their type. Each group is chosen equally often, because most fields are plain strings.
     groups: Vec<Vec<Leaf<'a>>>,

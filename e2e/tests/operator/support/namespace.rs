@@ -1,4 +1,4 @@
-//! A namespace with the objects of one scenario. Scenarios share a Kubernetes, because its start takes much CPU time.
+//! A namespace with the objects of one scenario. Scenarios share a Kubernetes cluster, which is expensive to start.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::support::etcdctl::etcdctl;
 
-/// Runs scenarios at the same time. Each of them runs to its end, so that one failure hides no other.
+/// Runs scenarios concurrently. Each runs to completion, so that one failure doesn't hide another.
 macro_rules! side_by_side {
     ($kubernetes:expr, $($scenario:path),+ $(,)?) => {
         crate::support::namespace::run(vec![$((stringify!($scenario), Box::pin($scenario($kubernetes)))),+])
@@ -57,7 +57,7 @@ pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Returns `object` with the fields of `more` in place of its own.
+/// Returns `object` with its top-level fields overridden by `more`.
 pub fn with(mut object: Value, more: Value) -> Value {
     object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     object
@@ -73,7 +73,7 @@ pub fn to_bucket(more: Value) -> Value {
     with(json!({"clusterName": "sample", "store": bucket::store()}), more)
 }
 
-/// Returns the spec of a schedule for `sample` that takes a backup at once, and then one in four years.
+/// Returns the spec of a schedule for `sample` that takes one immediate backup, and then runs only on 29 February.
 pub fn once(more: Value) -> Value {
     with(to_bucket(json!({"schedule": "0 0 29 2 *", "immediate": true})), more)
 }
@@ -139,7 +139,7 @@ impl<'a> Namespace<'a> {
         self.kubernetes.api().expect(Method::DELETE, &self.path(object), None).await.unwrap();
         let (plural, _) = object.split_once('/').unwrap();
         let is_gone = |list: &Value| items(list).iter().all(|item| item["metadata"]["uid"] != uid);
-        self.until(&format!("the end of {object}"), plural, is_gone).await;
+        self.until(&format!("the deletion of {object}"), plural, is_gone).await;
     }
 
     /// Deletes the namespace, and waits until it is gone.
@@ -147,7 +147,7 @@ impl<'a> Namespace<'a> {
         let (api, all) = (self.kubernetes.api(), "/api/v1/namespaces");
         api.expect(Method::DELETE, &format!("{all}/{}", self.name), None).await.unwrap();
         let is_gone = |list: &Value| items(list).iter().all(|item| item["metadata"]["name"] != self.name);
-        api.until(&format!("the end of the namespace {}", self.name), LIMIT, all, is_gone).await.unwrap();
+        api.until(&format!("the deletion of the namespace {}", self.name), LIMIT, all, is_gone).await.unwrap();
     }
 
     /// Waits until `is_wanted` accepts an object or a list.
@@ -162,16 +162,16 @@ impl<'a> Namespace<'a> {
         self.until(&format!("readiness of {object}"), object, is_ready).await
     }
 
-    /// Creates a cluster with one member unless `more` says otherwise, and waits until it is ready.
+    /// Creates a single-member cluster with the overrides in `more`, and waits until it is ready.
     pub async fn cluster(&self, name: &str, more: Value) -> Value {
         self.add("EtcdCluster", name, single(more)).await;
         self.ready(&format!("etcdclusters/{name}")).await
     }
 
-    /// Waits until a backup has ended, which must have succeeded.
+    /// Waits for a backup to finish, and asserts that it succeeded.
     pub async fn completed(&self, name: &str) -> Value {
         let has_ended = |backup: &Value| matches!(text(&backup["status"]["phase"]), "Completed" | "Failed");
-        let backup = self.until(&format!("the end of {name}"), &format!("etcdbackups/{name}"), has_ended).await;
+        let backup = self.until(&format!("the completion of {name}"), &format!("etcdbackups/{name}"), has_ended).await;
         assert_eq!(backup["status"]["phase"], "Completed", "{backup:#}");
         backup
     }
@@ -182,7 +182,7 @@ impl<'a> Namespace<'a> {
         self.completed(name).await
     }
 
-    /// Takes a backup that counts as one of a schedule's. A schedule itself takes only one a minute.
+    /// Takes a backup labelled as belonging to `schedule`, which by itself runs at most once a minute.
     pub async fn back_up_for(&self, schedule: &str, name: &str) -> Value {
         let mut backup = resource("EtcdBackup", name, to_bucket(json!({})));
         backup["metadata"]["labels"] =
@@ -231,7 +231,7 @@ impl<'a> Namespace<'a> {
         lines.lines().collect::<Vec<_>>().join(" ")
     }
 
-    /// Returns all that `kubectl quorate status` prints about a cluster.
+    /// Returns the stdout and stderr of `kubectl quorate status`.
     pub async fn status(&self, cluster: &str) -> String {
         let plugin = self.kubernetes.plugin(&self.kubernetes.kubeconfig()).unwrap();
         let output = plugin.run(&["status", cluster, "--namespace", self.name]).await.unwrap();
