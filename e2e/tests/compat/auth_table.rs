@@ -1,5 +1,5 @@
-//! Makes every call as six different callers, alone, in transactions and in nested transactions. The responses must be
-//! the same as upstream's.
+//! Differential test of RBAC: six callers send every RPC, and every KV operation also inside transactions and nested
+//! transactions. The responses must match etcd's.
 
 use std::fmt::Write as _;
 
@@ -20,12 +20,12 @@ use quorate_proto::etcdserverpb::{self as pb, compare, watch_request::RequestUni
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-/// `nobody` has no token, `forger` has a forged one, and `stranger` is a user without roles. The reader and the writer
-/// have rights for keys that begin with `k`. Only root has rights for keys that begin with `z`.
+/// `nobody` has no token, `forger` has a forged token, and `stranger` is a user without roles. `reader` and `writer`
+/// have permissions on the prefix `k`. Only root may access the prefix `z`.
 const CALLERS: [&str; 6] = ["nobody", "forger", "stranger", "reader", "writer", "root"];
-/// Id of the lease with the key `z1`.
+/// ID of the lease that the key `z1` is attached to.
 const LEASE_OF_Z: i64 = 100;
-/// Id of the lease with the key `k9`.
+/// ID of the lease that the key `k9` is attached to.
 const LEASE_OF_K: i64 = 200;
 
 struct Caller {
@@ -43,7 +43,7 @@ impl Caller {
     }
 }
 
-/// Makes a call and returns the response as a line: a summary of the result, or the error's code and text.
+/// Sends an RPC and formats the result as one line: a summary of the response, or the status code and message.
 macro_rules! ask {
     ($caller:expr, $client:ident.$method:ident, $message:expr) => {
         ask!($caller, $client.$method, $message, |_| String::new())
@@ -110,7 +110,7 @@ fn operations() -> Vec<(&'static str, Op)> {
         ("put k1, previous", put("k1", true, 0)),
         ("put k1 on a lease of k", put("k1", false, LEASE_OF_K)),
         ("put k1 on a lease of z", put("k1", false, LEASE_OF_Z)),
-        ("put k1 on no lease that is", put("k1", false, 999)),
+        ("put k1 on an unknown lease", put("k1", false, 999)),
         ("delete k1", delete("k1", "", false)),
         ("delete k1, previous", delete("k1", "", true)),
         ("delete z2", delete("z2", "", false)),
@@ -310,7 +310,7 @@ async fn accounts(name: &str, caller: &Caller, report: &mut Report) {
     }
 }
 
-/// Answers to all calls, each with the caller and the name of the call.
+/// The result of every RPC, labelled with its caller and test case.
 #[derive(Default)]
 struct Report {
     caller: &'static str,
@@ -386,7 +386,7 @@ async fn table(flavour: Flavour) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn every_call_of_every_caller_is_answered_as_by_upstream() {
+async fn authorization_matches_etcd_for_every_rpc_and_caller() {
     let expected = table(Flavour::Upstream).await;
     let got = table(Flavour::under_test()).await;
     assert!(expected.len() > 6 * 140, "{} calls", expected.len());

@@ -1,5 +1,5 @@
-//! Uses client libraries of other languages with a cluster of three members, TLS and authentication. The programs are
-//! in `e2e/clients/`.
+//! Runs etcd client libraries for other languages against a three-member cluster with TLS and authentication. The test
+//! applications are in `e2e/clients/`.
 
 use std::time::Duration;
 
@@ -25,26 +25,26 @@ const ROLE: &[&[&str]] = &[
 
 #[tokio::test]
 #[ignore = "needs go"]
-async fn a_program_in_go_does_its_work() {
+async fn go_client_works_with_tls_and_auth() {
     does_its_work(&mut Command::new(client("go").unwrap().join("client"))).await;
 }
 
 #[tokio::test]
 #[ignore = "needs python"]
-async fn a_program_in_python_does_its_work() {
+async fn python_client_works_with_tls_and_auth() {
     let built = client("python").unwrap();
     does_its_work(Command::new(built.join("environment/bin/python")).arg(built.join("client.py"))).await;
 }
 
 #[tokio::test]
 #[ignore = "needs node"]
-async fn a_program_in_javascript_does_its_work() {
+async fn javascript_client_works_with_tls_and_auth() {
     does_its_work(Command::new("node").arg(client("javascript").unwrap().join("client.js"))).await;
 }
 
 #[tokio::test]
 #[ignore = "needs java"]
-async fn a_program_in_java_does_its_work() {
+async fn java_client_works_with_tls_and_auth() {
     let classes = format!("{0}/target/client.jar:{0}/target/lib/*", client("java").unwrap().display());
     does_its_work(Command::new("java").args(["-cp", &classes, "Client"])).await;
 }

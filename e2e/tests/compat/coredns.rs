@@ -1,4 +1,4 @@
-//! CoreDNS serves names that are stored in three members, with TLS and its own user.
+//! Runs CoreDNS's etcd plugin against a three-member cluster with TLS and authentication.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -16,7 +16,7 @@ use quorate_e2e::process::Process;
 use quorate_e2e::secured::Secured;
 use quorate_e2e::wait::{self, Look};
 
-/// Time limit for a call to succeed after a member was killed.
+/// How long requests may fail after a member is killed.
 const LIMIT: Duration = Duration::from_secs(60);
 const NAME: &str = "a.skydns.local.";
 const ROLE: &[&[&str]] = &[
@@ -61,7 +61,7 @@ fn resolver(server: SocketAddr) -> TokioResolver {
 
 /// Returns the addresses of [`NAME`], or an empty list if the name doesn't exist.
 async fn ask(resolver: &TokioResolver) -> Vec<IpAddr> {
-    wait::until("an answer", LIMIT, async || {
+    wait::until("a DNS response", LIMIT, async || {
         Ok(match resolver.ipv4_lookup(NAME).await {
             Ok(found) => Look::Yes(found.answers().iter().filter_map(|record| address(&record.data)).collect()),
             Err(error) if error.is_nx_domain() => Look::Yes(Vec::new()),
@@ -79,7 +79,7 @@ fn address(data: &RData) -> Option<IpAddr> {
     }
 }
 
-/// Runs a command that writes a key, until it succeeds.
+/// Retries an etcdctl write until it succeeds.
 async fn write(ctl: &Ctl, arguments: &[&str]) {
     wait::until("a write", LIMIT, async || {
         let output = ctl.run(arguments).await?;
@@ -91,7 +91,7 @@ async fn write(ctl: &Ctl, arguments: &[&str]) {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn coredns_answers_with_the_last_write_whichever_member_dies() {
+async fn coredns_serves_latest_record_after_any_member_is_killed() {
     let mut secured = Secured::prepare(Flavour::under_test(), 3, &[]).unwrap();
     secured.start().await.unwrap();
     let ctl = secured.ctl(Flavour::Upstream, Some(&secured.client)).unwrap();
@@ -104,7 +104,7 @@ async fn coredns_answers_with_the_last_write_whichever_member_dies() {
     let resolver = resolver(port.address());
     assert!(ask(&resolver).await.is_empty());
 
-    // One of the three members is the leader.
+    // Kill each member in turn, so that the leader is killed too.
     for at in 0..3 {
         secured.cluster.member(at).kill().unwrap();
         let address = Ipv4Addr::new(10, 0, 0, at as u8 + 1);

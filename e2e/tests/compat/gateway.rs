@@ -22,17 +22,17 @@ use tokio_tungstenite::tungstenite::{self, Message};
 const LIMIT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn a_request_that_is_too_large_is_refused_whatever_makes_it_so() {
+async fn oversized_request_is_rejected() {
     let [(_theirs, upstream), (_ours, own)] = both().await.unwrap();
     let put = |bytes: usize| json!({ "key": "Zm9v", "value": BASE64_STANDARD.encode(vec![7; bytes]) }).to_string();
-    // The first body is within all limits. The second exceeds the limit for a request. The third is too large to be
-    // decoded.
+    // The first body is within all limits, the second exceeds `--max-request-bytes`, and the third exceeds gRPC's
+    // message size limit.
     for (bytes, code) in [(1 << 20, 200), (1600 << 10, 400), (2 << 20, 429)] {
         let expected = upstream.ask("POST", "/v3/kv/put", put(bytes)).await.unwrap();
         let got = own.ask("POST", "/v3/kv/put", put(bytes)).await.unwrap();
         assert_eq!((expected.code, expected.comparable()), (code, got.comparable()));
     }
-    // Our server refuses these bodies without reading them to the end.
+    // Quorate rejects these bodies without reading them completely.
     for body in [put(16 << 20), format!("{{\"later\":\"{}\"}}", "x".repeat(16 << 20))] {
         let refused = own.ask("POST", "/v3/kv/put", body).await.unwrap();
         assert!(refused.code == 429 && refused.body.contains("larger than max"), "{}", refused.body);
@@ -40,7 +40,7 @@ async fn a_request_that_is_too_large_is_refused_whatever_makes_it_so() {
 }
 
 #[tokio::test]
-async fn headers_are_upstreams() {
+async fn response_headers_match_etcd() {
     let [(_theirs, upstream), (_ours, own)] = both().await.unwrap();
     let origin = &[("origin", "http://a.b")];
     for (method, path, headers) in [
@@ -54,7 +54,7 @@ async fn headers_are_upstreams() {
         let expected = upstream.ask_with(method, path, headers, String::new()).await.unwrap();
         let got = own.ask_with(method, path, headers, String::new()).await.unwrap();
         assert_eq!(got.comparable(), expected.comparable(), "{method} {path} {headers:?}");
-        // The HTTP library chooses these headers.
+        // Ignore the headers that depend on the HTTP library.
         let named = |answer: &gateway::Answer| {
             let mut names = answer.headers.clone();
             names.retain(|(name, _)| {
@@ -67,7 +67,7 @@ async fn headers_are_upstreams() {
     }
 }
 
-/// Requests that are sent one after the other, each with the number of lines in its response.
+/// Watch requests in sending order, each with its expected number of responses.
 const WATCH: &[(&str, usize)] = &[
     (r#"{"create_request":{"key":"Zm9v","prev_kv":true}}"#, 1),
     (r#"{"createRequest":{"key":"YQ==","range_end":"eg==","start_revision":"1","watch_id":7}}"#, 2),
@@ -78,7 +78,7 @@ const WATCH: &[(&str, usize)] = &[
     (r#"{"progress_request":{}}"#, 1),
 ];
 
-/// Writes that a watch must report after it has answered the requests.
+/// Writes that follow the watch requests. Each must produce one watch event.
 const WRITES: &[(&str, &str)] =
     &[("/v3/kv/put", r#"{"key":"Zm9v","value":"Mg=="}"#), ("/v3/kv/deleterange", r#"{"key":"Zm9v"}"#)];
 
@@ -120,9 +120,9 @@ async fn watched_by_lines(gateway: &Gateway) -> Vec<Value> {
     told
 }
 
-/// The comparison uses a WebSocket. Over HTTP/1.1, upstream's server answers only after the requests have ended.
+/// Uses a WebSocket, because over HTTP/1.1 etcd responds only after the request body is complete.
 #[tokio::test]
-async fn a_watch_takes_the_same_requests_and_sends_the_same_replies_as_upstream() {
+async fn watch_responses_match_etcd() {
     let [(theirs, upstream), (ours, own)] = both().await.unwrap();
     let expected = watched_by_socket(&theirs, &upstream).await;
     let got = watched_by_socket(&ours, &own).await;
@@ -135,9 +135,9 @@ async fn a_watch_takes_the_same_requests_and_sends_the_same_replies_as_upstream(
     }
 }
 
-/// curl calls the gateway in this way: it sends the whole body at once.
+/// This is how curl uses the gateway: it sends the whole body at once.
 #[tokio::test]
-async fn a_watch_continues_after_its_requests_have_ended() {
+async fn watch_stays_open_after_request_body_ends() {
     let [(_theirs, upstream), (_ours, own)] = both().await.unwrap();
     let mut told = Vec::new();
     for gateway in [&upstream, &own] {
@@ -160,7 +160,7 @@ async fn watchers(cluster: &Cluster) -> String {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_ends_its_watch() {
+async fn client_disconnect_cancels_watch() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let gateway = Gateway::new(&cluster.endpoints()[0]);
     let mut watch = gateway.open("/v3/watch");
@@ -203,7 +203,7 @@ async fn message(socket: &mut Socket) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn a_web_socket_carries_calls_as_upstreams() {
+async fn websocket_responses_match_etcd() {
     let [(theirs, upstream), (ours, own)] = both().await.unwrap();
     let mut told = Vec::new();
     for (cluster, gateway) in [(&theirs, &upstream), (&ours, &own)] {
@@ -226,7 +226,7 @@ async fn a_web_socket_carries_calls_as_upstreams() {
 
 /// Sends a frame with a reserved bit, a frame of an unknown type, and a fragmented ping.
 #[tokio::test]
-async fn a_web_socket_that_breaks_the_protocol_is_closed_with_upstreams_code() {
+async fn websocket_protocol_violation_closes_with_code_1002() {
     const MASKED: u8 = 0x80;
     let [(theirs, _), (ours, _)] = both().await.unwrap();
     let mut codes = Vec::new();
@@ -243,7 +243,7 @@ async fn a_web_socket_that_breaks_the_protocol_is_closed_with_upstreams_code() {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_ends_what_it_serves() {
+async fn shutdown_closes_open_streams() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let gateway = Gateway::new(&cluster.endpoints()[0]);
     let mut watch = gateway.open("/v3/watch");
@@ -256,7 +256,7 @@ async fn a_server_that_stops_ends_what_it_serves() {
 }
 
 #[tokio::test]
-async fn a_snapshot_comes_in_parts_that_end_with_their_checksum() {
+async fn snapshot_stream_ends_with_checksum() {
     let [(_theirs, upstream), (_ours, own)] = both().await.unwrap();
     for gateway in [&upstream, &own] {
         let mut snapshot = gateway.open("/v3/maintenance/snapshot");
@@ -271,9 +271,9 @@ async fn a_snapshot_comes_in_parts_that_end_with_their_checksum() {
     }
 }
 
-/// The client observes the current leader and then the next one.
+/// The observer sees the leader's current value and then its update.
 #[tokio::test]
-async fn an_election_is_observed_as_upstreams() {
+async fn election_observe_matches_etcd() {
     let [(_theirs, upstream), (_ours, own)] = both().await.unwrap();
     let mut told = Vec::new();
     for gateway in [&upstream, &own] {
@@ -290,10 +290,10 @@ async fn an_election_is_observed_as_upstreams() {
     assert_eq!(told[1], told[0]);
 }
 
-/// With authentication enabled, a certificate with a common name identifies a user. The gateway can't pass the
-/// certificate on, so it must refuse the request.
+/// With authentication enabled, a client certificate's common name identifies a user. The gateway can't forward the
+/// certificate, so it must reject the request.
 #[tokio::test]
-async fn a_certificate_is_refused_where_it_would_name_a_user() {
+async fn client_cert_with_cn_is_rejected_when_auth_is_enabled() {
     let mut told = Vec::new();
     for flavour in [Flavour::Upstream, Flavour::under_test()] {
         let mut secured = Secured::prepare(flavour, 1, &[]).unwrap();
@@ -318,13 +318,13 @@ async fn a_certificate_is_refused_where_it_would_name_a_user() {
     assert!(told[0].ends_with("400"), "{}", told[0]);
 }
 
-/// Returns the code blocks of a page in order, each with its language and text.
+/// Returns the language and content of each code block in a Markdown page.
 fn blocks(page: &str) -> Vec<(&str, &str)> {
     page.split("\n```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap()).collect()
 }
 
 #[tokio::test]
-async fn every_command_of_the_page_prints_what_the_page_shows() {
+async fn documented_commands_print_documented_output() {
     let page = std::fs::read_to_string(binaries::repository().join("docs/gateway.md")).unwrap();
     let blocks = blocks(&page);
     for flavour in [Flavour::Upstream, Flavour::under_test()] {

@@ -2,7 +2,7 @@
 
 use quorate_e2e::client::gateway::{Step, both, of, post};
 
-/// Calls for keys, with names and numbers in all accepted spellings.
+/// KV requests, with field names and numbers in every accepted JSON spelling.
 const KV: &[Step] = &[
     post("/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     post("/v3/kv/put", r#"{"key":"Zm9v","value":"YmF6","prev_kv":true}"#),
@@ -74,7 +74,7 @@ const LEASE: &[Step] = &[
     post("/v3/lease/revoke", r#"{"ID":8}"#),
 ];
 
-/// `LEADER` stands for the leader key in the response to the last campaign.
+/// `LEADER` is a placeholder for the leader key in the response to the last campaign.
 const CONCURRENCY: &[Step] = &[
     post("/v3/lease/grant", r#"{"ID":9,"TTL":600}"#),
     post("/v3/lock/lock", r#"{"name":"bA==","lease":"9"}"#),
@@ -141,7 +141,7 @@ const AUTH: &[Step] = &[
     post("/v3/kv/range", r#"{"key":"AA=="}"#),
 ];
 
-/// `ADDED` stands for the id of the member that was added last.
+/// `ADDED` is a placeholder for the id of the member that was added last.
 const CLUSTER: &[Step] = &[
     post("/v3/cluster/member/list", ""),
     post("/v3/cluster/member/list", r#"{"linearizable":true}"#),
@@ -173,7 +173,7 @@ const MAINTENANCE: &[Step] = &[
     post("/v3/maintenance/transfer-leadership", r#"{"targetID":"1"}"#),
 ];
 
-/// Requests that aren't calls, and bodies that aren't valid JSON.
+/// Wrong HTTP methods, unknown routes and invalid JSON bodies.
 const WRONG: &[Step] = &[
     of("GET", "/v3/kv/range", ""),
     of("HEAD", "/v3/kv/range", ""),
@@ -228,7 +228,7 @@ const WRONG: &[Step] = &[
 ];
 
 #[tokio::test]
-async fn every_request_has_upstreams_answer() {
+async fn gateway_responses_match_etcd() {
     let [(_theirs, upstream), (_ours, own)] = both().await.unwrap();
     let mut differences = String::new();
     for part in [KV, LEASE, CONCURRENCY, CLUSTER, MAINTENANCE, WRONG, AUTH] {

@@ -1,5 +1,5 @@
-//! Runs a real kube-apiserver with three members as its storage. It must start, store thousands of objects, and list
-//! and watch them. If the leader is killed, it may notice a pause but nothing else.
+//! Runs a real kube-apiserver on a three-member cluster. It must store, list and watch thousands of objects. A leader
+//! failover may only cause a delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,12 +15,12 @@ use serde_json::{Value, json};
 
 const OBJECTS: usize = 5000;
 const PAGE: usize = 500;
-/// Number of objects that are written around the time when the leader is killed.
+/// Number of objects written during the leader failover.
 const MORE_OBJECTS: usize = 500;
 const CONCURRENT_CALLS: usize = 16;
-/// Time limit for a watch to report all objects.
+/// How long a watch may take to report all objects.
 const WATCH_LIMIT: Duration = Duration::from_secs(60);
-/// Time limit for a call to succeed after the leader was killed.
+/// How long requests may fail after the leader is killed.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -44,7 +44,8 @@ fn name_of(object: &Value) -> String {
     object["metadata"]["name"].as_str().unwrap().to_owned()
 }
 
-/// Creates each object once. If a call has no response, the object may already exist, which counts as success.
+/// Creates the objects with retries. A conflict counts as success, because an attempt whose response was lost may have
+/// created the object.
 async fn create(api: &ApiServer, names: &[String]) {
     let one = |name: &String| {
         let object = map(name);
@@ -127,7 +128,7 @@ async fn use_a_custom_resource(api: &ApiServer) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs tools, time"]
-async fn kubernetes_runs_on_three_members_and_through_the_death_of_the_leader() {
+async fn kube_apiserver_survives_leader_failover() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let folder = cluster.folder().to_owned();
     let mut api = ApiServer::start(&cluster.endpoints(), &folder, "kube-apiserver", &[]).await.unwrap();
@@ -144,7 +145,7 @@ async fn kubernetes_runs_on_three_members_and_through_the_death_of_the_leader() 
     added(&mut watch, &names).await;
     list(&api, OBJECTS + others).await;
 
-    // Without its cache, this API server reads every page and count from our members.
+    // Without its watch cache, this API server reads every page and count from the cluster.
     let flags = ["--watch-cache=false"];
     let mut uncached =
         ApiServer::start(&cluster.endpoints(), &folder, "kube-apiserver-uncached", &flags).await.unwrap();

@@ -1,4 +1,5 @@
-//! Does the same with upstream's server and ours. Both must log the messages that alerts and runbooks look for, with the same fields.
+//! Runs the same commands against etcd and Quorate. Both must log the messages that alerts and runbooks search for,
+//! with the same fields.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 use serde_json::{Map, Value};
 
-/// Calls to a cluster of one member. `SNAPSHOT` is a free path, and `MEMBER` is the id of the added member.
+/// etcdctl commands for a single-member cluster. `SNAPSHOT` is a placeholder for an unused path, `MEMBER` for the ID of
+/// the added member.
 const CALLS: [&str; 19] = [
     "put a 1",
     "put a 2",
@@ -30,7 +32,7 @@ const CALLS: [&str; 19] = [
     "--user=root:secret auth disable",
 ];
 
-/// Each message with the fields that only upstream's line has.
+/// The expected log messages, each with the fields that only etcd logs.
 const MESSAGES: [(&str, &[&str]); 32] = [
     ("Running: ", &[]),
     (
@@ -85,7 +87,8 @@ const MESSAGES: [(&str, &[&str]); 32] = [
     ("leadership transfer finished", &[]),
 ];
 
-/// Makes the calls, and stops the member. Then stops the leader of a larger cluster. Returns the lines of both.
+/// Runs the commands and stops the member, then stops the leader of a three-member cluster. Returns the log lines of
+/// both.
 async fn log(flavour: Flavour) -> Vec<Map<String, Value>> {
     let mut single = Cluster::single(flavour).await.unwrap();
     let ctl = Ctl::etcdctl(Flavour::Upstream, &single.endpoints()).unwrap();
@@ -95,7 +98,7 @@ async fn log(flavour: Flavour) -> Vec<Map<String, Value>> {
         let call = call.replace("SNAPSHOT", &snapshot).replace("MEMBER", &member);
         let printed = ctl.run(&call.split(' ').collect::<Vec<_>>()).await.unwrap().success().unwrap();
         if call.starts_with("member add") {
-            // `Member ID added to cluster ID`
+            // The output is `Member <ID> added to cluster <ID>`.
             member = printed.split_whitespace().nth(1).unwrap().to_owned();
         }
     }
@@ -112,7 +115,7 @@ async fn stopped(cluster: &mut Cluster, at: usize) -> String {
 }
 
 #[tokio::test]
-async fn alerts_and_runbooks_find_the_log_lines_of_upstream() {
+async fn log_lines_used_by_alerts_match_etcd() {
     let (theirs, ours) = (log(Flavour::Upstream).await, log(Flavour::Quorate).await);
     let fields = |lines: &[Map<String, Value>], message: &str| -> BTreeSet<String> {
         let line = lines.iter().find(|line| line.get("msg").is_some_and(|text| text == message));

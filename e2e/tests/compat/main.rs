@@ -1,4 +1,5 @@
-//! Compares our programs with upstream's, and runs programs for upstream's server on ours.
+//! Compatibility tests: compares Quorate's binaries with upstream etcd's, and runs applications written for etcd
+//! against Quorate.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod auth_table;

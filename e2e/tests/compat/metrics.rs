@@ -1,4 +1,4 @@
-//! Makes the same calls on upstream's server and ours. The metrics must change in the same way.
+//! Sends the same requests to etcd and Quorate, and compares the resulting metrics.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use quorate_e2e::client::health;
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Look};
 
-/// Metrics that count the calls of clients. For durations, only the number of measurements is compared (`_count`).
+/// Metrics that depend on client requests. For duration histograms, only the sample count (`_count`) is compared.
 const COUNTED: &[&str] = &[
     "etcd_debugging_auth_revision",
     "etcd_debugging_lease_granted_total",
@@ -80,14 +80,14 @@ async fn use_it(client: &mut Client) {
     client.role_add("r").await.unwrap();
 }
 
-/// Returns the compared metrics, without the series that the member changes by itself.
+/// Scrapes the compared metrics, leaving out series that the member's internal requests change.
 async fn counted(cluster: &Cluster) -> BTreeMap<String, String> {
     let address: SocketAddr = cluster.members()[0].endpoint().parse().unwrap();
     let (_, scraped) = health::get(address, "/metrics").await.unwrap();
     let series = scraped.lines().filter_map(|line| line.rsplit_once(' '));
     let is_counted = |series: &str| COUNTED.contains(&series.split('{').next().unwrap_or_default());
     let of_clients = |series: &str| {
-        // A member makes some calls when it starts and for its own purposes. etcd's health checks also count as ranges.
+        // A member sends internal requests, for example at startup. etcd's health checks also count as Range requests.
         !["Cluster", "unknown", "AuthStatus", "success=\"true\",type=\"Range\""].iter().any(|own| series.contains(own))
     };
     let counted = series.filter(|(series, _)| is_counted(series) && of_clients(series));
@@ -95,7 +95,7 @@ async fn counted(cluster: &Cluster) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-async fn the_same_calls_count_as_upstreams() {
+async fn metrics_match_etcd_after_same_requests() {
     let mut all = Vec::new();
     for flavour in [Flavour::Upstream, Flavour::Quorate] {
         let cluster = Cluster::single(flavour).await.unwrap();
@@ -103,7 +103,7 @@ async fn the_same_calls_count_as_upstreams() {
         use_it(&mut client).await;
         all.push((cluster, client));
     }
-    // The first scrapes may come before the last calls have been counted.
+    // Retry, because a scrape can arrive before the last requests are counted.
     let compared = wait::until("the same numbers", std::time::Duration::from_secs(10), async || {
         let (theirs, ours) = (counted(&all[0].0).await, counted(&all[1].0).await);
         let names: std::collections::BTreeSet<&String> = theirs.keys().chain(ours.keys()).collect();

@@ -9,8 +9,8 @@ use quorate_e2e::cost::Cost;
 
 /// Time limit for schemathesis. It sends 3,400 requests, which take half a minute on an idle machine.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Maximum memory of the member after all requests. Without keys it uses less than 100 MiB, and invalid requests must
-/// not increase this permanently.
+/// Limit on the member's RSS after all requests. An empty member uses less than 100 MiB, and invalid requests must not
+/// leak memory.
 const MEMORY_LIMIT_BYTES: u64 = 300 << 20;
 /// Minimum number of requests, for 44 operations. With fewer, the test would check almost nothing.
 const LEAST_REQUESTS: u64 = 44 * 15;
@@ -24,13 +24,13 @@ fn generated(printed: &str) -> Option<u64> {
 /// Only our server is tested, because upstream's gateway has no OpenAPI description.
 #[tokio::test]
 #[ignore = "needs python, tools, time"]
-async fn no_request_shows_the_description_to_be_wrong() {
+async fn gateway_conforms_to_openapi_spec_under_fuzzing() {
     let mut server = Cluster::single(Flavour::Quorate).await.unwrap();
     let url = format!("http://{}", server.endpoints()[0]);
     let configuration = repository().join("e2e/schemathesis");
     let folder = tempfile::tempdir().unwrap();
     let mut command = tokio::process::Command::new(tool("schemathesis").unwrap());
-    // schemathesis writes files to the directory in which it is started.
+    // schemathesis writes files to its working directory.
     command.kill_on_drop(true).current_dir(folder.path());
     command.env("SCHEMATHESIS_HOOKS", configuration.join("checks.py"));
     command.arg("--config-file").arg(configuration.join("schemathesis.toml"));
@@ -49,7 +49,7 @@ async fn no_request_shows_the_description_to_be_wrong() {
 }
 
 #[test]
-fn requests_are_counted() {
+fn request_count_is_parsed_from_schemathesis_output() {
     let printed =
         "Warnings:\n  20 operations mostly rejected generated data\nTest cases:\n  3394 generated, 50 found\n";
     assert_eq!(generated(printed), Some(3394));

@@ -1,6 +1,7 @@
-//! Checks with promtool that etcd's alerting rules and dashboard show the problems of a cluster, and no others.
+//! Evaluates etcd's alerting rules and dashboard queries with promtool. Each fault must fire exactly the expected
+//! alerts.
 //!
-//! In each round a test makes some calls and takes a scrape. For promtool, a round is half a minute.
+//! A test runs in rounds: it sends some requests and scrapes the metrics. promtool treats each round as 30 s.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,11 +15,11 @@ use quorate_e2e::process::Process;
 use quorate_e2e::wait::{self, Look};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Number of rounds after which every alert has fired, except the one for members that are down.
+/// Enough rounds for any alert to fire, except `etcdMembersDown`.
 const ROUNDS: usize = 34;
-/// Number of rounds after which the alert for members that are down has fired.
+/// Enough rounds for `etcdMembersDown` to fire.
 const DOWN_ROUNDS: usize = 44;
-/// Delay of each sync, as an option of strace. The alert for slow syncs fires above half a second.
+/// strace option that delays every fsync. `etcdHighFsyncDurations` fires above 500 ms.
 const SLOW_SYNC: &str = "--inject=fsync,fdatasync:delay_enter=600ms";
 const MIB: usize = 1 << 20;
 
@@ -38,12 +39,12 @@ const LOW_SPACE: (&str, &str) = ("etcdDatabaseQuotaLowSpace", "critical");
 const GROWTH: (&str, &str) = ("etcdExcessiveDatabaseGrowth", "warning");
 const FRAGMENTED: (&str, &str) = ("etcdDatabaseHighFragmentationRatio", "warning");
 
-/// Returns the settings of a cluster whose metrics include the histograms of calls.
+/// Returns a builder for a cluster that exports gRPC latency histograms.
 fn of(size: usize) -> Builder {
     Cluster::builder(Flavour::under_test(), size).flag("--metrics=extensive")
 }
 
-/// Makes calls as an ordinary client does.
+/// Sends a typical mix of requests.
 async fn work(client: &mut Client) {
     for number in 0..10 {
         let key = format!("key {number}");
@@ -64,7 +65,7 @@ async fn fill(client: &mut Client, name: &str, count: usize, size: usize) {
     }
 }
 
-/// Takes scrapes without any calls between them.
+/// Scrapes for `rounds` rounds without sending requests.
 async fn pass(scrapes: &mut Scrapes, rounds: usize) {
     for _ in 0..rounds {
         scrapes.take().await;
@@ -73,7 +74,7 @@ async fn pass(scrapes: &mut Scrapes, rounds: usize) {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn a_busy_healthy_cluster_raises_no_alert_and_fills_every_panel() {
+async fn healthy_cluster_fires_no_alert_and_fills_all_dashboard_panels() {
     let cluster = of(3).start().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -91,7 +92,7 @@ async fn a_busy_healthy_cluster_raises_no_alert_and_fills_every_panel() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn an_alert_reports_a_member_that_is_down_for_twenty_minutes() {
+async fn alert_fires_when_member_is_down_for_20_minutes() {
     let mut cluster = of(3).start().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
     let follower = (cluster.leader().await.unwrap() + 1) % 3;
@@ -101,11 +102,11 @@ async fn an_alert_reports_a_member_that_is_down_for_twenty_minutes() {
     scrapes.fired(&[]).await.unwrap();
     pass(&mut scrapes, DOWN_ROUNDS / 2).await;
     scrapes.fired(&[DOWN]).await.unwrap();
-    assert!(scrapes.fired(&[]).await.is_err(), "promtool must see what has fired");
-    assert!(scrapes.fired(&[DOWN, NO_LEADER]).await.is_err(), "promtool must miss what has not fired");
+    assert!(scrapes.fired(&[]).await.is_err(), "promtool must fail on an unexpected alert");
+    assert!(scrapes.fired(&[DOWN, NO_LEADER]).await.is_err(), "promtool must fail on a missing alert");
 }
 
-/// Takes scrapes until one shows that the member has no leader.
+/// Scrapes until the member reports that it has no leader.
 async fn without_a_leader(scrapes: &mut Scrapes, member: &str) {
     wait::until("a member without a leader", LIMIT, async || {
         scrapes.take().await;
@@ -118,11 +119,11 @@ async fn without_a_leader(scrapes: &mut Scrapes, member: &str) {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn alerts_report_a_lost_quorum_and_failed_proposals() {
+async fn alerts_fire_on_quorum_loss_and_failed_proposals() {
     let mut cluster = of(3).flag("--heartbeat-interval=20").flag("--election-timeout=200").start().await.unwrap();
     let mut clients = Vec::new();
     for _ in 0..20 {
-        // The clients have no time limit, so that the member gives up before they do.
+        // The clients have no timeout, so that the requests time out on the server.
         clients.push(Client::connect(&[cluster.members()[0].endpoint()], None).await.unwrap());
     }
     for at in [1, 2] {
@@ -135,7 +136,7 @@ async fn alerts_report_a_lost_quorum_and_failed_proposals() {
     early.fired(&[INSUFFICIENT, NO_LEADER]).await.unwrap();
 
     // The alert needs more than 5 failed proposals per second over 15 minutes, and this must last for another 15
-    // minutes. So the calls are made twice.
+    // minutes. Hence two bursts of requests.
     for _ in 0..2 {
         scrapes.take().await;
         let calls = (0..5000).map(|number| {
@@ -153,7 +154,7 @@ async fn alerts_report_a_lost_quorum_and_failed_proposals() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn an_alert_reports_many_leader_changes() {
+async fn alert_fires_on_frequent_leader_changes() {
     let cluster = of(3).start().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
     pass(&mut scrapes, 4).await;
@@ -172,7 +173,7 @@ async fn an_alert_reports_many_leader_changes() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn alerts_report_the_share_of_failed_calls() {
+async fn alerts_fire_on_high_grpc_error_rate() {
     let cluster = of(1).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let taken = || Some(LeaseGrantOptions::new().with_id(7));
@@ -200,8 +201,8 @@ async fn alerts_report_the_share_of_failed_calls() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn alerts_report_a_slow_network_and_the_calls_that_wait_for_it() {
-    // The flags suit the round trip of 240 ms, so that no election raises other alerts.
+async fn alerts_fire_on_high_peer_and_request_latency() {
+    // The Raft timeouts are tuned for the 240 ms round trip, so that no election fires other alerts.
     let mut cluster = of(3).flag("--heartbeat-interval=400").flag("--election-timeout=4000").prepare().unwrap();
     let mut links = Vec::new();
     let mut initial = Vec::new();
@@ -233,7 +234,7 @@ async fn alerts_report_a_slow_network_and_the_calls_that_wait_for_it() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn an_alert_reports_a_disk_that_syncs_slowly() {
+async fn alerts_fire_on_slow_fsync() {
     let mut cluster = of(1).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let mut scrapes = Scrapes::of(&cluster).unwrap();
@@ -251,7 +252,8 @@ async fn an_alert_reports_a_disk_that_syncs_slowly() {
     }
     strace.terminate().await.unwrap();
     let mut expected = vec![SLOW_REQUESTS, SLOW_FSYNC, VERY_SLOW_FSYNC];
-    // Our server commits an entry when the log is synced. The store is synced later, and no request waits for it.
+    // Only etcd has slow backend commits. Quorate commits an entry on WAL fsync and flushes the store later, off the
+    // request path.
     if Flavour::under_test() == Flavour::Upstream {
         expected.push(SLOW_COMMIT);
     }
@@ -260,7 +262,7 @@ async fn an_alert_reports_a_disk_that_syncs_slowly() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn an_alert_reports_a_nearly_exhausted_quota() {
+async fn alert_fires_when_quota_is_nearly_exhausted() {
     let cluster = of(1).flag(format!("--quota-backend-bytes={}", 32 * MIB)).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     let mut filled = 0;
@@ -272,8 +274,7 @@ async fn an_alert_reports_a_nearly_exhausted_quota() {
             filled += 1;
             scrapes.take().await;
         }
-        // Starts with new scrapes, in which the database doesn't grow. Otherwise the alert for fast growth would fire
-        // too.
+        // Start a new series in which the database size is constant. Otherwise the growth alert would fire too.
         let mut scrapes = Scrapes::of(&cluster).unwrap();
         pass(&mut scrapes, ROUNDS).await;
         scrapes.fired(expected).await.unwrap();
@@ -282,7 +283,7 @@ async fn an_alert_reports_a_nearly_exhausted_quota() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn an_alert_reports_growth_that_reaches_the_quota_within_four_hours() {
+async fn alert_fires_when_growth_would_reach_quota_in_4_hours() {
     let cluster = of(1).flag(format!("--quota-backend-bytes={}", 128 * MIB)).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     // Four hours are 480 rounds. In this time, 50 KiB per round don't fill the quota, but 500 KiB do.
@@ -298,7 +299,7 @@ async fn an_alert_reports_growth_that_reaches_the_quota_within_four_hours() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn an_alert_reports_a_store_with_more_than_half_free_space_until_it_is_defragmented() {
+async fn fragmentation_alert_fires_until_defrag() {
     let cluster = of(1).start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     fill(&mut client, "kept", 110, MIB).await;

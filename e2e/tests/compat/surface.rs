@@ -1,7 +1,7 @@
-//! Checks that docs/compatibility.md lists all differences between our programs and upstream's, no others, and a reason
-//! for each.
+//! Checks that docs/compatibility.md lists exactly the differences from etcd in flags, commands, HTTP paths and
+//! metrics, each with a reason.
 //!
-//! `make compatibility` updates the tables of the page.
+//! `make compatibility` updates its tables.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -91,7 +91,7 @@ async fn commands(flavour: Flavour) -> Surface {
     all
 }
 
-/// Makes calls of many kinds, because a metric with labels appears only after it has counted something.
+/// Sends many kinds of requests, because a labelled metric only appears after its first sample.
 async fn use_it(cluster: &Cluster) {
     let mut client = cluster.members()[0].client().await.unwrap();
     let lease = client.lease_grant(60, None).await.unwrap().id();
@@ -145,7 +145,7 @@ fn texts(folder: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Checks that the tests which the page names exist.
+/// Checks that every test cited in docs/compatibility.md exists.
 fn check_names(page: &str) {
     let (_, table) = page.split_once("<!-- behaviour -->\n").unwrap();
     let (table, _) = table.split_once("<!-- end -->").unwrap();
@@ -156,7 +156,7 @@ fn check_names(page: &str) {
         let [_, _, _, shown, _] = row.split('|').collect::<Vec<_>>()[..] else { panic!("{row}") };
         for name in shown.split('`').skip(1).step_by(2) {
             let wanted = format!("fn {name}(");
-            assert!(tests.iter().any(|text| text.contains(&wanted)), "the page names {name}, which is no test");
+            assert!(tests.iter().any(|text| text.contains(&wanted)), "the page names {name}, but no such test exists");
             names += 1;
         }
     }
@@ -164,7 +164,7 @@ fn check_names(page: &str) {
 }
 
 #[tokio::test]
-async fn the_page_lists_every_difference_and_no_others() {
+async fn compatibility_doc_lists_exactly_all_differences_from_etcd() {
     let (theirs, ours) = (single(Flavour::Upstream).await, single(Flavour::Quorate).await);
     let tables: [(&str, BTreeMap<String, String>); 4] = [
         ("flags", differences(&flags(Flavour::Upstream).await, &flags(Flavour::Quorate).await)),
@@ -185,7 +185,7 @@ async fn the_page_lists_every_difference_and_no_others() {
         let gone: Vec<&str> = page.lines().filter(|line| !now.contains(line)).collect();
         assert!(
             now == page,
-            "`make compatibility` writes it\nnot on the page: {changed:#?}\nno more so: {gone:#?}\n(neither: a row is there twice)"
+            "run `make compatibility`\nmissing rows: {changed:#?}\noutdated rows: {gone:#?}\n(if both are empty, a row is duplicated)"
         );
     }
     let unexplained: Vec<&str> = now.lines().filter(|line| line.ends_with(&format!("| {UNEXPLAINED} |"))).collect();

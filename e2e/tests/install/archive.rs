@@ -1,4 +1,4 @@
-//! Tests the archives.
+//! Tests the release tarballs.
 
 use quorate_e2e::binaries::released;
 use quorate_e2e::client::ctl::Ctl;
@@ -6,10 +6,11 @@ use quorate_e2e::environment::root::Root;
 
 use super::ARCHITECTURE;
 
-/// Extracts an archive into an empty root directory. Only a static build must run there without the libraries of `programs`.
+/// Extracts a tarball into an empty root file system. Unless the build is static, also copies the shared libraries that
+/// `programs` need.
 async fn unpacked(name: &str, programs: &[&str]) -> Root {
     let root = Root::new().unwrap();
-    // As in scripts that install etcd.
+    // Strip the top-level directory, as install scripts for etcd do.
     root.unpack(&released(name, &format!("-linux-{ARCHITECTURE}.tar.gz")).unwrap(), 1).await.unwrap();
     if std::env::var_os("QUORATE_STATIC").is_none() {
         for program in programs {
@@ -20,7 +21,7 @@ async fn unpacked(name: &str, programs: &[&str]) -> Root {
 }
 
 #[tokio::test]
-async fn the_programs_of_the_archive_need_nothing_else() {
+async fn tarball_binaries_run_in_empty_chroot() {
     let root = unpacked("quorate-v", &["etcd", "etcdctl"]).await;
     for name in ["etcd", "etcdctl", "etcdutl", "quorate-backup", "README.md", "LICENSE", "docs/running.md"] {
         assert!(root.path().join(name).is_file(), "{name}");
@@ -29,7 +30,7 @@ async fn the_programs_of_the_archive_need_nothing_else() {
 }
 
 #[tokio::test]
-async fn the_plugin_runs_from_its_archive() {
+async fn kubectl_plugin_runs_from_tarball() {
     let root = unpacked("kubectl-quorate-v", &["kubectl-quorate"]).await;
     let plugin = Ctl::of("unshare".into()).argument(format!("--root={}", root.path().display()));
     let help = plugin.run(&["/kubectl-quorate", "--help"]).await.unwrap().success().unwrap();

@@ -5,7 +5,7 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
-async fn the_bundle_has_the_operator_of_the_chart_and_all_definitions() {
+async fn olm_bundle_matches_helm_chart_and_contains_all_crds() {
     let root = Root::new().unwrap();
     root.unpack(&released("quorate-operator-bundle-v", ".tar.gz").unwrap(), 1).await.unwrap();
     let read = |path: &str| std::fs::read_to_string(root.path().join(path)).unwrap();

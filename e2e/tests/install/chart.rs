@@ -1,11 +1,11 @@
-//! Tests the packed charts.
+//! Tests the packaged Helm charts.
 
 use quorate_e2e::binaries::{self, released};
 use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
-async fn the_charts_name_images_of_the_layout() {
+async fn packaged_charts_render_and_reference_released_images() {
     let layout = Root::new().unwrap();
     layout.unpack(&released("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
     let index = std::fs::read_to_string(layout.path().join("index.json")).unwrap();

@@ -1,4 +1,4 @@
-//! Tests the image layout.
+//! Tests the container images, which are released as an OCI image layout.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::ARCHITECTURE;
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// Returns the path of the content with this descriptor.
+/// Returns the path of the blob that an OCI descriptor refers to.
 fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
     layout.join("blobs").join(descriptor["digest"].as_str().unwrap().replace(':', "/"))
 }
@@ -22,7 +22,7 @@ fn read(path: &Path) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// Extracts the layout into a directory, and returns the image with this name for this machine: its configuration and the paths of its layers.
+/// Extracts the OCI layout. Returns the config and layer paths of the image `name` for the host architecture.
 async fn image(layout: &Root, name: &str) -> (Value, Vec<PathBuf>) {
     layout.unpack(&released("quorate-images-v", ".tar").unwrap(), 0).await.unwrap();
     let layout = layout.path();
@@ -38,7 +38,7 @@ async fn image(layout: &Root, name: &str) -> (Value, Vec<PathBuf>) {
 }
 
 #[tokio::test]
-async fn the_image_serves_as_its_user_and_trusts_no_private_authority() {
+async fn image_runs_as_non_root_and_trusts_no_private_ca() {
     let layout = Root::new().unwrap();
     let (config, layers) = image(&layout, "ghcr.io/quorate/quorate:v3.7.3").await;
     assert_eq!(config["config"]["Cmd"][0], "/usr/local/bin/etcd");
@@ -48,7 +48,7 @@ async fn the_image_serves_as_its_user_and_trusts_no_private_authority() {
         root.unpack(&layer, 0).await.unwrap();
     }
     let trusted = std::fs::read_to_string(root.path().join("etc/ssl/certs/ca-certificates.crt")).unwrap();
-    // Authorities that only the machine trusts on which the release was made.
+    // The build host's private CAs must not leak into the image.
     for added in std::fs::read_dir("/usr/local/share/ca-certificates").into_iter().flatten() {
         let added = std::fs::read_to_string(added.unwrap().path()).unwrap();
         assert!(!trusted.contains(added.trim()), "the image trusts {added}");
@@ -58,7 +58,7 @@ async fn the_image_serves_as_its_user_and_trusts_no_private_authority() {
 }
 
 #[tokio::test]
-async fn kubernetes_runs_the_image() {
+async fn image_runs_in_kubernetes_pod() {
     let kubernetes = Kubernetes::builder().image(Image::Released).start().await.unwrap();
     let pod = format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: etcd}}, spec: {{containers: [{{name: etcd, image: '{}', \

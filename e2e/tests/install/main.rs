@@ -1,5 +1,8 @@
-//! Installs a release in each way that docs/running.md describes, and puts and gets a key where nothing else is installed. Needs root.
-//! The files are in `QUORATE_RELEASE`. `QUORATE_STATIC` says that their binaries must run without shared libraries.
+//! Installs a release on a clean system in each way that docs/running.md describes, then puts and gets a key. Needs
+//! root.
+//!
+//! `QUORATE_RELEASE` is the directory with the release artifacts. If `QUORATE_STATIC` is set, the binaries must run
+//! without shared libraries.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed unwrap in a test is its report")]
 
 mod archive;
@@ -8,5 +11,5 @@ mod chart;
 mod image;
 mod package;
 
-/// Name of this machine's CPU in the names of files.
+/// The host architecture, as it appears in artifact names.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };

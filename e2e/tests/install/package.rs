@@ -6,13 +6,13 @@ use quorate_e2e::environment::debian::Debian;
 use super::ARCHITECTURE;
 
 #[tokio::test]
-async fn the_service_serves_when_it_is_enabled_and_its_data_stays_when_it_is_removed() {
+async fn deb_service_starts_only_when_enabled_and_purge_keeps_data() {
     let debian = Debian::start().await.unwrap();
     let package = debian.receive(&released("quorate_", &format!("_{ARCHITECTURE}.deb")).unwrap()).unwrap();
     let install = format!("apt-get install --yes {package} 2>&1");
     let told = debian.run(&install).await.unwrap();
     assert!(told.contains("start the server with `systemctl enable --now quorate`"), "{told}");
-    // An empty server must not take the place of an etcd that has served on the machine.
+    // The service must not start on install: an empty server could take over the clients of an existing etcd.
     assert!(debian.run("systemctl is-active quorate").await.is_err());
     debian.run("systemctl enable --now quorate").await.unwrap();
     debian.run("etcdctl put greeting hello").await.unwrap();
@@ -20,7 +20,7 @@ async fn the_service_serves_when_it_is_enabled_and_its_data_stays_when_it_is_rem
 
     debian.run("apt-get purge --yes quorate").await.unwrap();
     assert!(debian.run("systemctl is-active quorate").await.is_err());
-    // As after `cp` by an administrator.
+    // Simulate the owner and mode that a `cp` by root leaves behind.
     debian.run("chown --recursive root: /var/lib/quorate && chmod 755 /var/lib/quorate").await.unwrap();
     debian.run(&install).await.unwrap();
     debian.run("systemctl enable --now quorate").await.unwrap();

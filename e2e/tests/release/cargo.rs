@@ -1,4 +1,4 @@
-//! Installs the programs with cargo from the repository, without the settings of this checkout.
+//! Tests `cargo install --git`, without this checkout's cargo configuration.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use quorate_e2e::binaries::repository;
 use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
-async fn cargo_installs_the_server_and_its_tools() {
+async fn cargo_install_builds_working_server_and_tools() {
     let root = Root::new().unwrap();
     let mut cargo = Command::new("cargo");
     cargo.args(["install", "--locked", "--quiet", "--git"]).arg(format!("file://{}", repository().display()));
@@ -15,7 +15,7 @@ async fn cargo_installs_the_server_and_its_tools() {
     for variable in ["ROCKSDB_LIB_DIR", "ROCKSDB_STATIC", "RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS"] {
         cargo.env_remove(variable);
     }
-    // The second package and later runs reuse the dependencies.
+    // With a shared target directory, the second package and later runs reuse the compiled dependencies.
     cargo.env("CARGO_TARGET_DIR", repository().join("target/install"));
     assert!(cargo.status().unwrap().success());
     for program in ["bin/etcd", "bin/etcdctl", "bin/etcdutl"] {

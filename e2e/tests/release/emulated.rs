@@ -1,10 +1,11 @@
-//! Tests the programs for a 64-bit ARM. `make test GROUPS=release` also runs the transcripts with them.
+//! Runs the arm64 binaries under emulation. `make test GROUPS=release` also runs the etcdctl transcript tests with
+//! them.
 
 use quorate_e2e::binaries::released;
 use quorate_e2e::environment::root::Root;
 
 #[tokio::test]
-async fn the_programs_for_arm_need_nothing_else() {
+async fn arm64_binaries_run_in_empty_chroot() {
     let root = Root::emulated().unwrap();
     root.unpack(&released("quorate-v", "-linux-arm64.tar.gz").unwrap(), 1).await.unwrap();
     root.must_serve("", "/", 0).await.unwrap();

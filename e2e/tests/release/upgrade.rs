@@ -3,14 +3,14 @@
 use quorate_e2e::binaries::{released, tool};
 use quorate_e2e::environment::debian::Debian;
 
-/// Ending of the package's name for this machine. The release has packages for other CPUs too.
+/// File name suffix that selects the package for the host architecture.
 const ENDING: &str = if cfg!(target_arch = "aarch64") { "_arm64.deb" } else { "_amd64.deb" };
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn an_upgrade_keeps_data_users_and_settings() {
+async fn deb_upgrade_keeps_data_users_and_settings() {
     let mut debian = Debian::start().await.unwrap();
-    // The earlier server asks for the address of `localhost`.
+    // The earlier release needs to resolve `localhost`.
     debian.run("echo 127.0.0.1 localhost >/etc/hosts").await.unwrap();
     let earlier = debian.receive(&tool(&format!("quorate_0.0.1-1{ENDING}")).unwrap()).unwrap();
     debian.run(&format!("apt-get install --yes {earlier}")).await.unwrap();

@@ -1,4 +1,4 @@
-//! Invalid calls about users, roles and permissions, without and with authentication.
+//! Invalid Auth RPCs, with authentication disabled and enabled.
 
 use prost::Message;
 use quorate_proto::authpb::{Permission, UserAddOptions};
@@ -7,17 +7,17 @@ use quorate_proto::etcdserverpb as pb;
 use super::wire::framed;
 use super::{Report, TOO_LARGE_BYTES, UNKNOWN, agree};
 
-/// Length of a password that is a byte longer than bcrypt allows.
+/// One byte more than bcrypt accepts.
 const LONG_PASSWORD: usize = 73;
 
-/// Method, description and framed message of a call.
+/// The method, test case name and framed message of an RPC.
 type Call = (&'static str, String, Vec<u8>);
 
 fn call(method: &'static str, name: impl Into<String>, request: impl Message) -> Call {
     (method, name.into(), framed(&request))
 }
 
-/// Returns names that no user or role should have, each with a description.
+/// Returns invalid and unusual user or role names, each with a description.
 fn names() -> [(&'static str, String); 5] {
     let huge = "n".repeat(TOO_LARGE_BYTES);
     [("no name", ""), ("a zero", "\0"), ("lines", "a\nb"), ("missing", "missing"), ("a huge name", &huge)]
@@ -35,7 +35,7 @@ fn users() -> Vec<Call> {
     let mut calls = vec![
         call("UserAdd", "empty password", add("u", text(""), None)),
         call("UserAdd", "empty options", add("v", text("p"), Some(false))),
-        call("UserAdd", "a password that isn't to be", add("w", text("p"), Some(true))),
+        call("UserAdd", "a password despite no_password", add("w", text("p"), Some(true))),
         call("UserAdd", "a long password", add("x", "p".repeat(LONG_PASSWORD), None)),
         call("UserAdd", "a huge password", add("x", "p".repeat(TOO_LARGE_BYTES), None)),
         call("UserAdd", "no hash", pb::AuthUserAddRequest { hashed_password: text("?"), ..add("y", text(""), None) }),
@@ -45,7 +45,7 @@ fn users() -> Vec<Call> {
             calls.push(call("UserAdd", what, add(&name, text("p"), None)));
             calls.push(call("UserAdd", format!("{what} without password"), add(&name, text(""), Some(true))));
         }
-        // In our server, reads don't go through the log, so only gRPC's limit applies to them.
+        // Quorate doesn't send these reads through Raft, so only gRPC's message size limit applies to them.
         if what != "a huge name" {
             calls.push(call("UserGet", what, pb::AuthUserGetRequest { name: name.clone() }));
         }
@@ -68,7 +68,7 @@ fn users() -> Vec<Call> {
         ("none", "u", text(""), text("")),
         ("no hash", "u", text(""), text("?")),
         ("a long one", "u", "p".repeat(LONG_PASSWORD), text("")),
-        ("of a user without", "w", text("p"), text("")),
+        ("of a passwordless user", "w", text("p"), text("")),
     ] {
         let request = pb::AuthUserChangePasswordRequest { name: text(name), password, hashed_password };
         calls.push(call("UserChangePassword", what, request));
@@ -120,8 +120,8 @@ async fn twice(report: &mut Report, calls: &[Call]) {
     }
 }
 
-/// Checks our limit for the length of names. etcd has no limit and ends after a longer name, because its database can't
-/// store it.
+/// Checks Quorate's limit on the length of names. etcd has no limit: a longer name crashes it, because bbolt can't
+/// store the key.
 async fn long_names(report: &mut Report) {
     let refused = "InvalidArgument: etcdserver: name is too long, 32768 bytes are allowed";
     for (bytes, expected) in [(32_768, "ok"), (32_769, refused)] {
@@ -137,7 +137,7 @@ async fn long_names(report: &mut Report) {
 async fn table(report: &mut Report) {
     let text = str::to_owned;
     let enable = call("AuthEnable", "without root", pb::AuthEnableRequest {});
-    let disable = call("AuthDisable", "that is off", pb::AuthDisableRequest {});
+    let disable = call("AuthDisable", "already disabled", pb::AuthDisableRequest {});
     twice(report, &[enable.clone(), disable.clone()]).await;
     twice(report, &roles()).await;
     twice(report, &users()).await;
@@ -164,6 +164,6 @@ async fn table(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn bad_calls_about_users_and_roles_are_answered_as_by_upstream() {
+async fn invalid_auth_requests_match_etcd() {
     agree(100, table).await;
 }

@@ -1,4 +1,4 @@
-//! Calls with authentication enabled, from clients whose certificates have no common name or that of an unknown user.
+//! Client certificate authentication with a common name (CN) that is empty or names an unknown user.
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::certs::Wanted;
@@ -26,7 +26,7 @@ const CALLS: &[&[&str]] = &[
     &["auth", "status"],
 ];
 
-/// Returns the response to each call: `ok` or the error.
+/// Returns the result of each command: `ok` or the error message.
 async fn answers(flavour: Flavour) -> Vec<String> {
     let mut secured = Secured::prepare(flavour, 1, &[]).unwrap();
     secured.start().await.unwrap();
@@ -41,7 +41,7 @@ async fn answers(flavour: Flavour) -> Vec<String> {
         let caller = secured.ctl(Flavour::Upstream, Some(&certificate)).unwrap();
         for arguments in CALLS {
             let output = caller.run(arguments).await.unwrap();
-            // Log lines of the client contain times, so they are ignored.
+            // Skip etcdctl's JSON log lines, which contain timestamps.
             let error = output.stderr.lines().rfind(|line| !line.starts_with('{')).unwrap_or_default();
             let answer = if output.code == 0 { "ok" } else { error };
             told.push(format!("{name:?} {}: {answer}", arguments.join(" ")));
@@ -51,7 +51,7 @@ async fn answers(flavour: Flavour) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn certificates_that_name_no_user_have_the_same_rights_as_with_upstream() {
+async fn client_cert_with_empty_or_unknown_cn_is_authorized_like_etcd() {
     let expected = answers(Flavour::Upstream).await;
     assert!(expected.iter().filter(|line| !line.ends_with("ok")).count() > CALLS.len(), "{expected:#?}");
     assert_eq!(answers(Flavour::under_test()).await, expected);

@@ -1,4 +1,4 @@
-//! Invalid calls about keys, leases and maintenance.
+//! Invalid KV, Lease and Maintenance RPCs.
 
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{self as pb};
@@ -17,9 +17,9 @@ fn ranges() -> Vec<(&'static str, pb::RangeRequest)> {
         ("no key with an end", pb::RangeRequest { range_end: "z".into(), ..range("") }),
         ("an end before the key", pb::RangeRequest { range_end: "a".into(), ..range("k") }),
         ("a negative limit", pb::RangeRequest { limit: -1, ..range("k") }),
-        ("the least limit", pb::RangeRequest { limit: i64::MIN, ..range("k") }),
+        ("the minimum limit", pb::RangeRequest { limit: i64::MIN, ..range("k") }),
         ("a negative revision", pb::RangeRequest { revision: -1, ..range("k") }),
-        ("a revision to come", pb::RangeRequest { revision: i64::MAX, ..range("k") }),
+        ("a future revision", pb::RangeRequest { revision: i64::MAX, ..range("k") }),
         ("an unknown order", pb::RangeRequest { sort_order: UNKNOWN, ..range("k") }),
         ("an unknown target", pb::RangeRequest { sort_target: UNKNOWN, ..range("k") }),
         ("a negative order", pb::RangeRequest { sort_order: -1, ..range("k") }),
@@ -36,11 +36,11 @@ fn put(key: &'static str) -> pb::PutRequest {
 fn puts() -> Vec<(&'static str, pb::PutRequest)> {
     vec![
         ("no key", put("")),
-        ("a lease that isn't", pb::PutRequest { lease: 1000, ..put("k") }),
+        ("an unknown lease", pb::PutRequest { lease: 1000, ..put("k") }),
         ("a negative lease", pb::PutRequest { lease: -1, ..put("k") }),
         ("a value to be ignored", pb::PutRequest { value: "v".into(), ignore_value: true, ..put("k") }),
         ("a lease to be ignored", pb::PutRequest { lease: 1, ignore_lease: true, ..put("k") }),
-        ("ignored value of nothing", pb::PutRequest { ignore_value: true, ..put("missing") }),
+        ("ignore_value on a missing key", pb::PutRequest { ignore_value: true, ..put("missing") }),
         ("too large", pb::PutRequest { value: vec![0; TOO_LARGE_BYTES].into(), ..put("k") }),
     ]
 }
@@ -60,7 +60,7 @@ fn transactions() -> Vec<(&'static str, pb::TxnRequest)> {
         ("a comparison without key", compare(pb::Compare::default())),
         ("a comparison without value", compare(of_k())),
         ("a comparison's end before its key", compare(pb::Compare { range_end: "a".into(), ..of_k() })),
-        ("a revision to come", success(vec![op(Op::RequestRange(pb::RangeRequest { revision: 999, ..range("k") }))])),
+        ("a future revision", success(vec![op(Op::RequestRange(pb::RangeRequest { revision: 999, ..range("k") }))])),
     ]
 }
 
@@ -109,7 +109,7 @@ async fn maintenance(report: &mut Report) {
     report.ask("etcdserverpb.Maintenance/Snapshot", "all of it", pb::SnapshotRequest {}).await;
     let request = pb::AlarmRequest { alarm: UNKNOWN, ..Default::default() };
     report.ask("etcdserverpb.Maintenance/Alarm", "an unknown one", request).await;
-    // etcd's server panics at this request and ends.
+    // This request makes etcd panic.
     let request = pb::AlarmRequest { action: UNKNOWN, ..Default::default() };
     report.only_here("etcdserverpb.Maintenance/Alarm", "an unknown action", request, "ok").await;
     for (action, version) in [(UNKNOWN, "3.6.0"), (0, ""), (0, "3"), (1, "3.6.0.0"), (1, "3.99.0"), (2, "")] {
@@ -119,11 +119,11 @@ async fn maintenance(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn bad_calls_about_keys_and_leases_are_answered_as_by_upstream() {
+async fn invalid_kv_and_lease_requests_match_etcd() {
     agree(25, table).await;
 }
 
 #[tokio::test]
-async fn bad_calls_of_maintenance_are_answered_as_by_upstream() {
+async fn invalid_maintenance_requests_match_etcd() {
     agree(8, maintenance).await;
 }

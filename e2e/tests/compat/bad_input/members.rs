@@ -1,4 +1,4 @@
-//! Invalid calls about members, with unknown ids and invalid URLs.
+//! Membership RPCs with unknown member IDs and invalid peer URLs.
 
 use quorate_proto::etcdserverpb as pb;
 
@@ -21,8 +21,8 @@ fn lists() -> Vec<(&'static str, Vec<String>)> {
         ("no port", list(&["http://127.0.0.1"])),
         ("no host and port", list(&["http://"])),
         ("a path", list(&["http://127.0.0.1:1/path"])),
-        ("no text", list(&["http://\0:1"])),
-        ("a port that is none", list(&["http://127.0.0.1:port"])),
+        ("a NUL byte", list(&["http://\0:1"])),
+        ("a non-numeric port", list(&["http://127.0.0.1:port"])),
         ("a good one and a bad one", list(&["http://127.0.0.1:1", "nowhere"])),
         ("100,000 empty ones", vec![String::new(); 100_000]),
     ]
@@ -35,13 +35,13 @@ async fn table(report: &mut Report) {
             let request = pb::MemberAddRequest { peer_ur_ls: peer_ur_ls.clone(), is_learner };
             report.ask(ADD, name, request).await;
         }
-        // etcd accepts these URLs, and a member of a larger cluster ends because of them.
+        // etcd accepts these URLs, and in a multi-member cluster they crash a member.
         let request = pb::MemberUpdateRequest { id: own.id, peer_ur_ls };
         report.only_here(UPDATE, name, request, BAD_URLS).await;
     }
     for is_learner in [false, true] {
         let request = pb::MemberAddRequest { peer_ur_ls: own.peer_ur_ls.clone(), is_learner };
-        report.ask(ADD, "a URL that another has", request).await;
+        report.ask(ADD, "another member's URL", request).await;
     }
     report.ask(PROMOTE, "a voter", pb::MemberPromoteRequest { id: own.id }).await;
     report.ask(REMOVE, "the last voter", pb::MemberRemoveRequest { id: own.id }).await;
@@ -54,9 +54,9 @@ async fn table(report: &mut Report) {
     report.ask(ADD, "a second learner", another).await;
     report.ask(PROMOTE, "a learner that never started", pb::MemberPromoteRequest { id: learner }).await;
     let taken = pb::MemberUpdateRequest { id: learner, peer_ur_ls: own.peer_ur_ls.clone() };
-    report.ask(UPDATE, "a URL that another has", taken).await;
+    report.ask(UPDATE, "another member's URL", taken).await;
     report.ask(REMOVE, "a learner", pb::MemberRemoveRequest { id: learner }).await;
-    for (name, id) in [("one that is gone", learner), ("0", 0), ("1", 1), ("the largest", u64::MAX)] {
+    for (name, id) in [("a removed member", learner), ("0", 0), ("1", 1), ("the largest", u64::MAX)] {
         report.ask(REMOVE, name, pb::MemberRemoveRequest { id }).await;
         report.ask(PROMOTE, name, pb::MemberPromoteRequest { id }).await;
         report.ask(UPDATE, name, pb::MemberUpdateRequest { id, peer_ur_ls: peer_ur_ls.clone() }).await;
@@ -64,6 +64,6 @@ async fn table(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn bad_calls_about_members_are_answered_as_by_upstream() {
+async fn invalid_membership_requests_match_etcd() {
     agree(30, table).await;
 }

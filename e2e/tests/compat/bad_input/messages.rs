@@ -1,4 +1,4 @@
-//! Malformed messages, and messages that no client would send.
+//! Malformed and unusual gRPC frames and protobuf encodings.
 
 use std::io::Write;
 
@@ -12,7 +12,7 @@ use super::{Report, agree, line};
 const RANGE: &str = "etcdserverpb.KV/Range";
 const PUT: &str = "etcdserverpb.KV/Put";
 const TXN: &str = "etcdserverpb.KV/Txn";
-/// Announced length of a message whose bytes are never sent.
+/// Length prefix of a message whose bytes are never sent.
 const ANNOUNCED: u32 = 0xffff_fff0;
 const MANY: usize = 100_000;
 
@@ -25,8 +25,8 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         ("half a message", frame(0, &key)[..6].to_vec()),
         ("a good message", frame(0, &key)),
         ("two messages", [frame(0, &key), frame(0, &key)].concat()),
-        ("a huge message that doesn't come", [&[0], &ANNOUNCED.to_be_bytes()[..], &key].concat()),
-        ("compressed by nothing", frame(1, &key)),
+        ("a huge length prefix", [&[0], &ANNOUNCED.to_be_bytes()[..], &key].concat()),
+        ("compressed without grpc-encoding", frame(1, &key)),
         ("an unknown flag", frame(7, &key)),
     ]
 }
@@ -36,22 +36,22 @@ fn fields() -> Vec<(&'static str, Vec<u8>)> {
     let key = bytes(1, b"k");
     vec![
         ("half a field", key[..2].to_vec()),
-        ("a wire type that isn't", vec![0x0e, 1]),
+        ("an invalid wire type", vec![0x0e, 1]),
         ("field 0", vec![0x02, 1, b'k']),
-        ("the end of a group that never began", vec![0x0c]),
-        ("a number without end", [&key[..], &[0x18], &[0xff; 11]].concat()),
+        ("an unmatched end-group tag", vec![0x0c]),
+        ("an unterminated varint", [&key[..], &[0x18], &[0xff; 11]].concat()),
         ("unknown fields", [number(99, 1), key.clone(), bytes(100, b"\xff")].concat()),
         ("an unknown group", [&key[..], &[0x9b, 0x06, 0x08, 0x01, 0x9c, 0x06]].concat()),
         ("unknown groups, a million deep", vec![0x7b; 1_000_000]),
         ("a key twice", [bytes(1, b"\xff"), key.clone()].concat()),
         ("fields in any order", [number(7, 1), number(3, 1), key.clone()].concat()),
-        ("a truth of 2", [key.clone(), number(7, 2)].concat()),
+        ("a bool of 2", [key.clone(), number(7, 2)].concat()),
         ("an order beyond 32 bits", [key.clone(), number(5, 1 << 32)].concat()),
         ("a negative order", [key, number(5, u64::MAX)].concat()),
     ]
 }
 
-/// Returns methods with messages that contain invalid UTF-8 in a field for text.
+/// Returns methods, each with a message that has invalid UTF-8 in a string field.
 fn texts() -> Vec<(&'static str, Vec<u8>)> {
     let text = bytes(1, b"\xff\xfe");
     vec![
@@ -66,7 +66,7 @@ fn texts() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Returns a transaction with nested transactions. `depth` includes the outermost one.
 fn nested(depth: usize) -> Vec<u8> {
-    // Written in reverse, because the length of a message comes before its content.
+    // Encode back to front, because a message's length precedes its content.
     let mut reversed = Vec::new();
     for _ in 1..depth {
         for field in [4, 2] {
@@ -109,7 +109,7 @@ async fn compressed(report: &mut Report) {
         ("not compressed after all", frame(0, &key)),
         ("compressed by another method", frame(1, &key)),
         ("half of it, compressed", frame(1, &whole[..whole.len() / 2])),
-        ("much, compressed to little", frame(1, &zipped(&bytes(1, &vec![0; 100 << 20])))),
+        ("a decompression bomb", frame(1, &zipped(&bytes(1, &vec![0; 100 << 20])))),
     ];
     for (name, body) in messages {
         report.send(RANGE, name, &[("grpc-encoding", b"gzip")], body).await;
@@ -119,7 +119,7 @@ async fn compressed(report: &mut Report) {
 async fn table(report: &mut Report) {
     report.send(PUT, "a key", &[], frame(0, &bytes(1, b"k"))).await;
     if report.flavour == Flavour::Quorate {
-        // etcd never answers a call without a message, and accepts up to 10,000 levels of transactions.
+        // etcd never responds to an RPC without a message, and accepts transactions nested up to 10,000 deep.
         assert_eq!(line(report.wire.call(RANGE, &[], Vec::new()).await), "Internal: Missing request message.");
         let deep = report.wire.call(TXN, &[], frame(0, &nested(100_000))).await;
         assert_eq!(line(deep), "InvalidArgument: etcdserver: too many operations in txn request");
@@ -139,7 +139,7 @@ async fn table(report: &mut Report) {
     }
     for method in ["etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"] {
         for (name, body) in frames() {
-            if ["half a message", "a huge message that doesn't come", "compressed by nothing"].contains(&name) {
+            if ["half a message", "a huge length prefix", "compressed without grpc-encoding"].contains(&name) {
                 report.send(method, name, &[], body).await;
             }
         }
@@ -150,6 +150,6 @@ async fn table(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn malformed_messages_are_answered_as_by_upstream() {
+async fn malformed_messages_are_handled_like_etcd() {
     agree(25, table).await;
 }

@@ -1,4 +1,4 @@
-//! Invalid headers, especially tokens.
+//! Invalid gRPC metadata, especially auth tokens.
 
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb as pb;
@@ -15,8 +15,8 @@ fn headers() -> Vec<(&'static str, Vec<Header<'static>>)> {
         ("no version", vec![(version, b"")]),
         ("a version that is no UTF-8", vec![(version, b"\xff")]),
         ("a second version that is no UTF-8", vec![(version, b"3.7"), (version, b"\xff")]),
-        ("a leader is needed, maybe", vec![("hasleader", b"TRUE")]),
-        ("a leader is needed, or not", vec![("hasleader", b""), ("hasleader", b"\xff")]),
+        ("hasleader in upper case", vec![("hasleader", b"TRUE")]),
+        ("two invalid hasleader values", vec![("hasleader", b""), ("hasleader", b"\xff")]),
         ("a long header", vec![("x-long", &[b'x'; 30_000])]),
         ("a header of a megabyte", vec![("x-long", &[b'x'; 1_000_000])]),
         ("time without unit", vec![("grpc-timeout", b"5")]),
@@ -24,7 +24,7 @@ fn headers() -> Vec<(&'static str, Vec<Header<'static>>)> {
         ("a negative time", vec![("grpc-timeout", b"-5S")]),
         ("a time too long", vec![("grpc-timeout", b"123456789S")]),
         ("no time", vec![("grpc-timeout", b"0S")]),
-        ("a time that is no text", vec![("grpc-timeout", b"\xffS")]),
+        ("a non-UTF-8 timeout", vec![("grpc-timeout", b"\xffS")]),
         ("a long time", vec![("grpc-timeout", b"99999999H")]),
         ("an unknown encoding", vec![("grpc-encoding", b"lzma")]),
         ("no encoding", vec![("grpc-encoding", b"identity")]),
@@ -76,12 +76,12 @@ async fn tokens(report: &mut Report) {
         ("an empty token and a good one for HTTP", vec![("token", b""), ("authorization", reader)]),
         ("a token without index", vec![("token", b"AAAAAAAAAAAAAAAA")]),
         ("a token without letters", vec![("token", b".1")]),
-        ("a token of nobody", vec![("token", b"AAAAAAAAAAAAAAAA.1")]),
-        ("a token to come", vec![("token", b"AAAAAAAAAAAAAAAA.99999999999999999999")]),
-        ("a token of many", vec![("token", b"A.1.2.3")]),
+        ("an unknown token", vec![("token", b"AAAAAAAAAAAAAAAA.1")]),
+        ("a token with an overflowing index", vec![("token", b"AAAAAAAAAAAAAAAA.99999999999999999999")]),
+        ("a token with too many parts", vec![("token", b"A.1.2.3")]),
         ("a token of another server", vec![("token", b"eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QifQ.")]),
-        ("a token that is no text", vec![("token", b"\xff\xfe")]),
-        ("a token of who is gone", vec![("token", leaver)]),
+        ("a non-UTF-8 token", vec![("token", b"\xff\xfe")]),
+        ("a deleted user's token", vec![("token", leaver)]),
     ];
     let range = |key: &'static str| framed(&pb::RangeRequest { key: key.into(), ..Default::default() });
     let calls = [
@@ -113,11 +113,11 @@ async fn table(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn bad_tokens_are_answered_as_by_upstream() {
+async fn invalid_tokens_are_handled_like_etcd() {
     agree(100, tokens).await;
 }
 
 #[tokio::test]
-async fn bad_headers_are_answered_as_by_upstream() {
+async fn invalid_headers_are_handled_like_etcd() {
     agree(5, table).await;
 }

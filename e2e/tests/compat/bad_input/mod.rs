@@ -1,5 +1,5 @@
-//! Invalid gRPC calls. The server must return upstream's code and text, and a refused call must change no data. The
-//! server must not panic or keep memory for such calls.
+//! Differential tests with invalid gRPC requests. Quorate must return etcd's status code and message, and a rejected
+//! request must not change any data. The server must not panic or leak memory.
 
 mod accounts;
 mod certificates;
@@ -23,12 +23,11 @@ use tonic::Status;
 
 use self::wire::{Header, Wire, framed};
 
-/// Length above `--max-request-bytes`, but below gRPC's own limit for a message.
+/// Above `--max-request-bytes`, but below gRPC's message size limit.
 const TOO_LARGE_BYTES: usize = 1_600_000;
-/// Number that no protobuf enumeration defines.
+/// A value that no protobuf enum defines.
 const UNKNOWN: i32 = 99;
-/// Beginnings of errors whose text comes from a library in upstream's server. For these, only the code must be the
-/// same.
+/// Prefixes of errors that come from grpc-go, not from etcd itself. For these, only the status code must match.
 const LIBRARYS_WORDS: [&str; 10] = [
     "Unimplemented: unknown method",
     "Unknown: EOF",
@@ -41,11 +40,10 @@ const LIBRARYS_WORDS: [&str; 10] = [
     "Internal: malformed grpc-timeout",
     "Unimplemented: grpc: Decompressor is not installed",
 ];
-/// Maximum resident memory of our server after a table of calls. It is twice what a server needs that got only valid
-/// calls.
+/// Limit on Quorate's RSS after all cases of a test: twice the RSS of a server that only got valid requests.
 const MOST_RESIDENT_BYTES: u64 = 256 << 20;
 
-/// Sends calls to a server and records its responses.
+/// Sends RPCs to a server and records its responses.
 struct Report {
     flavour: Flavour,
     endpoint: String,
@@ -60,7 +58,7 @@ impl Report {
         self.send(method, name, &[], framed(&request)).await;
     }
 
-    /// Sends a call. Uses root's token if `headers` is empty.
+    /// Sends a raw request body and records the result. Uses root's token if `headers` is empty.
     async fn send(&mut self, method: &str, name: &str, headers: &[Header<'_>], body: Vec<u8>) {
         let before = self.state().await;
         let own = self.credentials();
@@ -73,7 +71,7 @@ impl Report {
         if self.token.is_empty() { Vec::new() } else { vec![("token", self.token.as_bytes())] }
     }
 
-    /// Records a response. A refused call must not have changed the server's state.
+    /// Records a result. If it is an error, asserts that the server's state hasn't changed.
     async fn add(&mut self, method: &str, name: &str, answer: String, before: State) {
         let name = format!("{method}: {name}");
         if answer != "ok" {
@@ -82,8 +80,7 @@ impl Report {
         self.lines.push((name, answer));
     }
 
-    /// Makes a call that only our server gets, because etcd accepts it or fails at it. docs/compatibility.md has the
-    /// reasons.
+    /// Sends an RPC to Quorate only, because etcd wrongly accepts it or crashes. See docs/compatibility.md.
     async fn only_here(&mut self, method: &str, name: &str, request: impl Message, expected: &str) {
         if self.flavour == Flavour::Quorate {
             self.ask(method, name, request).await;
@@ -113,7 +110,7 @@ impl Report {
     }
 }
 
-/// Data that a refused call must not change.
+/// Server state that a rejected request must not change.
 #[derive(Debug, PartialEq)]
 struct State {
     revision: i64,
@@ -129,7 +126,7 @@ fn line<T>(answer: Result<T, Status>) -> String {
     }
 }
 
-/// Starts a server, makes the calls of a table, and returns the responses.
+/// Starts a server, runs the test cases against it, and returns the results.
 async fn answers(flavour: Flavour, table: &impl AsyncFn(&mut Report)) -> Vec<(String, String)> {
     let mut server = Cluster::builder(flavour, 1).flag("--bcrypt-cost=4").start().await.unwrap();
     let endpoint = server.endpoints().remove(0);
@@ -150,7 +147,7 @@ fn is_same(expected: &str, got: &str) -> bool {
     expected == got || is_worded && code(expected) == code(got)
 }
 
-/// Checks that both servers give the same responses to the calls of a table, and that at least `refused` answers are
+/// Asserts that Quorate and etcd return the same result for each test case, and that at least `refused` results are
 /// errors.
 async fn agree(refused: usize, table: impl AsyncFn(&mut Report)) {
     let expected = answers(Flavour::Upstream, &table).await;

@@ -1,4 +1,4 @@
-//! Invalid calls about locks and elections, with wrong names, leases and leader keys.
+//! Lock and Election RPCs with invalid names, leases and leader keys.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::{
@@ -20,8 +20,8 @@ fn huge() -> prost::bytes::Bytes {
     vec![b'n'; TOO_LARGE_BYTES].into()
 }
 
-/// Compares the keys of locks and leaders, whose names contain the lease. They must be the same as etcd's, because
-/// clients use them.
+/// Records lock keys and leader keys, which contain the lease ID. Clients rely on their format, so it must match
+/// etcd's.
 async fn keys(report: &mut Report) {
     for id in LEASES {
         report.ask("etcdserverpb.Lease/LeaseGrant", &id.to_string(), pb::LeaseGrantRequest { id, ttl: 600 }).await;
@@ -46,7 +46,7 @@ async fn keys(report: &mut Report) {
     }
 }
 
-/// Deletes all keys, which releases all locks and ends all leaderships.
+/// Deletes all keys, which releases all locks and resigns all election leaders.
 async fn leave(report: &mut Report) {
     let all = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
     report.ask("etcdserverpb.KV/DeleteRange", "everything", all).await;
@@ -70,9 +70,9 @@ async fn table(report: &mut Report) {
     let leaders = [
         ("none", None),
         ("an empty one", Some(LeaderKey::default())),
-        ("a key that isn't", Some(LeaderKey { name: "e".into(), key: "e/1".into(), rev: 1, lease: 0 })),
+        ("a missing key", Some(LeaderKey { name: "e".into(), key: "e/1".into(), rev: 1, lease: 0 })),
         (
-            "a key that isn't, of a lease that isn't",
+            "a missing key with an unknown lease",
             Some(LeaderKey { key: "e/1".into(), lease: 999, ..Default::default() }),
         ),
         ("a negative revision", Some(LeaderKey { key: "e/1".into(), rev: -1, ..Default::default() })),
@@ -85,11 +85,11 @@ async fn table(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn bad_calls_about_locks_and_elections_are_answered_as_by_upstream() {
+async fn invalid_lock_and_election_requests_match_etcd() {
     agree(20, table).await;
 }
 
 #[tokio::test]
-async fn keys_of_locks_and_leaders_are_upstreams_for_any_lease() {
+async fn lock_and_leader_keys_match_etcd_for_any_lease_id() {
     agree(3, keys).await;
 }

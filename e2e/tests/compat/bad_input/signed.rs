@@ -1,4 +1,4 @@
-//! Signed tokens: each server must accept those of the other, and refuse expired and incomplete ones.
+//! JWT interoperability: Quorate and etcd must accept each other's tokens, and reject expired or unsigned tokens.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Server {
 }
 
 #[tokio::test]
-async fn either_server_accepts_signed_tokens_of_the_other_until_they_expire() {
+async fn jwts_are_interchangeable_with_etcd_until_expiry() {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("key.pem");
     let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
@@ -59,7 +59,7 @@ async fn either_server_accepts_signed_tokens_of_the_other_until_they_expire() {
     }
     for flavour in FLAVOURS {
         let server = server(flavour, key, "1s").await;
-        let refused = wait::until("the token's end", LIMIT, async || {
+        let refused = wait::until("the token to expire", LIMIT, async || {
             let answer = server.ask(&server.token).await;
             Ok(if answer == "ok" { Look::NotYet(answer) } else { Look::Yes(answer) })
         });

@@ -1,4 +1,4 @@
-//! Invalid requests in streams for watches and leases.
+//! Invalid requests on Watch and LeaseKeepAlive streams.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tonic::Status;
 use super::{Report, TOO_LARGE_BYTES, UNKNOWN, agree};
 
 const LIMIT: Duration = Duration::from_secs(10);
-/// Id of a watcher that is created last. When the server confirms it, all earlier requests have been answered.
+/// ID of the watcher that is created last. Once the server confirms it, all earlier requests have been handled.
 const LAST: i64 = 1_000_000;
 
 fn create(create: pb::WatchCreateRequest) -> Option<RequestUnion> {
@@ -37,16 +37,16 @@ fn watches() -> Vec<(&'static str, Vec<Option<RequestUnion>>)> {
         ("an end before the key", vec![to("k", "a")]),
         ("an end that is the key", vec![to("k", "k")]),
         ("negative revisions", vec![from(-1), from(i64::MIN)]),
-        ("a revision to come", vec![from(i64::MAX)]),
+        ("a future revision", vec![from(i64::MAX)]),
         ("the same id twice", vec![with_id(5), with_id(5)]),
         ("negative ids", vec![with_id(-1), with_id(-2), with_id(i64::MIN)]),
         ("an id that was given", vec![create(of("k")), create(of("k")), with_id(1), with_id(2), create(of("k"))]),
         ("unknown filters", vec![filtered(vec![UNKNOWN, -1])]),
         ("every filter twice", vec![filtered(vec![0, 1, 0, 1])]),
         ("100,000 filters", vec![filtered(vec![0; 100_000])]),
-        ("cancel what isn't", vec![cancel(0), cancel(-1), cancel(i64::MAX)]),
+        ("cancel unknown ids", vec![cancel(0), cancel(-1), cancel(i64::MAX)]),
         ("cancel twice", vec![with_id(3), cancel(3), cancel(3), with_id(3)]),
-        ("progress of nothing", vec![progress(), progress()]),
+        ("progress without watchers", vec![progress(), progress()]),
         ("progress after all is cancelled", vec![with_id(3), cancel(3), progress()]),
     ]
 }
@@ -75,7 +75,7 @@ async fn table(report: &mut Report) {
     for (name, requests) in watches() {
         let before = report.state().await;
         let told = tokio::time::timeout(LIMIT, watched(&report.endpoint, requests)).await;
-        let told = told.unwrap_or_else(|_| panic!("no answer to {name}"));
+        let told = told.unwrap_or_else(|_| panic!("no response to {name}"));
         report.add("watch", name, format!("{told:?}"), before).await;
     }
     let huge = pb::WatchCreateRequest { key: vec![0; TOO_LARGE_BYTES].into(), ..Default::default() };
@@ -91,6 +91,6 @@ async fn table(report: &mut Report) {
 }
 
 #[tokio::test]
-async fn bad_requests_of_streams_are_answered_as_by_upstream() {
+async fn invalid_stream_requests_match_etcd() {
     agree(10, table).await;
 }

@@ -1,4 +1,4 @@
-//! Sends gRPC calls as raw bytes, because no generated client can send invalid ones.
+//! A gRPC client that sends raw bytes, because generated clients can't send malformed requests.
 
 use std::time::Duration;
 
@@ -11,13 +11,12 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tonic::{Code, Status};
 
-/// Time limit for a response.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A request's header. Its value can be any bytes.
+/// A request header whose value may be arbitrary bytes.
 pub type Header<'a> = (&'static str, &'a [u8]);
 
-/// Client for a member.
+/// Sends raw gRPC requests to one member.
 pub struct Wire {
     client: legacy::Client<HttpConnector, Full<Bytes>>,
     endpoint: String,
@@ -26,14 +25,13 @@ pub struct Wire {
 impl Wire {
     pub fn new(endpoint: &str) -> Self {
         let mut connector = HttpConnector::new();
-        // A request is written in two parts. Without this option, the second part would wait until the first is
-        // acknowledged.
+        // A request takes two writes. Nagle's algorithm would delay the second until the first is acknowledged.
         connector.set_nodelay(true);
         let client = legacy::Client::builder(TokioExecutor::new()).http2_only(true).build(connector);
         Self { client, endpoint: endpoint.to_owned() }
     }
 
-    /// Makes a call. Returns the framed messages of the response, or the error. `method` is a name such as
+    /// Sends an RPC. Returns the framed messages of the response, or the error. `method` is a name such as
     /// `etcdserverpb.KV/Range`.
     pub async fn call(&self, method: &str, headers: &[Header<'_>], body: Vec<u8>) -> Result<Bytes, Status> {
         let mut request = Request::post(format!("http://{}/{method}", self.endpoint))
@@ -49,15 +47,15 @@ impl Wire {
             if let Some(status) = Status::from_header_map(&head.headers) {
                 return if status.code() == Code::Ok { Ok(Bytes::new()) } else { Err(status) };
             }
-            assert_eq!(head.status, StatusCode::OK, "no status of gRPC");
+            assert_eq!(head.status, StatusCode::OK, "no gRPC status");
             let body = body.collect().await.map_err(|error| broken(&error))?;
             let status = body.trailers().and_then(Status::from_header_map).unwrap();
             if status.code() == Code::Ok { Ok(body.to_bytes()) } else { Err(status) }
         };
-        tokio::time::timeout(LIMIT, answer).await.unwrap_or_else(|_| Err(Status::aborted("no answer")))
+        tokio::time::timeout(LIMIT, answer).await.unwrap_or_else(|_| Err(Status::aborted("no response")))
     }
 
-    /// Makes a call whose response has exactly one message, and returns it.
+    /// Sends a unary RPC that must succeed, and decodes its response.
     pub async fn ask<T: Message + Default>(&self, method: &str, headers: &[Header<'_>], message: &impl Message) -> T {
         let answer = self.call(method, headers, framed(message)).await.unwrap();
         T::decode(answer.slice(5..)).unwrap()
@@ -68,12 +66,12 @@ pub fn framed(message: &impl Message) -> Vec<u8> {
     frame(0, &message.encode_to_vec())
 }
 
-/// Returns a message with its frame, which is a flag for compression and the length.
+/// Prepends the gRPC frame header: the compressed flag and the length.
 pub fn frame(flag: u8, message: &[u8]) -> Vec<u8> {
     [&[flag], &(message.len() as u32).to_be_bytes()[..], message].concat()
 }
 
-/// Returns a protobuf field that contains a number.
+/// Encodes a protobuf varint field.
 pub fn number(field: u32, value: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_key(field, WireType::Varint, &mut bytes);
@@ -81,7 +79,7 @@ pub fn number(field: u32, value: u64) -> Vec<u8> {
     bytes
 }
 
-/// Returns a protobuf field that contains a text, bytes or another message.
+/// Encodes a length-delimited protobuf field: a string, bytes or a nested message.
 pub fn bytes(field: u32, value: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_key(field, WireType::LengthDelimited, &mut bytes);

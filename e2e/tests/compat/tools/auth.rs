@@ -1,4 +1,4 @@
-//! Checks that our etcdctl prints the same as upstream's for commands about users, roles and permissions.
+//! Compares etcdctl's `user`, `role` and `auth` commands with upstream's.
 
 use quorate_e2e::binaries::Flavour;
 use quorate_e2e::client::ctl::Ctl;
@@ -8,7 +8,7 @@ use quorate_e2e::transcript::{Step, asked, difference, record, step, typed};
 /// Servers on which our etcdctl runs. The expected output comes from upstream's etcdctl on upstream's server.
 const SERVERS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];
 
-/// Commands about users while authentication is disabled.
+/// `user` commands, with authentication disabled.
 const USERS: &[Step] = &[
     step("user list"),
     step("user list -w json"),
@@ -61,7 +61,7 @@ const USERS: &[Step] = &[
     step("user del dave"),
 ];
 
-/// Commands about roles and permissions.
+/// Commands that manage roles and permissions.
 const ROLES: &[Step] = &[
     step("role list"),
     step("role list -w json"),
@@ -132,7 +132,7 @@ const ROLES: &[Step] = &[
     step("user get alice"),
 ];
 
-/// Commands that enable and disable authentication, and calls that depend on it.
+/// `auth` commands, and commands whose result depends on the user's permissions.
 const AUTH: &[Step] = &[
     step("auth status"),
     step("auth status -w json"),
@@ -218,22 +218,22 @@ async fn check(part: &str, steps: &[Step]) {
 }
 
 #[tokio::test]
-async fn users_are_added_changed_and_deleted_as_by_upstream() {
+async fn user_commands_match_upstream() {
     check("users", USERS).await;
 }
 
 #[tokio::test]
-async fn roles_and_permissions_are_printed_as_by_upstream() {
+async fn role_commands_match_upstream() {
     check("roles", ROLES).await;
 }
 
 #[tokio::test]
-async fn permissions_are_reported_as_by_upstream() {
+async fn auth_commands_and_permission_errors_match_upstream() {
     check("auth", AUTH).await;
 }
 
 #[tokio::test]
-async fn the_protobuf_format_is_the_reply() {
+async fn protobuf_output_matches_upstream() {
     for server in SERVERS {
         let cluster = Cluster::single(server).await.unwrap();
         let [ours, theirs] = [Flavour::under_test(), Flavour::Upstream]

@@ -18,7 +18,7 @@ const PERF_PREFIX: &str = "/etcdctl-check-perf/";
 /// Servers on which our `downgrade` commands run.
 const DOWNGRADE_SERVERS: [Flavour; 2] = [Flavour::Upstream, Flavour::Quorate];
 
-/// Commands for downgrades. Only the last one starts a downgrade, because the cluster's version then changes at an
+/// `downgrade` commands. Only the last one starts a downgrade, because the cluster's version then changes at an
 /// unpredictable time.
 const DOWNGRADE: &[Step] = &[
     step("downgrade validate"),
@@ -82,12 +82,12 @@ async fn compare(part: &str, servers: &[Flavour], steps: &[Step]) {
 }
 
 #[tokio::test]
-async fn downgrades_are_reported_as_by_upstream() {
+async fn downgrade_commands_match_upstream() {
     compare("downgrade", &DOWNGRADE_SERVERS, DOWNGRADE).await;
 }
 
 #[tokio::test]
-async fn a_check_that_is_not_made_names_the_same_reason_as_upstream() {
+async fn check_command_errors_match_upstream() {
     compare("check", &[Flavour::Upstream, Flavour::under_test()], CHECK).await;
 }
 
@@ -111,7 +111,7 @@ fn without_numbers(text: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn datascale_says_how_much_memory_its_keys_take() {
+async fn check_datascale_reports_memory_use_like_upstream() {
     for server in [Flavour::Upstream, Flavour::under_test()] {
         let cluster = Cluster::single(server).await.unwrap();
         let line = ["check", "datascale", "--auto-compact", "--auto-defrag"];
@@ -127,7 +127,7 @@ async fn datascale_says_how_much_memory_its_keys_take() {
 }
 
 #[tokio::test]
-async fn an_interrupted_check_reports_its_result_so_far_and_leaves_no_key() {
+async fn interrupted_check_perf_prints_partial_result_and_cleans_up() {
     for server in [Flavour::Upstream, Flavour::under_test()] {
         let cluster = Cluster::single(server).await.unwrap();
         let mut client = cluster.client().await.unwrap();
@@ -159,7 +159,7 @@ async fn an_interrupted_check_reports_its_result_so_far_and_leaves_no_key() {
 }
 
 #[tokio::test]
-async fn shells_take_the_completion_scripts() {
+async fn completion_scripts_are_generated_for_all_shells() {
     for program in [Flavour::under_test().etcdctl().unwrap(), Flavour::under_test().etcdutl().unwrap()] {
         for shell in ["bash", "zsh", "fish", "powershell"] {
             let script = Ctl::of(program.clone()).run(&["completion", shell]).await.unwrap().success().unwrap();

@@ -1,4 +1,4 @@
-//! Upstream's `etcd-dump-logs` reads the data directory of a stopped member.
+//! Checks that upstream's `etcd-dump-logs` can read Quorate's WAL.
 
 use quorate_e2e::binaries::{Flavour, tool};
 use quorate_e2e::client::ctl::Ctl;
@@ -10,7 +10,7 @@ async fn dump(cluster: &mut Cluster) -> String {
     ctl.run(&[data_dir.to_str().unwrap()]).await.unwrap().success().unwrap()
 }
 
-/// Returns the column `index` of the rows, which have the form `term index type data`.
+/// Returns the `index` column of the dump, whose rows are `term index type data`.
 fn indexes(dump: &str) -> Vec<u64> {
     let number = |column: Option<&str>| column?.parse::<u64>().ok();
     dump.lines()
@@ -23,7 +23,7 @@ fn indexes(dump: &str) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn the_log_of_a_member_is_readable_from_index_1_without_gaps() {
+async fn etcd_dump_logs_reads_whole_wal_without_gaps() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for n in 0..20 {
@@ -51,7 +51,7 @@ async fn the_log_of_a_member_is_readable_from_index_1_without_gaps() {
 }
 
 #[tokio::test]
-async fn the_log_after_kill_9_and_a_restart_is_readable() {
+async fn etcd_dump_logs_reads_wal_after_sigkill_and_restart() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     for round in 0..3 {
         let mut client = cluster.client().await.unwrap();

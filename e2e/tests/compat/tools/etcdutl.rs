@@ -7,7 +7,7 @@ use quorate_e2e::client::ctl::{Ctl, Output};
 use quorate_e2e::cluster::Cluster;
 use quorate_e2e::transcript::{Step, difference, record, steps};
 
-/// Commands that end before any file is read.
+/// Commands that exit before reading any file.
 const USAGE: &[Step] = &steps([
     "defrag",
     "defrag --data-dir",
@@ -45,7 +45,7 @@ async fn run(utl: Flavour, arguments: &[&str]) -> Output {
     Ctl::etcdutl(utl).unwrap().run(arguments).await.unwrap()
 }
 
-/// Returns a stopped member of upstream's server, whose database has much unused space.
+/// Returns a stopped etcd member whose database has many free pages.
 async fn holey() -> Cluster {
     let mut cluster = Cluster::single(Flavour::Upstream).await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -60,7 +60,7 @@ async fn holey() -> Cluster {
 }
 
 #[tokio::test]
-async fn a_defragmented_folder_is_smaller_and_serves_the_same() {
+async fn defrag_shrinks_etcd_database_and_keeps_data() {
     let mut cluster = holey().await;
     let data_dir = cluster.member(0).data_dir();
     let database = data_dir.join("member/snap/db");
@@ -81,7 +81,7 @@ async fn a_defragmented_folder_is_smaller_and_serves_the_same() {
 }
 
 #[tokio::test]
-async fn a_folder_of_our_server_needs_no_defragmentation() {
+async fn defrag_succeeds_on_quorate_data_dir() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let data_dir = cluster.member(0).data_dir();
     cluster.member(0).terminate().await.unwrap();
@@ -91,7 +91,7 @@ async fn a_folder_of_our_server_needs_no_defragmentation() {
 }
 
 #[tokio::test]
-async fn a_folder_in_use_is_not_defragmented() {
+async fn defrag_times_out_on_data_dir_in_use() {
     let mut cluster = Cluster::single(Flavour::Upstream).await.unwrap();
     let data_dir = cluster.member(0).data_dir();
     let arguments = ["defrag", "--timeout=10ms", "--data-dir", data_dir.to_str().unwrap()];
@@ -101,7 +101,7 @@ async fn a_folder_in_use_is_not_defragmented() {
 }
 
 #[tokio::test]
-async fn storage_versions_go_back_and_forth_between_both_etcdutl() {
+async fn migrate_interoperates_with_upstream_etcdutl() {
     let mut cluster = holey().await;
     let data_dir = cluster.member(0).data_dir();
     let migrate = async |utl: Flavour, version: &str, said: &str| {
@@ -121,7 +121,7 @@ async fn storage_versions_go_back_and_forth_between_both_etcdutl() {
 }
 
 #[tokio::test]
-async fn errors_in_command_lines_are_reported_as_by_upstream() {
+async fn usage_errors_match_upstream() {
     let [expected, got] = [Flavour::Upstream, Flavour::under_test()]
         .map(|flavour| async move { record(&Ctl::etcdutl(flavour).unwrap(), USAGE).await.unwrap() });
     let differences = difference("usage", &expected.await, &got.await);
@@ -129,7 +129,7 @@ async fn errors_in_command_lines_are_reported_as_by_upstream() {
 }
 
 #[tokio::test]
-async fn every_command_refuses_a_newer_format_by_name_and_changes_nothing() {
+async fn commands_reject_newer_data_format_without_modifying_it() {
     let mut cluster = holey().await;
     let (data_dir, new) = (cluster.member(0).data_dir(), cluster.folder().join("new"));
     let (mark, database) = (data_dir.join("member/format"), data_dir.join("member/snap/db"));

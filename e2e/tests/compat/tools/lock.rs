@@ -16,7 +16,7 @@ use rustix::process::{Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Calls that end without a signal. A `_` stands for a space within an argument.
+/// Commands that exit on their own. `_` represents a space within an argument.
 const CALLS: &[&str] = &[
     "lock",
     "lock l true",
@@ -71,14 +71,14 @@ impl Session {
         Running { line: line.to_owned(), process: Process::start(line, command, &log).unwrap() }
     }
 
-    /// Starts a command and waits until it has printed a text.
+    /// Starts a command and waits until it prints `text`.
     async fn run_until(&mut self, line: &str, text: &str) -> Running {
         let mut running = self.run(line);
         running.process.logs(text).await.unwrap();
         running
     }
 
-    /// Waits until a command has ended, and records its output and exit code.
+    /// Waits for a command to exit, and records its output and exit code.
     async fn end(&mut self, mut running: Running) {
         let status = running.process.end().await.unwrap();
         let code = status.code().map_or_else(|| format!("signal {:?}", status.signal()), |code| code.to_string());
@@ -91,7 +91,7 @@ impl Session {
         self.end(running).await;
     }
 
-    /// Waits until there are `expected` keys under a name, and returns them.
+    /// Waits until the lock or election `name` has `expected` keys, and returns them.
     async fn keys(&self, name: &str, expected: usize) -> Vec<String> {
         wait::until(&format!("{expected} keys of {name}"), LIMIT, async || {
             let listed = self.ctl.run(&["get", "--prefix", &format!("{name}/"), "--keys-only"]).await?.success()?;
@@ -102,8 +102,8 @@ impl Session {
         .unwrap()
     }
 
-    /// Waits until the last of `callers` waits for the others. Before that, a signal would interrupt it during a call, and its output would
-    /// depend on the call. `watchers` is the total number of watchers on the server.
+    /// Waits until all `callers` are queued and the server has `watchers` watchers in total. An earlier signal would
+    /// interrupt an RPC, which makes the output nondeterministic.
     async fn waits(&self, name: &str, callers: usize, watchers: usize) {
         self.keys(name, callers).await;
         let address = self.cluster.members()[0].endpoint().parse().unwrap();
@@ -116,7 +116,7 @@ impl Session {
         .unwrap();
     }
 
-    /// Revokes the lease of the only key under a name.
+    /// Revokes the lease of the only key of the lock or election `name`.
     async fn revoke(&self, name: &str) {
         let key = self.keys(name, 1).await.remove(0);
         let lease = key.split_once('/').unwrap().1;
@@ -149,7 +149,7 @@ impl Session {
         self.end(robbed).await;
     }
 
-    /// A signal to etcdctl must neither end the command that runs under the lock nor change its output.
+    /// A signal to etcdctl must neither kill the command that runs under the lock nor change its output.
     async fn locked_commands(&mut self) {
         let flag = self.cluster.folder().join("go-on");
         let script = format!("lock d -- sh -c echo_begun;until_[_-e_{}_];do_sleep_0.05;done;exit_3", flag.display());
@@ -158,7 +158,7 @@ impl Session {
         let waiting = self.run("lock d echo after");
         self.keys("d", 2).await;
         fs::write(&flag, "").unwrap();
-        // The directory's name is different in each session, so it isn't recorded.
+        // Leave the command line out of the transcript, because it contains a temporary path.
         self.end(Running { line: "lock d (until told)".to_owned(), ..busy }).await;
         self.end(waiting).await;
         self.keys("d", 0).await;
@@ -207,7 +207,7 @@ async fn transcript(server: Flavour, client: Flavour) -> String {
     session.transcript
 }
 
-/// Removes help texts, because ours have other words.
+/// Splits a transcript into commands and strips the usage help, which is worded differently from upstream's.
 fn comparable(transcript: &str) -> Vec<String> {
     let step = |step: &str| {
         let mut in_usage = false;
@@ -230,23 +230,23 @@ async fn check(server: Flavour, client: Flavour) {
 }
 
 #[tokio::test]
-async fn upstreams_locks_and_elections_see_no_difference_between_the_servers() {
+async fn upstream_lock_and_elect_behave_identically_on_quorate() {
     check(Flavour::under_test(), Flavour::Upstream).await;
 }
 
 #[tokio::test]
-async fn our_locks_and_elections_print_the_same_as_upstreams_on_its_server() {
+async fn lock_and_elect_match_upstream_on_etcd() {
     check(Flavour::Upstream, Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn our_locks_and_elections_print_the_same_on_our_server() {
+async fn lock_and_elect_match_upstream_on_quorate() {
     check(Flavour::under_test(), Flavour::under_test()).await;
 }
 
-/// The server is down for less than the lock's time to live.
+/// The server is down for less than the lock's TTL.
 #[tokio::test]
-async fn a_lock_outlives_a_restart_of_its_server() {
+async fn lock_survives_server_restart() {
     for client in [Flavour::under_test(), Flavour::Upstream] {
         let mut session = Session::start(Flavour::under_test(), client).await;
         let holder = session.run_until("lock a --ttl 20", "a/").await;
@@ -265,7 +265,7 @@ async fn a_lock_outlives_a_restart_of_its_server() {
 }
 
 #[tokio::test]
-async fn a_lock_ends_with_its_session_if_its_server_is_down_for_too_long() {
+async fn lock_session_expires_when_server_is_down_beyond_ttl() {
     for client in [Flavour::under_test(), Flavour::Upstream] {
         let mut session = Session::start(Flavour::under_test(), client).await;
         let holder = session.run_until("lock a --ttl 2", "a/").await;
@@ -277,7 +277,7 @@ async fn a_lock_ends_with_its_session_if_its_server_is_down_for_too_long() {
 
 /// After `kill -9`, the key remains until its lease expires. Then the next client must get the lock.
 #[tokio::test]
-async fn the_lock_of_a_killed_etcdctl_passes_on() {
+async fn waiter_acquires_lock_after_holder_is_killed() {
     let mut session = Session::start(Flavour::under_test(), Flavour::under_test()).await;
     let holder = session.run_until("lock a --ttl 2", "a/").await;
     let waiting = session.run("lock a echo passed");

@@ -49,7 +49,7 @@ async fn mirrored(tool: Flavour) -> Contents {
 }
 
 #[tokio::test]
-async fn both_flavours_mirror_the_same() {
+async fn make_mirror_copies_same_keys_as_upstream() {
     let ours = mirrored(Flavour::Quorate).await;
     assert_eq!(ours, mirrored(Flavour::Upstream).await);
     let keys: Vec<&str> = ours.iter().map(|(key, ..)| key.as_str()).collect();

@@ -79,28 +79,28 @@ async fn check_keep_alive(server: Flavour) {
 }
 
 #[tokio::test]
-async fn a_watch_misses_nothing_when_upstreams_server_restarts() {
+async fn watch_resumes_without_gaps_after_etcd_restart() {
     check_watch(Flavour::Upstream).await;
 }
 
 #[tokio::test]
-async fn a_watch_misses_nothing_when_our_server_restarts() {
+async fn watch_resumes_without_gaps_after_quorate_restart() {
     check_watch(Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn a_lease_is_kept_alive_when_upstreams_server_restarts() {
+async fn lease_keep_alive_resumes_after_etcd_restart() {
     check_keep_alive(Flavour::Upstream).await;
 }
 
 #[tokio::test]
-async fn a_lease_is_kept_alive_when_our_server_restarts() {
+async fn lease_keep_alive_resumes_after_quorate_restart() {
     check_keep_alive(Flavour::under_test()).await;
 }
 
 /// The server keeps simple tokens only in memory, so a restart loses them.
 #[tokio::test]
-async fn a_token_that_a_restart_has_lost_is_renewed() {
+async fn watch_reauthenticates_after_restart_invalidates_token() {
     let mut cluster = Cluster::single(Flavour::Upstream).await.unwrap();
     let ctl = Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints()).unwrap();
     for line in ["user add root:secret", "auth enable"] {

@@ -66,7 +66,8 @@ async fn restored(wal_dir: Option<&Path>) -> Cluster {
     cluster
 }
 
-/// Returns such a member after a crash, so that only the WAL has its last key. Also returns its data directory, and a path for the copy.
+/// Kills a member from [`restored`], so that its last key is only in the WAL. Returns it with its data directory and a
+/// path for the repaired copy.
 async fn killed() -> (Cluster, PathBuf, PathBuf) {
     let mut cluster = restored(None).await;
     cluster.member(0).kill().unwrap();
@@ -81,7 +82,7 @@ fn flip(path: &Path, byte: u64, bits: u8) {
     file.write_all_at(&[found[0] ^ bits], byte).unwrap();
 }
 
-/// Flips bits in a block of keys. Returns the table and the offset.
+/// Flips bits in a data block of the largest SST file. Returns the file and the offset.
 fn flip_keys(cluster: &Cluster, bits: u8) -> (PathBuf, u64) {
     let table = cluster.members()[0].largest_table().unwrap();
     let byte = table.metadata().unwrap().len() / 3;
@@ -102,7 +103,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// Starts the member on a directory that it must refuse. Returns its last log line.
+/// Starts the member on a data directory that it must reject. Returns its last log line.
 async fn refusal(cluster: &mut Cluster, data_dir: &Path) -> String {
     cluster.member(0).flag(format!("--data-dir={}", data_dir.display()));
     cluster.launch(0).unwrap();
@@ -122,7 +123,7 @@ async fn check_serves_all(cluster: &mut Cluster, data_dir: &Path) {
 }
 
 #[tokio::test]
-async fn a_single_member_with_a_flipped_bit_serves_the_rest_and_starts_only_on_a_repaired_copy() {
+async fn bit_flip_spares_other_keys_but_blocks_restart_until_repair() {
     let mut cluster = restored(None).await;
     let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));
     let (table, byte) = flip_keys(&cluster, 1 << 6);
@@ -146,7 +147,7 @@ async fn a_single_member_with_a_flipped_bit_serves_the_rest_and_starts_only_on_a
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_block_a_footer_and_the_manifest_are_corrected_from_a_read_only_disk() {
+async fn repair_fixes_sst_block_footer_and_manifest_from_read_only_disk() {
     let (mut cluster, data_dir, new) = killed().await;
     let (table, _) = flip_keys(&cluster, 1);
     flip(&table, table.metadata().unwrap().len() - 20, 2);
@@ -160,7 +161,7 @@ async fn a_block_a_footer_and_the_manifest_are_corrected_from_a_read_only_disk()
 }
 
 #[tokio::test]
-async fn the_original_and_its_own_wal_directory_stay_unchanged() {
+async fn repair_leaves_source_data_dir_and_wal_dir_unchanged() {
     let wal_dir = tempfile::tempdir().unwrap();
     let mut cluster = restored(Some(wal_dir.path())).await;
     cluster.member(0).kill().unwrap();
@@ -177,7 +178,7 @@ async fn the_original_and_its_own_wal_directory_stay_unchanged() {
 }
 
 #[tokio::test]
-async fn other_damage_leaves_no_copy() {
+async fn repair_of_multi_bit_corruption_fails_without_output_dir() {
     let (cluster, data_dir, new) = killed().await;
     let (table, _) = flip_keys(&cluster, 0b11);
     let before = files(&data_dir);
@@ -188,21 +189,21 @@ async fn other_damage_leaves_no_copy() {
 }
 
 #[tokio::test]
-async fn an_interrupted_repair_starts_no_server_and_is_repeated() {
+async fn interrupted_repair_blocks_startup_and_can_be_rerun() {
     let (mut cluster, data_dir, new) = killed().await;
     repair(&data_dir, &new, &[]).await.success().unwrap();
-    // The state before the last step.
+    // Simulate a crash before the repair's final rename.
     fs::rename(new.join("member"), new.join("member.restoring")).unwrap();
     let said = refusal(&mut cluster, &new).await;
     assert!(said.contains("didn't finish"), "{said}");
     let said = repair(&data_dir, &new, &[]).await.success().unwrap();
-    assert!(said.starts_with("Nothing in the store is damaged"), "{said}");
+    assert!(said.starts_with("The store is not corrupt"), "{said}");
     check_serves_all(&mut cluster, &new).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_repair_that_could_do_harm_or_cannot_succeed_is_refused() {
+async fn repair_rejects_unusable_source_or_output_dir() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let (data_dir, new) = (cluster.members()[0].data_dir(), cluster.folder().join("repaired"));
     check_refused(&repair(&data_dir, &new, &[]).await, "is in use by another process");

@@ -1,5 +1,5 @@
-//! Checks that a snapshot of either server can be restored by either etcdutl and starts either server, with the same
-//! HashKV.
+//! Snapshot interoperability between Quorate and etcd: either etcdutl restores either server's snapshot for either
+//! server, with the same HashKV.
 
 use std::path::Path;
 
@@ -78,8 +78,7 @@ async fn restore(server: Flavour, utl: Flavour, file: &Path, flags: &[&str]) -> 
     assert_eq!(written, [is_native, !is_native]);
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
-    // Our server doesn't use etcd's database file. It must not leave an outdated file at a place where users look for
-    // the data.
+    // Quorate doesn't use etcd's bbolt file, and must not leave a stale copy where users expect current data.
     assert_eq!(data_dir.join("member/snap/db").exists(), server == Flavour::Upstream);
     cluster
 }
@@ -102,42 +101,42 @@ async fn check_with(from: Flavour, saved_by: Flavour, restored_by: Flavour, onto
 }
 
 #[tokio::test]
-async fn our_snapshot_restores_with_upstream_tools_onto_an_upstream_server() {
+async fn quorate_snapshot_restores_to_etcd_with_upstream_tools() {
     check(Flavour::under_test(), Flavour::Upstream, Flavour::Upstream, Flavour::Upstream).await;
 }
 
 #[tokio::test]
-async fn an_upstream_snapshot_restores_with_our_tools_onto_our_server() {
+async fn etcd_snapshot_restores_to_quorate() {
     check(Flavour::Upstream, Flavour::under_test(), Flavour::under_test(), Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn our_snapshot_restores_with_our_tools_onto_our_server() {
+async fn quorate_snapshot_restores_to_quorate() {
     check(Flavour::under_test(), Flavour::under_test(), Flavour::under_test(), Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn a_folder_restored_by_our_etcdutl_starts_an_upstream_server() {
+async fn etcd_starts_on_data_dir_restored_by_quorate_etcdutl() {
     check(Flavour::Upstream, Flavour::Upstream, Flavour::under_test(), Flavour::Upstream).await;
 }
 
 #[tokio::test]
-async fn the_flag_for_the_default_format_is_still_accepted() {
+async fn restore_accepts_redundant_etcd_format_flag() {
     check_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Upstream, &["--etcd-format"]).await;
 }
 
 #[tokio::test]
-async fn a_directory_in_the_native_format_starts_our_server() {
+async fn quorate_starts_on_data_dir_restored_with_native_format() {
     check_with(Flavour::Upstream, Flavour::Upstream, Flavour::Quorate, Flavour::Quorate, &["--native-format"]).await;
 }
 
 #[tokio::test]
-async fn a_folder_restored_by_upstream_etcdutl_starts_our_server() {
+async fn quorate_starts_on_data_dir_restored_by_upstream_etcdutl() {
     check(Flavour::Upstream, Flavour::Upstream, Flavour::Upstream, Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn the_data_folders_of_a_stopped_etcd_are_imported() {
+async fn quorate_imports_data_dirs_of_stopped_etcd_cluster() {
     let mut cluster = Cluster::builder(Flavour::Upstream, 3).start().await.unwrap();
     fill(&mut cluster.client().await.unwrap()).await;
     let before = cluster.hashes().await.unwrap();
@@ -150,7 +149,7 @@ async fn the_data_folders_of_a_stopped_etcd_are_imported() {
 }
 
 #[tokio::test]
-async fn an_imported_member_gets_the_writes_that_it_missed_after_it_stopped() {
+async fn member_imported_from_etcd_catches_up_on_missed_writes() {
     let mut cluster = Cluster::builder(Flavour::Upstream, 3).start().await.unwrap();
     for at in 0..3 {
         cluster.member(at).terminate().await.unwrap();
@@ -165,7 +164,7 @@ async fn an_imported_member_gets_the_writes_that_it_missed_after_it_stopped() {
 }
 
 #[tokio::test]
-async fn both_etcdutl_print_the_same_status_of_a_snapshot() {
+async fn snapshot_status_matches_upstream() {
     for from in [Flavour::under_test(), Flavour::Upstream] {
         let source = Cluster::single(from).await.unwrap();
         fill(&mut source.client().await.unwrap()).await;
@@ -186,7 +185,7 @@ async fn both_etcdutl_print_the_same_status_of_a_snapshot() {
 }
 
 #[tokio::test]
-async fn a_snapshot_with_one_flipped_bit_is_refused() {
+async fn restore_rejects_snapshot_with_flipped_bit() {
     let source = Cluster::single(Flavour::under_test()).await.unwrap();
     fill(&mut source.client().await.unwrap()).await;
     let file = source.folder().join("snapshot.db");
@@ -199,7 +198,7 @@ async fn a_snapshot_with_one_flipped_bit_is_refused() {
         let data_dir = source.folder().join(format!("restored-{at}"));
         let arguments = ["snapshot", "restore", file.to_str().unwrap(), "--data-dir", data_dir.to_str().unwrap()];
         let output = Ctl::etcdutl(utl).unwrap().run(&arguments).await.unwrap();
-        assert_ne!(output.code, 0, "{utl} restored a damaged snapshot");
+        assert_ne!(output.code, 0, "{utl} restored a corrupt snapshot");
         assert!(output.stderr.contains("expected sha256"), "{utl}: {}", output.stderr);
     }
 }

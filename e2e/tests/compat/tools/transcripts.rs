@@ -77,7 +77,7 @@ const CLUSTER: &[Step] = &[
     step("version"),
 ];
 
-/// Invalid command lines. Some are refused by the command itself, others before the command is called.
+/// Invalid command lines, rejected either by the argument parser or by the command itself.
 const USAGE: &[Step] = &steps([
     "put",
     "put a b c",
@@ -177,7 +177,7 @@ const USAGE: &[Step] = &steps([
     "ETCDCTL_WATCH_KEY=a watch b",
 ]);
 
-/// Commands without a server.
+/// Commands whose endpoints are missing, invalid or unreachable.
 const NOWHERE: &[Step] = &steps([
     "get a --endpoints=",
     "member list --endpoints=",
@@ -232,22 +232,22 @@ async fn check(server: Flavour, client: Flavour) {
 }
 
 #[tokio::test]
-async fn upstream_etcdctl_sees_no_difference_between_the_servers() {
+async fn upstream_etcdctl_output_is_identical_on_quorate() {
     check(Flavour::under_test(), Flavour::Upstream).await;
 }
 
 #[tokio::test]
-async fn our_etcdctl_prints_what_upstream_prints_on_its_own_server() {
+async fn etcdctl_output_matches_upstream_on_etcd() {
     check(Flavour::Upstream, Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn our_etcdctl_on_our_server_prints_what_upstream_prints() {
+async fn etcdctl_output_matches_upstream_on_quorate() {
     check(Flavour::under_test(), Flavour::under_test()).await;
 }
 
 #[tokio::test]
-async fn an_unreachable_cluster_is_reported_as_by_upstream() {
+async fn unreachable_endpoint_errors_match_upstream() {
     let [expected, got] = [Flavour::Upstream, Flavour::under_test()]
         .map(async |client| record(&Ctl::of(client.etcdctl().unwrap()), NOWHERE).await.unwrap());
     let differences = difference("nowhere", &expected.await, &got.await);
@@ -255,7 +255,7 @@ async fn an_unreachable_cluster_is_reported_as_by_upstream() {
 }
 
 #[tokio::test]
-async fn debugging_prints_the_settings_of_upstream_without_secrets() {
+async fn debug_flag_prints_settings_like_upstream_but_hides_password() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let settings = async |client: Flavour, user: &str| {
         let ctl = Ctl::etcdctl(client, &cluster.endpoints()).unwrap().variable("ETCDCTL_HEX", "true");

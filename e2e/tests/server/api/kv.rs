@@ -1,4 +1,4 @@
-//! Checks the key-value, watch and lease calls with a single member.
+//! Tests the KV, Watch and Lease services on a single member.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn revision(client: &mut Client) -> i64 {
 }
 
 #[tokio::test]
-async fn a_fresh_member_is_at_revision_1_and_every_write_adds_1() {
+async fn revision_starts_at_1_and_increments_per_write() {
     let (_cluster, mut client) = member().await;
     assert_eq!(revision(&mut client).await, 1);
     for expected in 2..5 {
@@ -38,7 +38,7 @@ async fn a_fresh_member_is_at_revision_1_and_every_write_adds_1() {
 }
 
 #[tokio::test]
-async fn a_deleted_key_restarts_at_version_1() {
+async fn recreated_key_restarts_at_version_1() {
     let (_cluster, mut client) = member().await;
     client.put("k", "1", None).await.unwrap();
     client.put("k", "2", None).await.unwrap();
@@ -51,7 +51,7 @@ async fn a_deleted_key_restarts_at_version_1() {
 }
 
 #[tokio::test]
-async fn one_transaction_clears_everything_and_writes_anew() {
+async fn txn_can_delete_all_keys_and_recreate_them() {
     let (_cluster, mut client) = member().await;
     client.put("gone", "1", None).await.unwrap();
     client.put("kept", "1", None).await.unwrap();
@@ -64,7 +64,7 @@ async fn one_transaction_clears_everything_and_writes_anew() {
 }
 
 #[tokio::test]
-async fn a_limited_range_still_counts_everything() {
+async fn range_with_limit_counts_all_matching_keys() {
     let (_cluster, mut client) = member().await;
     for n in 0..25 {
         client.put(format!("p/{n:02}"), "v", None).await.unwrap();
@@ -82,7 +82,7 @@ async fn a_limited_range_still_counts_everything() {
 }
 
 #[tokio::test]
-async fn an_old_revision_is_readable_until_it_is_compacted() {
+async fn old_revision_is_readable_until_compacted() {
     let (_cluster, mut client) = member().await;
     client.put("k", "old", None).await.unwrap();
     client.put("k", "new", None).await.unwrap();
@@ -96,7 +96,7 @@ async fn an_old_revision_is_readable_until_it_is_compacted() {
 }
 
 #[tokio::test]
-async fn a_transaction_is_one_revision_and_takes_one_branch() {
+async fn txn_runs_one_branch_in_one_revision() {
     let (_cluster, mut client) = member().await;
     client.put("k", "1", None).await.unwrap();
     let txn = |expected: &str| {
@@ -115,7 +115,7 @@ async fn a_transaction_is_one_revision_and_takes_one_branch() {
 }
 
 #[tokio::test]
-async fn a_watch_from_an_old_revision_sends_history_and_then_new_events() {
+async fn watch_from_old_revision_replays_history_before_new_events() {
     let (_cluster, mut client) = member().await;
     client.put("w/1", "a", None).await.unwrap();
     client.put("other", "x", None).await.unwrap();
@@ -140,7 +140,7 @@ async fn a_watch_from_an_old_revision_sends_history_and_then_new_events() {
 }
 
 #[tokio::test]
-async fn a_watch_from_before_a_compaction_is_cancelled_with_its_revision() {
+async fn watch_from_compacted_revision_is_cancelled() {
     let (_cluster, mut client) = member().await;
     for _ in 0..5 {
         client.put("k", "v", None).await.unwrap();
@@ -158,7 +158,7 @@ async fn a_watch_from_before_a_compaction_is_cancelled_with_its_revision() {
 }
 
 #[tokio::test]
-async fn a_lease_deletes_its_keys_at_one_revision() {
+async fn lease_expiry_deletes_keys_in_one_revision() {
     let (_cluster, mut client) = member().await;
     let lease = client.lease_grant(2, None).await.unwrap().id();
     let with_lease = || Some(PutOptions::new().with_lease(lease));
@@ -176,7 +176,7 @@ async fn a_lease_deletes_its_keys_at_one_revision() {
 }
 
 #[tokio::test]
-async fn an_unknown_lease_and_an_empty_key_are_refused() {
+async fn put_rejects_unknown_lease_and_empty_key() {
     let (_cluster, mut client) = member().await;
     let error = client.put("k", "v", Some(PutOptions::new().with_lease(42))).await.unwrap_err().to_string();
     assert!(error.contains("etcdserver: requested lease not found"), "{error}");
@@ -185,7 +185,7 @@ async fn an_unknown_lease_and_an_empty_key_are_refused() {
 }
 
 #[tokio::test]
-async fn every_acknowledged_write_exists_after_kill_9() {
+async fn acknowledged_writes_survive_sigkill() {
     let (mut cluster, mut client) = member().await;
     let lease = client.lease_grant(600, None).await.unwrap().id();
     for n in 0..200 {
@@ -206,9 +206,9 @@ async fn every_acknowledged_write_exists_after_kill_9() {
 }
 
 #[tokio::test]
-async fn a_streamed_range_ends_when_its_user_loses_the_permission() {
+async fn range_stream_fails_when_permission_is_revoked() {
     let (cluster, mut admin) = member().await;
-    // The values are larger than all buffers on the way together.
+    // Write more than all transport buffers can hold, so that backpressure stalls the stream.
     for number in 10..40 {
         admin.put(format!("key/{number}"), vec![b'x'; 1 << 20], None).await.unwrap();
     }
@@ -241,9 +241,9 @@ async fn a_streamed_range_ends_when_its_user_loses_the_permission() {
     assert_eq!(end.unwrap_err().message(), "etcdserver: revision of auth store is old");
 }
 
-/// The thresholds are so low that every call counts as slow.
+/// The thresholds are so low that every request counts as slow.
 #[tokio::test]
-async fn slow_calls_are_logged() {
+async fn slow_requests_are_logged_without_values() {
     let builder = Cluster::builder(Flavour::under_test(), 1)
         .flag("--warning-unary-request-duration=1ns")
         .flag("--warning-apply-duration=1ns");

@@ -1,4 +1,5 @@
-//! Leases during pauses, changes of the leader, and restarts. A lease must not expire while it is renewed, and must expire otherwise.
+//! Tests leases across process pauses, leader changes and restarts. A lease must expire if and only if it isn't
+//! renewed.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::wait::{self, Look};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Shortest time to live that the server grants.
+/// The minimum TTL that the server grants.
 const TTL_S: i64 = 2;
 const TTL: Duration = Duration::from_secs(TTL_S as u64);
 
@@ -29,12 +30,12 @@ impl Held {
         Held { client, lease, revision: put.header().unwrap().revision(), keeper, answers }
     }
 
-    /// Returns the time to live, in seconds, from the next answer to a renewal.
+    /// Returns the TTL, in seconds, from the next keepalive response.
     async fn answer(&mut self) -> i64 {
         tokio::time::timeout(LIMIT, self.answers.message()).await.unwrap().unwrap().unwrap().ttl()
     }
 
-    /// Renews the lease for this time. Every renewal must succeed, and the key must not be deleted.
+    /// Renews the lease for `time`. Every renewal must succeed, and the key must not be deleted.
     async fn renew_for(&mut self, time: Duration) {
         let begun = Instant::now();
         wait::until("renewals", LIMIT, async || {
@@ -54,21 +55,21 @@ impl Held {
         assert_eq!(revision, Some(self.revision), "the key of a lease that is renewed is gone");
     }
 
-    /// Returns the remaining time to live in whole seconds, or -1 if the lease doesn't exist.
+    /// Returns the remaining TTL in whole seconds, or -1 if the lease doesn't exist.
     async fn remaining(&mut self) -> i64 {
         self.client.lease_time_to_live(self.lease, None).await.unwrap().ttl()
     }
 }
 
 #[tokio::test]
-async fn a_leader_that_was_paused_and_replaced_ends_no_lease_that_is_renewed() {
+async fn deposed_leader_does_not_expire_renewed_lease_after_pause() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     for _ in 0..3 {
         let paused = cluster.leader().await.unwrap();
         let follower = &cluster.members()[(paused + 1) % 3];
         let mut held = Held::hold(follower.client().await.unwrap(), TTL_S).await;
         cluster.member(paused).running().unwrap().pause().unwrap();
-        // Renews for longer than the time to live. The paused leader doesn't receive these renewals.
+        // Renews for longer than the TTL. The paused leader doesn't receive these renewals.
         held.renew_for(TTL * 2).await;
         cluster.member(paused).running().unwrap().resume().unwrap();
         held.renew_for(TTL).await;
@@ -78,13 +79,13 @@ async fn a_leader_that_was_paused_and_replaced_ends_no_lease_that_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_renewal_that_waited_for_a_paused_server_counts() {
+async fn keepalive_sent_during_server_pause_renews_lease() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut held = Held::hold(cluster.client().await.unwrap(), TTL_S).await;
     let renewed = Instant::now();
     cluster.member(0).running().unwrap().pause().unwrap();
     held.keeper.keep_alive().await.unwrap();
-    wait::until("the end of the lease by the clock on the wall", LIMIT, async || {
+    wait::until("the TTL to pass in wall-clock time", LIMIT, async || {
         let passed = renewed.elapsed();
         Ok(if passed > TTL * 2 { Look::Yes(()) } else { Look::NotYet(format!("{passed:?}")) })
     })
@@ -95,9 +96,9 @@ async fn a_renewal_that_waited_for_a_paused_server_counts() {
     held.must_have_its_key().await;
 }
 
-/// Upstream's server would restore the lease's full time to live at every start.
+/// etcd would reset the lease to its full TTL on every restart.
 #[tokio::test]
-async fn an_unrenewed_lease_ends_even_if_its_server_restarts_more_often() {
+async fn lease_expires_despite_restarts_more_frequent_than_ttl() {
     const LONG_S: i64 = 5;
     let builder = Cluster::builder(Flavour::Quorate, 1);
     // A new leader extends every lease by an election timeout.
@@ -106,7 +107,7 @@ async fn an_unrenewed_lease_ends_even_if_its_server_restarts_more_often() {
     let mut held = Held::hold(cluster.client().await.unwrap(), LONG_S).await;
     for _ in 0..LONG_S {
         let left = held.remaining().await;
-        // Recorded times are rounded up to whole seconds.
+        // Wait for 2 s of the TTL to pass, because lease checkpoints are rounded up to whole seconds.
         wait::until("two seconds less", LIMIT, async || {
             let now = held.remaining().await;
             Ok(if now <= (left - 2).max(-1) { Look::Yes(()) } else { Look::NotYet(format!("{now} s of {left} s")) })

@@ -1,5 +1,5 @@
-//! The Lock and Election services. Only one client may hold a lock at a time, even if members or clients fail, and no
-//! key may be left over.
+//! Tests the Lock and Election services. Mutual exclusion must hold and no key may leak, even if members or clients
+//! fail.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -20,14 +20,14 @@ use quorate_e2e::wait::{self, Look};
 const LIMIT: Duration = Duration::from_secs(30);
 const CONTENDERS: usize = 12;
 const ROUNDS: usize = 5;
-/// Time to live that is longer than any test.
+/// A TTL that outlasts any test.
 const LONG_S: i64 = 600;
 
 async fn three() -> Cluster {
     Cluster::builder(Flavour::under_test(), 3).start().await.unwrap()
 }
 
-/// Returns a client without a time limit for its calls.
+/// Returns a client without a request timeout.
 async fn patient(member: &Member) -> Client {
     Client::connect([member.endpoint()], None).await.unwrap()
 }
@@ -43,7 +43,7 @@ fn with(lease: i64) -> Option<LockOptions> {
 /// Returns the number of clients that hold or wait for a lock or leadership with this name.
 async fn contenders(client: &mut Client, name: &str) -> i64 {
     let options = GetOptions::new().with_prefix().with_count_only();
-    // A member may be down at this moment.
+    // Retry, because a member may be down.
     retried(async || client.get(format!("{name}/"), Some(options.clone())).await).await.count()
 }
 
@@ -57,7 +57,7 @@ async fn until_contenders(client: &mut Client, name: &str, expected: i64) {
     .unwrap();
 }
 
-/// Data that is protected by a lock. It detects if two clients hold the lock.
+/// A critical section that detects violations of mutual exclusion.
 #[derive(Default)]
 struct Guarded {
     holders: AtomicUsize,
@@ -68,16 +68,16 @@ struct Guarded {
 
 impl Guarded {
     async fn visit(&self, client: &mut Client, key: &[u8]) {
-        assert_eq!(self.holders.fetch_add(1, Ordering::SeqCst), 0, "two hold the lock");
+        assert_eq!(self.holders.fetch_add(1, Ordering::SeqCst), 0, "two clients hold the lock");
         // The call may fail while the members elect a leader. The client keeps the lock meanwhile.
         let created = retried(async || Ok(client.get(key, None).await?.kvs()[0].create_revision())).await;
         assert!(self.newest.swap(created, Ordering::SeqCst) < created, "holders have the order of their keys");
         self.rounds.fetch_add(1, Ordering::SeqCst);
-        assert_eq!(self.holders.fetch_sub(1, Ordering::SeqCst), 1, "two hold the lock");
+        assert_eq!(self.holders.fetch_sub(1, Ordering::SeqCst), 1, "two clients hold the lock");
     }
 }
 
-/// Repeats a call until it succeeds. The call must be safe to repeat.
+/// Retries an idempotent request until it succeeds.
 async fn retried<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>) -> T {
     wait::until("a call that succeeds", LIMIT, async || {
         Ok(call().await.map_or_else(|error| Look::NotYet(error.to_string()), Look::Yes))
@@ -86,7 +86,7 @@ async fn retried<T>(mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>
     .unwrap()
 }
 
-/// Takes and releases the lock several times. Repeats failed calls with the same lease.
+/// Acquires and releases the lock several times. Retries failed requests with the same lease.
 async fn contend(endpoints: Vec<String>, guarded: &Guarded) {
     let mut client = Client::connect(&endpoints, None).await.unwrap();
     let lease = retried(async || client.lease_grant(LONG_S, None).await).await.id();
@@ -97,7 +97,7 @@ async fn contend(endpoints: Vec<String>, guarded: &Guarded) {
     }
 }
 
-/// Runs all contenders. Their lists of endpoints begin with different members.
+/// Runs all contenders concurrently, spread over the members.
 async fn contend_all(endpoints: &[String], guarded: &Guarded) {
     let all = (0..CONTENDERS).map(|at| {
         let mut endpoints = endpoints.to_vec();
@@ -111,13 +111,13 @@ async fn contend_all(endpoints: &[String], guarded: &Guarded) {
 }
 
 #[tokio::test]
-async fn many_contenders_on_all_members_never_hold_a_lock_at_once() {
+async fn lock_is_exclusive_across_members() {
     let cluster = three().await;
     contend_all(&cluster.endpoints(), &Guarded::default()).await;
 }
 
 #[tokio::test]
-async fn a_leader_that_is_killed_breaks_no_lock_that_is_held_or_waited_for() {
+async fn lock_stays_exclusive_across_leader_failover() {
     let mut cluster = three().await;
     let guarded = Guarded::default();
     let endpoints = cluster.endpoints();
@@ -139,7 +139,7 @@ async fn a_leader_that_is_killed_breaks_no_lock_that_is_held_or_waited_for() {
 }
 
 #[tokio::test]
-async fn a_lock_passes_on_within_the_time_of_an_unrenewed_lease() {
+async fn waiter_acquires_lock_when_holder_lease_expires() {
     const TTL_S: i64 = 2;
     let cluster = three().await;
     let mut holder = patient(&cluster.members()[0]).await;
@@ -153,14 +153,14 @@ async fn a_lock_passes_on_within_the_time_of_an_unrenewed_lease() {
     assert_ne!(passed.key(), held.key());
     let term = |header: Option<&ResponseHeader>| header.unwrap().raft_term();
     let elections = term(passed.header()) - term(held.header());
-    // The leader checks for expired leases every half second. A new leader, which a busy machine may need, begins their time again.
+    // The leader checks for expired leases every 500 ms. On a busy machine an election may occur, which resets the TTL.
     let limit = Duration::from_secs((TTL_S as u64 + 2) * (1 + elections));
     assert!(granted.elapsed() < limit, "{:?}, {elections} elections", granted.elapsed());
     assert_eq!(contenders(&mut next, "job").await, 1);
 }
 
 #[tokio::test]
-async fn a_holder_that_lost_its_lock_cannot_write_past_the_fence() {
+async fn fencing_token_blocks_write_by_former_lock_holder() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let (first, second) = (lease(&mut client, LONG_S).await, lease(&mut client, LONG_S).await);
@@ -180,7 +180,7 @@ async fn a_holder_that_lost_its_lock_cannot_write_past_the_fence() {
 }
 
 #[tokio::test]
-async fn a_session_that_holds_a_lock_gets_it_again_at_once() {
+async fn lock_is_reentrant_for_same_lease() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let own = lease(&mut client, LONG_S).await;
@@ -192,7 +192,7 @@ async fn a_session_that_holds_a_lock_gets_it_again_at_once() {
 }
 
 #[tokio::test]
-async fn a_waiting_caller_that_disconnects_removes_its_key() {
+async fn cancelled_lock_request_removes_waiter_key() {
     let cluster = three().await;
     let mut holder = patient(&cluster.members()[0]).await;
     let own = lease(&mut holder, LONG_S).await;
@@ -214,7 +214,7 @@ async fn a_waiting_caller_that_disconnects_removes_its_key() {
 }
 
 #[tokio::test]
-async fn a_caller_that_disconnects_without_a_leader_removes_its_key() {
+async fn waiter_key_is_removed_if_cancelled_during_quorum_loss() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let mut holder = patient(&cluster.members()[0]).await;
     let (own, other) = (lease(&mut holder, LONG_S).await, lease(&mut holder, LONG_S).await);
@@ -227,7 +227,7 @@ async fn a_caller_that_disconnects_without_a_leader_removes_its_key() {
     }
     call.abort();
     let member = cluster.member(0).running().unwrap();
-    member.logs("failed to delete the key of a lock or election call that has ended").await.unwrap();
+    member.logs("failed to delete the key of an aborted lock or election request").await.unwrap();
     for at in [1, 2] {
         cluster.launch(at).unwrap();
     }
@@ -237,9 +237,9 @@ async fn a_caller_that_disconnects_without_a_leader_removes_its_key() {
     until_contenders(&mut holder, "job", 1).await;
 }
 
-/// The caller may renew its lease with another token. A key that stays would then get the lock, and keep it.
+/// The client may keep its lease alive with a new token. A leaked key would then acquire the lock and never release it.
 #[tokio::test]
-async fn a_caller_whose_token_has_expired_removes_its_key() {
+async fn waiter_key_is_removed_on_cancel_despite_invalidated_token() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let member = &cluster.members()[0];
     let mut admin = patient(member).await;
@@ -264,10 +264,10 @@ async fn a_caller_whose_token_has_expired_removes_its_key() {
     until_contenders(&mut holder, "job", 1).await;
 }
 
-/// After a timeout, a caller repeats its call, and the server cancels the first call only later. Upstream's server
-/// would then delete the key of the second call too.
+/// A client retries after a timeout, and the server sees the cancellation of the first attempt only later. etcd would
+/// then delete the key that both attempts share.
 #[tokio::test]
-async fn a_call_that_is_repeated_outlives_the_end_of_the_first() {
+async fn retried_lock_request_survives_cancellation_of_first_attempt() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut holder = patient(&cluster.members()[0]).await;
     let held = holder.lock("job", None).await.unwrap();
@@ -297,7 +297,7 @@ async fn a_call_that_is_repeated_outlives_the_end_of_the_first() {
 }
 
 #[tokio::test]
-async fn a_caller_with_a_broken_connection_removes_its_key() {
+async fn waiter_key_is_removed_when_connection_breaks() {
     let cluster = three().await;
     let mut holder = patient(&cluster.members()[0]).await;
     let own = lease(&mut holder, LONG_S).await;
@@ -318,7 +318,7 @@ async fn a_caller_with_a_broken_connection_removes_its_key() {
 }
 
 #[tokio::test]
-async fn a_waiting_caller_that_requires_a_leader_gets_an_error_without_one() {
+async fn lock_waiter_with_require_leader_fails_on_leader_loss() {
     let mut cluster = three().await;
     let leader = cluster.leader().await.unwrap();
     let rest = (leader + 1) % 3;
@@ -340,7 +340,7 @@ async fn a_waiting_caller_that_requires_a_leader_gets_an_error_without_one() {
         let error = tokio::time::timeout(LIMIT, call).await.unwrap().unwrap().unwrap_err().to_string();
         assert!(error.contains("etcdserver: no leader"), "{error}");
     }
-    wait::until("a refusal for want of a leader", LIMIT, async || {
+    wait::until("a no-leader error", LIMIT, async || {
         let error = refused.lock("other", None).await.unwrap_err().to_string();
         Ok(if error.contains("etcdserver: no leader") { Look::Yes(()) } else { Look::NotYet(error) })
     })
@@ -349,7 +349,7 @@ async fn a_waiting_caller_that_requires_a_leader_gets_an_error_without_one() {
 }
 
 #[tokio::test]
-async fn a_waiting_contender_gets_an_error_when_its_lease_ends() {
+async fn lock_waiter_fails_when_its_lease_is_revoked() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let (own, other) = (lease(&mut client, LONG_S).await, lease(&mut client, LONG_S).await);
@@ -358,7 +358,7 @@ async fn a_waiting_contender_gets_an_error_when_its_lease_ends() {
     let call = tokio::spawn(async move { waiting.lock("job", with(other)).await });
     until_contenders(&mut client, "job", 2).await;
     client.lease_revoke(other).await.unwrap();
-    // Upstream's server notices this only when it is the contender's turn.
+    // etcd only notices the revoked lease when the waiter reaches the head of the queue.
     if Flavour::under_test() == Flavour::Upstream {
         client.unlock(held.key()).await.unwrap();
     }
@@ -367,7 +367,7 @@ async fn a_waiting_contender_gets_an_error_when_its_lease_ends() {
 }
 
 #[tokio::test]
-async fn refused_calls_have_etcds_error_texts() {
+async fn lock_and_election_errors_match_etcd() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let mut refused = Vec::new();
@@ -412,7 +412,7 @@ async fn next_value(leaders: &mut ObserveStream) -> String {
 }
 
 #[tokio::test]
-async fn observers_see_each_leader_of_an_election() {
+async fn observer_sees_every_election_leader() {
     let cluster = three().await;
     let mut a = patient(&cluster.members()[0]).await;
     let mut b = patient(&cluster.members()[1]).await;
@@ -449,7 +449,7 @@ async fn observers_see_each_leader_of_an_election() {
 }
 
 #[tokio::test]
-async fn an_observer_follows_leaders_through_compactions_and_beyond_a_vacancy() {
+async fn observer_survives_compaction_and_leaderless_periods() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let mut leaders = client.observe("president").await.unwrap();
@@ -471,7 +471,7 @@ async fn an_observer_follows_leaders_through_compactions_and_beyond_a_vacancy() 
 }
 
 #[tokio::test]
-async fn a_proclamation_may_be_as_large_as_a_request() {
+async fn campaign_accepts_1_mib_value() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let value = "v".repeat(1 << 20);
@@ -483,7 +483,7 @@ async fn a_proclamation_may_be_as_large_as_a_request() {
 }
 
 #[tokio::test]
-async fn an_election_survives_the_end_of_members_that_its_clients_used() {
+async fn election_leadership_survives_member_failure() {
     let mut cluster = three().await;
     let leader = cluster.leader().await.unwrap();
     let mut a = patient(&cluster.members()[leader]).await;
@@ -499,7 +499,7 @@ async fn an_election_survives_the_end_of_members_that_its_clients_used() {
 }
 
 #[tokio::test]
-async fn a_key_that_stands_in_the_queue_by_hand_counts() {
+async fn lock_waits_for_manually_created_key_under_its_prefix() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     let own = lease(&mut client, LONG_S).await;
@@ -513,7 +513,7 @@ async fn a_key_that_stands_in_the_queue_by_hand_counts() {
 }
 
 #[tokio::test]
-async fn calls_are_counted_by_method_and_code() {
+async fn lock_and_election_rpcs_appear_in_grpc_metrics() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = patient(&cluster.members()[0]).await;
     client.lock("job", None).await.unwrap();

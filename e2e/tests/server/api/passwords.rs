@@ -1,4 +1,4 @@
-//! Many logins at the same time.
+//! Tests password authentication under many concurrent logins.
 
 use futures::future::join_all;
 use quorate_e2e::binaries::Flavour;
@@ -17,7 +17,7 @@ async fn log_in(mut client: AuthClient<Channel>, name: &str, password: String) -
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn other_users_can_log_in_during_a_flood_of_wrong_passwords() {
+async fn wrong_password_flood_does_not_block_other_users() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut admin = cluster.client().await.unwrap();
     for name in ["root", "app"] {

@@ -1,4 +1,4 @@
-//! Listeners: Unix sockets, plain text and TLS on the same port, and more connections than file descriptors.
+//! Tests listeners: Unix sockets, plaintext and TLS on one port, and file descriptor exhaustion.
 
 use std::net::TcpStream;
 
@@ -7,10 +7,10 @@ use quorate_e2e::client::ctl::Ctl;
 use quorate_e2e::cluster::Cluster;
 
 #[tokio::test]
-async fn clients_come_by_a_socket_of_the_file_system_which_goes_with_the_member() {
+async fn unix_socket_serves_clients_and_is_removed_on_exit() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     let socket = cluster.folder().join("client.sock");
-    // The member must replace a file that an earlier process has left.
+    // The member must replace a stale socket file.
     std::fs::write(&socket, "").unwrap();
     let member = cluster.members()[0].client_url();
     cluster.member(0).flag(format!("--listen-client-urls={member},unix://{}", socket.display()));
@@ -26,7 +26,7 @@ async fn clients_come_by_a_socket_of_the_file_system_which_goes_with_the_member(
 }
 
 #[tokio::test]
-async fn one_port_serves_plain_text_and_tls_if_it_is_listed_with_both() {
+async fn port_listed_as_http_and_https_serves_both() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--auto-tls").prepare().unwrap();
     let address = cluster.endpoints()[0].clone();
     cluster.member(0).flag(format!("--listen-client-urls=http://{address},https://{address}"));
@@ -42,7 +42,7 @@ async fn one_port_serves_plain_text_and_tls_if_it_is_listed_with_both() {
 }
 
 #[tokio::test]
-async fn members_connect_by_sockets_and_replace_a_dead_leader() {
+async fn leader_failover_works_with_unix_socket_peers() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
     let urls = [0, 1, 2].map(|at| format!("unix://{}/peer-{at}.sock", cluster.folder().display()));
     let list = format!("m0={}, m1={}, m2={}", urls[0], urls[1], urls[2]);
@@ -64,19 +64,19 @@ async fn members_connect_by_sockets_and_replace_a_dead_leader() {
 }
 
 #[tokio::test]
-async fn clients_cannot_take_the_file_descriptors_that_the_store_needs() {
+async fn connection_flood_leaves_file_descriptors_for_store() {
     const FILES_MAX: usize = 256;
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     cluster.member(0).wrap(&["prlimit", &format!("--nofile={FILES_MAX}")]);
     cluster.launch_all().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     client.put("before", "1", None).await.unwrap();
-    // The kernel completes connections that the member doesn't accept.
+    // Connections that the member doesn't accept wait in the listen backlog.
     let address = &cluster.endpoints()[0];
     let idle: Vec<TcpStream> = (0..FILES_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
     for round in 0..3 {
         client.put("beside", round.to_string(), None).await.unwrap();
-        // Each of these makes RocksDB open new files.
+        // Defragmentation makes RocksDB open new files.
         client.defragment().await.unwrap();
     }
     drop(idle);

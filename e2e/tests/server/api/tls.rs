@@ -1,4 +1,4 @@
-//! TLS for clients and peers, with certificates that are valid, invalid, revoked, or replaced under load.
+//! Tests client and peer mTLS with valid, invalid and revoked certificates, and certificate rotation under load.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ async fn is_let_in(ctl: &Ctl) -> bool {
 }
 
 #[tokio::test]
-async fn members_and_clients_use_tls_and_other_connections_are_refused() {
+async fn mtls_accepts_valid_clients_and_rejects_others() {
     let mut secured = Secured::prepare(Flavour::Quorate, 3, &[]).unwrap();
     secured.start().await.unwrap();
     for flavour in [Flavour::Quorate, Flavour::Upstream] {
@@ -33,13 +33,13 @@ async fn members_and_clients_use_tls_and_other_connections_are_refused() {
         assert_eq!(list.matches("https://").count(), 6, "{list}");
 
         assert!(!is_let_in(&secured.ctl(flavour, None).unwrap()).await, "a client without a certificate");
-        let stranger = Authority::new(secured.folder.path(), "stranger").unwrap();
+        let stranger = Authority::new(secured.folder.path(), "other-ca").unwrap();
         let foreign = Authority::sign(&mut { stranger }, "foreign", &Wanted::local("x")).unwrap();
-        assert!(!is_let_in(&secured.ctl(flavour, Some(&foreign)).unwrap()).await, "a certificate of another authority");
+        assert!(!is_let_in(&secured.ctl(flavour, Some(&foreign)).unwrap()).await, "a certificate from another CA");
         let expired = Wanted { expired: true, ..Wanted::local("x") };
         let expired = secured.authority.sign("expired", &expired).unwrap();
         assert!(!is_let_in(&secured.ctl(flavour, Some(&expired)).unwrap()).await, "an expired certificate");
-        let other_ca = secured.folder.path().join("stranger.crt");
+        let other_ca = secured.folder.path().join("other-ca.crt");
         let distrustful = ctl_with_ca(flavour, &secured, &other_ca);
         assert!(!is_let_in(&distrustful).await, "a server that the client does not trust");
         let plain: Vec<String> =
@@ -61,7 +61,8 @@ fn made(folder: &Path, name: &str) -> Signed {
     Signed { cert: folder.join(format!("{name}.crt")), key: folder.join(format!("{name}.key")), serial: 0 }
 }
 
-/// Starts three members with the same certificate, and uses them with both etcdctl and the client's certificate.
+/// Starts three members that share the `server` certificate, and checks that our etcdctl and upstream's work with the
+/// `client` certificate.
 async fn serves(ca: &Path, server: &Signed, client: &Signed) {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).prepare_secured().unwrap();
     for at in 0..3 {
@@ -76,7 +77,7 @@ async fn serves(ca: &Path, server: &Signed, client: &Signed) {
 }
 
 #[tokio::test]
-async fn one_self_signed_certificate_works_for_members_and_clients() {
+async fn single_self_signed_cert_works_for_peers_and_clients() {
     let folder = tempfile::tempdir().unwrap();
     let names = "-addext subjectAltName=IP:127.0.0.1,DNS:localhost";
     let line =
@@ -87,7 +88,7 @@ async fn one_self_signed_certificate_works_for_members_and_clients() {
 }
 
 #[tokio::test]
-async fn certificates_of_version_1_and_of_authorities_work_for_members() {
+async fn x509_v1_and_ca_certs_are_accepted_as_leaf_certs() {
     let folder = tempfile::tempdir().unwrap();
     openssl(folder.path(), "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=ca -keyout ca.key -out ca.crt");
     let extensions = "basicConstraints=CA:TRUE\nsubjectAltName=IP:127.0.0.1,DNS:localhost\n";
@@ -108,7 +109,7 @@ fn ctl_with_ca(flavour: Flavour, secured: &Secured, ca: &Path) -> Ctl {
 }
 
 #[tokio::test]
-async fn a_revoked_certificate_and_one_without_the_name_are_refused_as_soon_as_the_files_say_so() {
+async fn allowed_hostname_and_reloaded_crl_reject_client_certs() {
     let mut secured =
         Secured::prepare(Flavour::Quorate, 1, &["--client-cert-allowed-hostname=friend.example"]).unwrap();
     let list = secured.authority.revoke("revoked.pem", &[]).unwrap();
@@ -129,9 +130,9 @@ async fn a_revoked_certificate_and_one_without_the_name_are_refused_as_soon_as_t
 }
 
 #[tokio::test]
-async fn a_member_with_a_certificate_of_another_authority_or_address_is_kept_out() {
+async fn peer_with_unknown_ca_or_wrong_san_is_rejected() {
     let mut secured = Secured::prepare(Flavour::Quorate, 3, &[]).unwrap();
-    let mut stranger = Authority::new(secured.folder.path(), "stranger").unwrap();
+    let mut stranger = Authority::new(secured.folder.path(), "other-ca").unwrap();
     let foreign = stranger.sign("foreign", &Wanted::local("x")).unwrap();
     let elsewhere = Wanted { names: vec!["192.0.2.1".to_owned()], ..Wanted::local("x") };
     let elsewhere = secured.authority.sign("elsewhere", &elsewhere).unwrap();
@@ -160,13 +161,13 @@ async fn a_member_with_a_certificate_of_another_authority_or_address_is_kept_out
 }
 
 #[tokio::test]
-async fn members_that_were_given_no_certificates_make_their_own() {
+async fn auto_tls_generates_certs_and_reuses_them_after_restart() {
     let mut cluster =
         Cluster::builder(Flavour::Quorate, 3).flag("--auto-tls").flag("--peer-auto-tls").prepare_secured().unwrap();
     cluster.launch_all().await.unwrap();
     for flavour in [Flavour::Quorate, Flavour::Upstream] {
         let trusting = ctl(flavour, &cluster, None, None).unwrap();
-        assert!(!is_let_in(&trusting).await, "a certificate without a known authority");
+        assert!(!is_let_in(&trusting).await, "a certificate from an unknown CA");
         let trusting = trusting.argument("--insecure-skip-tls-verify").argument("--insecure-transport=false");
         trusting.run(&["put", "key", "value"]).await.unwrap().success().unwrap();
     }
@@ -178,7 +179,7 @@ async fn members_that_were_given_no_certificates_make_their_own() {
     assert_eq!(fs::read(&cert).unwrap(), before);
 }
 
-/// Clients that open a new connection for each call.
+/// Background clients that open a new connection for each request.
 struct Calls {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -230,10 +231,10 @@ impl Calls {
 }
 
 #[tokio::test]
-async fn certificates_and_then_the_authority_are_replaced_on_all_members_and_no_request_fails() {
+async fn cert_and_ca_rotation_fails_no_request() {
     let mut secured = Secured::prepare(Flavour::Quorate, 3, &[]).unwrap();
     secured.start().await.unwrap();
-    // The server can't change the files of its clients, so they trust both authorities from the start.
+    // The clients trust both CAs from the start, because only the servers' rotation is under test.
     let folder = secured.folder.path().to_owned();
     let mut next = Authority::new(&folder, "next").unwrap();
     let both = folder.join("both.crt");
@@ -250,13 +251,12 @@ async fn certificates_and_then_the_authority_are_replaced_on_all_members_and_no_
     }
     calls.more(20).await;
 
-    // First the members trust both authorities, then the new one signs their certificates, then they stop trusting the
-    // old one.
+    // Rotate the CA in three steps: trust both CAs, reissue the certificates from the new CA, then drop the old CA.
     let trusted = secured.authority.certificate();
     replace(&trusted, &texts.concat());
     calls.more(20).await;
     for at in 0..3 {
-        next.sign(&format!("server{at}"), &Wanted::local("of the next authority")).unwrap();
+        next.sign(&format!("server{at}"), &Wanted::local("from the next CA")).unwrap();
     }
     calls.more(20).await;
     let failures = calls.failures().await;
@@ -270,7 +270,7 @@ async fn certificates_and_then_the_authority_are_replaced_on_all_members_and_no_
     let failures = newcomers.failures().await;
     assert!(failures.is_empty(), "{failures:?}");
     let old = ctl(Flavour::Quorate, &secured.cluster, Some(&both), Some(&secured.client)).unwrap();
-    assert!(!is_let_in(&old).await, "a certificate of the authority that is gone");
+    assert!(!is_let_in(&old).await, "a certificate from the removed CA");
 
     // After a restart, the members must connect to each other with the current files.
     let leader = ctl(Flavour::Upstream, &secured.cluster, Some(&both), Some(&new_client)).unwrap();

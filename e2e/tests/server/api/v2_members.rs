@@ -21,7 +21,7 @@ async fn ask(method: Method, url: &str, body: &str) -> (u16, Value) {
 }
 
 #[tokio::test]
-async fn a_member_is_listed_added_moved_and_removed_over_v2() {
+async fn v2_api_lists_adds_updates_and_removes_members() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let members = format!("http://{}/v2/members", cluster.endpoints()[0]);
 

@@ -1,4 +1,4 @@
-//! Runs `quorate-backup` as people and the operator do, with a directory as its store.
+//! Runs `quorate-backup` the way users and the operator do, with a local directory as the backup store.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// An empty store in a temporary directory, and the tool.
+/// `quorate-backup` with an empty backup store in a temporary directory.
 struct Site {
     folder: TempDir,
     program: Ctl,
@@ -30,7 +30,7 @@ impl Site {
         Site { folder, program }
     }
 
-    /// Runs the tool below another program from now on.
+    /// Runs all later commands through `wrapper`, such as strace.
     fn wrap(&mut self, wrapper: &str, arguments: &[&str]) {
         let program = arguments.iter().fold(Ctl::of(wrapper.into()), |program, argument| program.argument(*argument));
         self.program = program.argument(binaries::backup().unwrap().to_str().unwrap());
@@ -40,7 +40,7 @@ impl Site {
         self.folder.path().join(name)
     }
 
-    /// Splits a command line, and adds the store. `@` stands for the temporary directory.
+    /// Splits a command line into arguments and adds `--store`. `@` expands to the temporary directory.
     fn words(&self, line: &str) -> Vec<String> {
         let store = if line.starts_with("copy") { "" } else { "--store=file://@/store" };
         let line = format!("{line} {store}").replace('@', self.folder.path().to_str().unwrap());
@@ -59,14 +59,14 @@ impl Site {
         self.run(line, 0).await
     }
 
-    /// Returns the message of the failure.
+    /// Asserts that the command fails with `reason`, and returns the error message.
     async fn fails(&self, line: &str, reason: &str) -> String {
         let report = self.run(line, 1).await;
         assert_eq!(report["error"], reason, "{line}: {report}");
         report["message"].as_str().unwrap().to_owned()
     }
 
-    /// Starts a recorder, and waits until it watches. Its log ends with its result.
+    /// Starts `quorate-backup record` and waits until its watch is open. Its last log line will be its result.
     async fn record(&self, flags: &str) -> Process {
         let mut command = Command::new(binaries::backup().unwrap());
         command.env_clear().args(self.words(&format!("record {flags}")));
@@ -86,14 +86,14 @@ impl Site {
     }
 }
 
-/// Returns the flags that name a cluster, in the form that every release accepts.
+/// Returns the flags that identify a cluster, in the syntax that every release accepts.
 async fn of(cluster: &Cluster) -> String {
     let id = cluster.members()[0].status().await.unwrap().header().unwrap().cluster_id();
     let urls: Vec<String> = cluster.members().iter().map(|member| member.client_url()).collect();
     format!("--cluster-id={id:x} --endpoints={}", urls.join(","))
 }
 
-/// Returns the flags for the data directory of a cluster's only member.
+/// Returns the flags to restore into the data directory of the cluster's only member.
 fn into(cluster: &Cluster) -> String {
     let member = &cluster.members()[0];
     let (folder, name, url, all) = (member.data_dir(), member.name(), member.peer_url(), cluster.initial_cluster());
@@ -118,7 +118,7 @@ async fn put(cluster: &Cluster) -> i64 {
     cluster.client().await.unwrap().put("key", "value", None).await.unwrap().header().unwrap().revision()
 }
 
-/// Returns a site with the backup `first` of the cluster.
+/// Returns a fixture whose store has one backup of the cluster, with the ID `first`.
 async fn backed_up(cluster: &Cluster) -> Site {
     let site = Site::new();
     site.succeeds(&format!("take --id=first --spool=@ {}", of(cluster).await)).await;
@@ -126,7 +126,7 @@ async fn backed_up(cluster: &Cluster) -> Site {
 }
 
 #[tokio::test]
-async fn a_used_id_and_the_deletion_of_a_missing_backup_are_refused() {
+async fn repeated_take_or_delete_fails_unless_idempotent() {
     let cluster = single().await;
     let site = backed_up(&cluster).await;
     let again = format!("take --id=first --spool=@ {}", of(&cluster).await);
@@ -138,7 +138,7 @@ async fn a_used_id_and_the_deletion_of_a_missing_backup_are_refused() {
 }
 
 #[tokio::test]
-async fn a_missing_store_is_created_only_on_request() {
+async fn missing_store_is_created_only_with_create_store() {
     let (cluster, site) = (single().await, Site::new());
     std::fs::remove_dir(site.path("store")).unwrap();
     let take = format!("take --id=first --spool=@ {}", of(&cluster).await);
@@ -149,7 +149,7 @@ async fn a_missing_store_is_created_only_on_request() {
 }
 
 #[tokio::test]
-async fn a_folder_that_has_a_member_is_refused() {
+async fn restore_and_copy_reject_existing_data_dir() {
     let cluster = single().await;
     let (site, target) = (backed_up(&cluster).await, into(&cluster));
     for command in ["restore".to_owned(), format!("copy --endpoints={}", cluster.members()[0].client_url())] {
@@ -160,9 +160,9 @@ async fn a_folder_that_has_a_member_is_refused() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn the_calls_of_the_released_operator_can_be_repeated() {
+async fn commands_of_released_operator_are_idempotent() {
     let (cluster, mut site) = (single().await, Site::new());
-    // The report's file is in a /dev of its own.
+    // Mount a private /dev for /dev/termination-log.
     site.wrap("unshare", &["--map-root-user", "--mount", "sh", "-c", r#"mount -t tmpfs none /dev && exec "$0" "$@""#]);
     let report = "--report=/dev/termination-log";
     let delete = format!("delete --id=20261128T050000Z-4f3a9c1e {report}");
@@ -180,7 +180,7 @@ async fn the_calls_of_the_released_operator_can_be_repeated() {
     for command in ["restore --bump-revision=1000 --mark-compacted --refuse-authentication", &copy] {
         let target = unstarted();
         let line = format!("{command} {} {report}", into(&target));
-        // The Job that fetches the data, its repetition, and the member's init container before and after it has served.
+        // Simulates the restore Job, its retry, and the init container before and after the member's first start.
         for (state, result) in [("", "restored"), ("", "untouched"), ("new", "untouched"), ("existing", "untouched")] {
             site.program = site.program.variable("QUORATE_MEMBER_STATE", state);
             assert!(site.succeeds(&line).await.get(result).is_some(), "{line} in the state {state:?}");
@@ -192,7 +192,7 @@ async fn the_calls_of_the_released_operator_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn the_store_and_the_variables_of_etcdctl_are_enough_for_a_cluster_with_passwords() {
+async fn backup_authenticates_with_etcdctl_env_vars_or_user_flag() {
     let (cluster, mut site) = (single().await, Site::new());
     site.program = site.program.variable("ETCDCTL_ENDPOINTS", &cluster.endpoints()[0]);
     let anonymous = site.program.clone();
@@ -213,7 +213,7 @@ async fn the_store_and_the_variables_of_etcdctl_are_enough_for_a_cluster_with_pa
     let endpoints = cluster.endpoints();
     let recorder = site.record(&format!("--endpoints={} --user=root:hush --interval-ms=100", endpoints[0])).await;
     let root = Ctl::etcdctl(Flavour::under_test(), &endpoints).unwrap().argument("--user=root:hush");
-    // Setting the password ends the recorder's token, which it needs to ask for the lease's TTL.
+    // Setting the password invalidates the recorder's token, which it needs to query the lease's TTL.
     root.run_with_input(&["user", "passwd", "root", "--interactive=false"], "hush\n").await.unwrap().success().unwrap();
     let granted = root.run(&["lease", "grant", "1000"]).await.unwrap().success().unwrap();
     let lease = granted.split(' ').nth(1).unwrap();
@@ -224,7 +224,7 @@ async fn the_store_and_the_variables_of_etcdctl_are_enough_for_a_cluster_with_pa
 }
 
 #[tokio::test]
-async fn the_last_survivor_is_named_and_can_be_backed_up() {
+async fn take_after_quorum_loss_requires_allow_no_quorum() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let (site, take) = (Site::new(), format!("take --id=last --spool=@ {}", of(&cluster).await));
     let revision = put(&cluster).await;
@@ -244,7 +244,7 @@ async fn the_last_survivor_is_named_and_can_be_backed_up() {
 }
 
 #[tokio::test]
-async fn the_recorder_stores_its_changes_when_the_cluster_is_lost() {
+async fn recorder_flushes_buffered_changes_when_cluster_goes_down() {
     let mut cluster = single().await;
     let (site, port) = (backed_up(&cluster).await, Port::reserve().unwrap());
     let flags = format!("{} --interval-ms=3600000 --listen={}", of(&cluster).await, port.address());
@@ -267,7 +267,7 @@ async fn the_recorder_stores_its_changes_when_the_cluster_is_lost() {
 }
 
 #[tokio::test]
-async fn the_present_of_an_idle_cluster_is_restored_with_a_warning_about_users() {
+async fn pitr_to_now_works_on_idle_cluster_and_warns_about_auth_data() {
     let cluster = single().await;
     let (site, port) = (backed_up(&cluster).await, Port::reserve().unwrap());
     let _recorder = site.record(&format!("{} --interval-ms=100 --listen={}", of(&cluster).await, port.address())).await;
@@ -286,7 +286,7 @@ async fn the_present_of_an_idle_cluster_is_restored_with_a_warning_about_users()
 }
 
 #[tokio::test]
-async fn a_store_with_several_clusters_or_branches_needs_a_choice() {
+async fn backup_must_be_selected_if_store_has_several_clusters_or_branches() {
     let (cluster, empty) = (single().await, Cluster::single(Flavour::under_test()).await.unwrap());
     let (site, target) = (backed_up(&cluster).await, unstarted());
     site.succeeds(&format!("take --id=empty --spool=@ {}", of(&empty).await)).await;
@@ -306,7 +306,7 @@ async fn a_store_with_several_clusters_or_branches_needs_a_choice() {
 }
 
 #[tokio::test]
-async fn changes_are_not_verified_without_their_key() {
+async fn verifying_encrypted_changes_requires_key() {
     let (cluster, site) = (single().await, Site::new());
     let recipient = "--recipient=age1mq6lu0q7phlhvnkp0xjh9vd2gdq8xxlq4xj2ar2kue70cx3eudvsy23rah";
     site.succeeds(&format!("take --id=first --spool=@ {recipient} {}", of(&cluster).await)).await;
@@ -316,7 +316,7 @@ async fn changes_are_not_verified_without_their_key() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn a_folder_without_hard_links_gets_backups() {
+async fn take_works_without_hard_link_support() {
     let (cluster, mut site) = (single().await, Site::new());
     site.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=?link,linkat:error=EOPNOTSUPP"]);
     site.succeeds(&format!("take --id=first --spool=@ {}", of(&cluster).await)).await;
@@ -324,7 +324,7 @@ async fn a_folder_without_hard_links_gets_backups() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn a_backup_is_exported_to_a_file_system_without_flags_for_renaming() {
+async fn export_works_without_renameat2_support() {
     let mut site = backed_up(&single().await).await;
     site.wrap("strace", &["--follow-forks", "--output=/dev/null", "--inject=renameat2:error=EINVAL:when=1"]);
     site.succeeds("export --output=@/exported.db").await;

@@ -1,4 +1,5 @@
-//! Takes backups into stores with rules of their own: buckets that lock their objects, with and without versions, and a container of Azure.
+//! Tests backups against object store emulators: S3 buckets with Object Lock, with and without versioning, and Azure
+//! Blob Storage.
 
 use std::process::Command;
 use std::time::Duration;
@@ -22,12 +23,12 @@ use tempfile::TempDir;
 const LIMIT: Duration = Duration::from_secs(60);
 const USER: &str = "quorate";
 const SECRET: &str = "not-a-secret";
-/// Rule by which each new object stays for a day, even if its owner deletes it.
+/// Object Lock configuration that retains each new object for a day, even against its owner.
 const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
     <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
 /// The SHA-256 of [`LOCK`] in base64.
 const LOCK_SUM: &str = "b156tXDDyAwzmV+oC2aoDSpBkIjF+Y/NsfMEiz6jz4Q=";
-/// Name and key of the only account of Azurite, which are public.
+/// Azurite's well-known account name and key.
 const ACCOUNT: &str = "devstoreaccount1";
 const ACCOUNT_KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
@@ -50,16 +51,17 @@ fn request(method: Method, url: String, headers: &[(&str, &str)], body: &str) ->
     request.body(HttpRequestBody::from(body.to_owned())).unwrap()
 }
 
-/// A running server that emulates the storage of a cloud.
+/// A running object store emulator.
 struct Server {
-    // Declared first, so that the process ends before its directory is removed.
+    // Declared first, so that the process is killed before its directory is removed.
     process: Process,
     port: Port,
     folder: TempDir,
 }
 
 impl Server {
-    /// Starts a command that `make` creates for this port and directory, and waits until the server takes connections.
+    /// Runs the command that `make` builds for a free port and a temporary directory, and waits until it accepts
+    /// connections.
     async fn start(name: &str, make: impl FnOnce(&Port, &TempDir) -> Command) -> Server {
         let (port, folder) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
         let log = folder.path().join("server.log");
@@ -119,7 +121,7 @@ impl Backups {
         output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// Takes a backup, deletes the others, and returns the report.
+    /// Takes a backup, prunes all others, and returns the report.
     async fn take(&self, cluster: &Cluster, id: &str) -> Value {
         let status = cluster.client().await.unwrap().status().await.unwrap();
         let arguments = vec![
@@ -132,7 +134,7 @@ impl Backups {
         self.run("take", arguments).await.pop().unwrap()
     }
 
-    /// Reads each backup completely, and returns the ids.
+    /// Verifies every backup and returns their IDs.
     async fn ids(&self) -> Vec<String> {
         let listed = self.run("list", Vec::new()).await;
         let ids: Vec<String> = listed.iter().filter_map(|line| line["id"].as_str()).map(str::to_owned).collect();
@@ -151,7 +153,7 @@ async fn cluster() -> Cluster {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
+async fn object_lock_bucket_accepts_backups_and_retains_pruned_ones() {
     let cluster = cluster().await;
     for keeps_versions in [true, false] {
         let server = Server::s3(keeps_versions).await;
@@ -166,7 +168,7 @@ async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
         let second = backups.take(&cluster, "second").await;
         let trouble = second["pruneTrouble"].as_str().unwrap_or_default();
         if keeps_versions {
-            // The first backup is only hidden. A lifecycle rule of the bucket has to delete it.
+            // Pruning only adds delete markers. A lifecycle rule has to delete the old versions.
             assert_eq!((&second["pruned"], trouble), (&json!(1), ""), "{second:#}");
             assert_eq!(backups.ids().await, ["second"]);
             let versions = server.ask_s3(Method::GET, "/backups?versions=", &[], "").await;
@@ -183,7 +185,7 @@ async fn a_bucket_that_locks_its_objects_gets_backups_and_keeps_them() {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn a_snapshot_file_is_downloaded_in_ranges() {
+async fn snapshot_is_downloaded_with_range_requests() {
     let (cluster, server) = (cluster().await, Server::s3(false).await);
     let mut client = cluster.client().await.unwrap();
     for number in 0..9 {
@@ -202,7 +204,7 @@ async fn a_snapshot_file_is_downloaded_in_ranges() {
     let flags = flags.split(' ').map(str::to_owned).chain([folder]).collect();
     let report = Backups::new("s3://backups", &options, &owner).run("restore", flags).await;
     assert_eq!(report[0]["restored"]["keys"], 10);
-    // Each range has its own time limit. 206 is the status of a partial answer.
+    // Range requests let each part have its own timeout. 206 is Partial Content.
     wait::until("two ranges in the store's log", LIMIT, async || {
         let log = server.process.log();
         Ok(if log.matches("| 206 |").count() == 2 { Look::Yes(()) } else { Look::NotYet(log) })
@@ -213,7 +215,7 @@ async fn a_snapshot_file_is_downloaded_in_ranges() {
 
 #[tokio::test]
 #[ignore = "needs node, tools"]
-async fn a_container_of_azure_gets_backups() {
+async fn azure_blob_storage_supports_take_and_prune() {
     let server = Server::start("azurite", |port, folder| {
         let mut command = Command::new(tool("azurite-blob").unwrap());
         command.args(["--blobHost", "127.0.0.1", "--blobPort", &port.number().to_string()]);

@@ -1,5 +1,6 @@
-//! Checks what `quorate-backup` sends if its pod has an identity of its cloud: first it asks for credentials, then it uses them at the store.
-//! A server on this machine takes the place of both services. The variables are those that the clouds add to such a pod, with other addresses.
+//! Tests cloud workload identity: `quorate-backup` must fetch credentials and then use them at the object store. A
+//! local mock plays both services. The environment variables are those that each cloud injects into a pod, pointed at
+//! the mock.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use tokio_rustls::TlsAcceptor;
 const HANDSHAKE: u8 = 0x16;
 const TOKEN: &str = "token-of-the-pod";
 
-/// Answers of the identity services to a request whose path contains the first text. All other paths are those of empty stores.
+/// Pairs of a URI substring and the mock's response body. The first match wins. The last two are listings of empty
+/// object stores.
 const ANSWERS: [(&str, &str); 6] = [
     (
         "/sts",
@@ -44,7 +46,7 @@ const ANSWERS: [(&str, &str); 6] = [
     ("", "<ListBucketResult></ListBucketResult>"),
 ];
 
-/// A server that answers by TLS and in plain text, and notes each request as text.
+/// A mock cloud API that serves HTTP and HTTPS on one port and records every request.
 struct Cloud {
     port: Port,
     requests: Arc<Mutex<Vec<String>>>,
@@ -77,7 +79,7 @@ async fn accept(listener: TcpListener, tls: TlsAcceptor, requests: Arc<Mutex<Vec
             let service = service_fn(|request| answer(request, requests.clone()));
             let mut first = [0];
             let is_secured = stream.peek(&mut first).await.is_ok() && first[0] == HANDSHAKE;
-            // Clients close their connections in different ways, and the tests look at the requests alone.
+            // Ignore errors: clients close their connections in different ways, and only the requests matter.
             if !is_secured {
                 let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
             } else if let Ok(stream) = tls.accept(stream).await {
@@ -88,7 +90,7 @@ async fn accept(listener: TcpListener, tls: TlsAcceptor, requests: Arc<Mutex<Vec
 }
 
 impl Cloud {
-    /// Starts the server. Its certificate authority is `ca.crt` in the directory.
+    /// Starts the mock and writes its CA certificate to `ca.crt` in the directory.
     async fn start(folder: &Path) -> Cloud {
         let signed = Authority::new(folder, "ca").unwrap().sign("cloud", &Wanted::local("cloud")).unwrap();
         let chain = vec![CertificateDer::from_pem_file(&signed.cert).unwrap()];
@@ -103,8 +105,8 @@ impl Cloud {
         Cloud { port, requests, task }
     }
 
-    /// Lists the backups of a store, and returns the requests that this needed. The server is the proxy for all other addresses, so that no
-    /// request can leave this machine.
+    /// Runs `quorate-backup list` and returns the requests that it sent. The mock is also the HTTP proxy for all other
+    /// hosts, so no request can leave this machine.
     async fn list(&self, folder: &Path, store: &[String], variables: &[(&str, String)]) -> Vec<String> {
         let mut program = Ctl::of(binaries::backup().unwrap()).variable("NO_PROXY", "127.0.0.1");
         for name in ["HTTP_PROXY", "HTTPS_PROXY"] {
@@ -122,7 +124,6 @@ impl Cloud {
     }
 }
 
-/// Panics unless a request has all of these parts.
 #[track_caller]
 fn has(request: &str, parts: &[&str]) {
     for part in parts {
@@ -131,7 +132,7 @@ fn has(request: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn amazon_gets_the_pods_token_from_either_of_its_identity_services() {
+async fn s3_uses_irsa_or_eks_pod_identity_credentials() {
     let folder = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(folder.path()).await;
     let (secured, plain) = (format!("https://{}", cloud.port.address()), cloud.port.url());
@@ -164,7 +165,7 @@ async fn amazon_gets_the_pods_token_from_either_of_its_identity_services() {
 }
 
 #[tokio::test]
-async fn google_is_asked_for_the_identity_of_the_pods_service_account() {
+async fn gcs_uses_token_from_metadata_server() {
     let folder = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(folder.path()).await;
     let base = format!("--store-option=google_base_url=https://{}", cloud.port.address());
@@ -175,9 +176,9 @@ async fn google_is_asked_for_the_identity_of_the_pods_service_account() {
     has(&asked[1], &["GET /backups?", "authorization: Bearer temporary"]);
 }
 
-/// The authority's address ends with a slash, as in the variable that Azure adds.
+/// `AZURE_AUTHORITY_HOST` has a trailing slash, as it does on Azure.
 #[tokio::test]
-async fn azure_exchanges_the_pods_token() {
+async fn azure_uses_federated_workload_identity_token() {
     let folder = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(folder.path()).await;
     let secured = format!("https://{}", cloud.port.address());
@@ -201,7 +202,7 @@ async fn azure_exchanges_the_pods_token() {
 
 /// Nothing listens at the store's own address.
 #[tokio::test]
-async fn a_store_is_reached_through_a_proxy() {
+async fn store_requests_honor_http_proxy() {
     let folder = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(folder.path()).await;
     let elsewhere = Port::reserve().unwrap();
@@ -220,7 +221,7 @@ async fn a_store_is_reached_through_a_proxy() {
 }
 
 #[tokio::test]
-async fn variables_set_the_options_of_the_http_client() {
+async fn env_vars_configure_s3_endpoint_and_allow_http() {
     let folder = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(folder.path()).await;
     let variables = [

@@ -1,4 +1,4 @@
-//! Members find each other through the keys of another cluster.
+//! Tests v3 discovery (`--discovery-endpoints`), where members register in another cluster.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ async fn forms(members: &mut Cluster, size: usize) {
 }
 
 #[tokio::test]
-async fn three_members_find_each_other_and_a_fourth_hears_that_the_cluster_is_full() {
+async fn v3_discovery_bootstraps_cluster_and_rejects_extra_member() {
     for by in [Flavour::Upstream, Flavour::Quorate] {
         let service = service(by, "tkn", "3").await;
         let mut cluster = members(Flavour::Quorate, 4, &service, "tkn");
@@ -52,7 +52,7 @@ async fn three_members_find_each_other_and_a_fourth_hears_that_the_cluster_is_fu
         let registered = keys.get("/_etcd/registry/tkn/members/", Some(registered)).await.unwrap().count();
         assert_eq!(registered, 3, "a refused member leaves nothing behind");
 
-        // A member with data doesn't need the service for its next start.
+        // A member that has a data directory restarts without the discovery service.
         drop(service);
         cluster.member(1).kill().unwrap();
         cluster.member(1).start("").unwrap();
@@ -61,14 +61,14 @@ async fn three_members_find_each_other_and_a_fourth_hears_that_the_cluster_is_fu
 }
 
 #[tokio::test]
-async fn upstreams_members_find_each_other_through_ours() {
+async fn etcd_members_bootstrap_with_quorate_as_discovery_service() {
     let service = service(Flavour::Quorate, "tkn", "3").await;
     let mut cluster = members(Flavour::Upstream, 3, &service, "tkn");
     forms(&mut cluster, 3).await;
 }
 
 #[tokio::test]
-async fn a_malformed_size_is_refused_and_a_member_waits_for_an_unreachable_service() {
+async fn discovery_rejects_bad_size_and_retries_unreachable_service() {
     let mut service = service(Flavour::Upstream, "bad", "three").await;
     let mut cluster = members(Flavour::Quorate, 1, &service, "bad");
     cluster.member(0).start("").unwrap();
@@ -84,7 +84,7 @@ async fn a_malformed_size_is_refused_and_a_member_waits_for_an_unreachable_servi
     service.member(0).terminate().await.unwrap();
     let mut cluster = members(Flavour::Quorate, 1, &service, "late");
     cluster.member(0).start("").unwrap();
-    wait::until("a try that failed", LIMIT, async || {
+    wait::until("a failed attempt", LIMIT, async || {
         let log = cluster.member(0).running()?.log();
         Ok(if log.contains("the discovery service failed") { Look::Yes(()) } else { Look::NotYet(log) })
     })

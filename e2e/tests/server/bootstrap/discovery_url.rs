@@ -1,4 +1,4 @@
-//! Members find each other through the URL of a discovery service.
+//! Tests bootstrapping with a discovery URL (`--discovery`), and the service `etcd discovery serve`.
 
 use std::path::Path;
 use std::process::Command;
@@ -26,7 +26,7 @@ struct Service {
     process: Option<Process>,
     port: Port,
     arguments: Vec<String>,
-    // Declared last, so that the process ends before its directory is removed.
+    // Declared last, so that the process is killed before its directory is removed.
     folder: TempDir,
 }
 
@@ -67,7 +67,7 @@ impl Service {
     }
 }
 
-/// Prepares members that know only a URL.
+/// Prepares members that know only the discovery URL.
 fn members(size: usize, url: &str, flags: &[&str]) -> Cluster {
     let builder = Cluster::builder(Flavour::Quorate, size).flag(format!("--discovery={url}"));
     flags.iter().fold(builder, |builder, flag| builder.flag(*flag)).prepare().unwrap()
@@ -85,7 +85,7 @@ async fn forms(cluster: &mut Cluster, size: usize) {
     assert_eq!(client.member_list().await.unwrap().members().len(), size);
 }
 
-/// Starts a member that must end with an error, and returns its log.
+/// Starts a member that must exit with an error, and returns its log.
 async fn refusal(cluster: &mut Cluster, at: usize) -> String {
     cluster.member(at).start("").unwrap();
     let process = cluster.member(at).running().unwrap();
@@ -94,7 +94,7 @@ async fn refusal(cluster: &mut Cluster, at: usize) -> String {
 }
 
 #[tokio::test]
-async fn the_first_three_members_form_a_cluster_and_a_fourth_ends_or_becomes_a_proxy() {
+async fn member_beyond_cluster_size_exits_or_falls_back_to_proxy() {
     let mut service = Service::start(&[]).await;
     let url = service.url(3).await;
     let mut cluster = members(4, &url, &[]);
@@ -120,14 +120,14 @@ async fn the_first_three_members_form_a_cluster_and_a_fourth_ends_or_becomes_a_p
         }
         std::fs::write(cluster.folder().join("m3.log"), "").unwrap();
     }
-    // A member with data doesn't need the service for its next start.
+    // A member that has a data directory restarts without the discovery service.
     cluster.member(1).kill().unwrap();
     cluster.member(1).start("").unwrap();
     cluster.member(1).ready().await.unwrap();
 }
 
 #[tokio::test]
-async fn registrations_outlive_the_service_and_a_member_that_was_interrupted_comes_again() {
+async fn bootstrap_survives_restart_of_discovery_service_and_member() {
     let mut service = Service::start(&[]).await;
     let url = service.url(3).await;
     let mut cluster = members(3, &url, &[]);
@@ -147,7 +147,7 @@ async fn registrations_outlive_the_service_and_a_member_that_was_interrupted_com
 }
 
 #[tokio::test]
-async fn a_member_that_waits_for_others_ends_on_a_signal() {
+async fn sigterm_stops_member_waiting_for_discovery() {
     let service = Service::start(&[]).await;
     let url = service.url(3).await;
     let nobody = Port::reserve().unwrap();
@@ -163,7 +163,7 @@ async fn a_member_that_waits_for_others_ends_on_a_signal() {
 }
 
 #[tokio::test]
-async fn any_cluster_keeps_the_registrations_and_etcds_own_members_find_each_other_by_keys() {
+async fn service_backed_by_external_cluster_serves_v2_and_v3_discovery() {
     for keeper in [Flavour::Quorate, Flavour::Upstream] {
         let keeper = Cluster::builder(keeper, 3).start().await.unwrap();
         let endpoints = format!("--endpoints={}", keeper.endpoints().join(","));
@@ -187,7 +187,7 @@ async fn any_cluster_keeps_the_registrations_and_etcds_own_members_find_each_oth
 }
 
 #[tokio::test]
-async fn members_with_tls_use_a_service_with_tls_through_a_proxy() {
+async fn discovery_works_with_mtls_and_http_proxy() {
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "discovery-ca").unwrap();
     let signed = authority.sign("discovery", &Wanted::local("discovery")).unwrap();
@@ -220,7 +220,7 @@ async fn members_with_tls_use_a_service_with_tls_through_a_proxy() {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let mut secured = Secured::prepare(Flavour::Quorate, 3, &flags).unwrap();
         for at in 0..3 {
-            // Without `--discovery-cacert`, the member trusts the system's authorities. This variable replaces them.
+            // Without `--discovery-cacert`, the member trusts the system CAs, which this variable overrides.
             secured.cluster.member(at).environment("SSL_CERT_FILE", &ca);
             secured.cluster.member(at).start("").unwrap();
         }
@@ -234,9 +234,9 @@ async fn members_with_tls_use_a_service_with_tls_through_a_proxy() {
     }
     assert!(through.load(Ordering::Relaxed) >= 3, "the proxy was used");
 
-    // The member trusts only an authority that didn't sign the service's certificate.
+    // The member trusts only a CA that didn't sign the service's certificate.
     let mut cluster = members(1, &curl("/new?size=1"), &[]);
-    let stranger = Authority::new(folder.path(), "stranger").unwrap().certificate();
+    let stranger = Authority::new(folder.path(), "other-ca").unwrap().certificate();
     cluster.member(0).environment("SSL_CERT_FILE", &stranger.display().to_string());
     cluster.member(0).start("").unwrap();
     cluster.member(0).running().unwrap().logs("certificate signed by unknown authority").await.unwrap();
@@ -279,7 +279,7 @@ async fn forward(mut client: TcpStream) -> std::io::Result<()> {
 }
 
 #[tokio::test]
-async fn plain_requests_go_through_a_proxy_too() {
+async fn plaintext_discovery_uses_http_proxy() {
     let service = Service::start(&[]).await;
     let (proxy, through) = http_proxy().await;
     let mut cluster = members(1, &service.url(1).await, &[&format!("--discovery-proxy=http://{proxy}")]);
@@ -288,7 +288,7 @@ async fn plain_requests_go_through_a_proxy_too() {
 }
 
 #[tokio::test]
-async fn the_service_has_limits() {
+async fn service_enforces_limits_and_validates_registrations() {
     let service = Service::start(&["--max-size=5", "--max-tokens=2"]).await;
     for path in ["/new?size=6", "/new?size=0", "/new?size=three"] {
         let (code, text) = service.put(path).await;
@@ -315,11 +315,11 @@ async fn the_service_has_limits() {
 }
 
 #[tokio::test]
-async fn the_service_forgets_a_token_and_has_room_for_another() {
+async fn expired_token_is_deleted_and_frees_its_slot() {
     let service = Service::start(&["--max-tokens=1", "--token-ttl=2s"]).await;
     let url = service.url(5).await;
     let token = url.rsplit('/').next().unwrap();
-    wait::until("the token's end", LIMIT, async || {
+    wait::until("the token to expire", LIMIT, async || {
         let (code, text) = service.get(&format!("/{token}")).await;
         Ok(if code == 404 && text.contains(r#""errorCode":100"#) { Look::Yes(()) } else { Look::NotYet(text) })
     })
@@ -341,7 +341,7 @@ async fn saying(answer: &'static str) -> String {
                 let mut request = [0; 4096];
                 let _ = client.read(&mut request).await;
                 let _ = client.write_all(answer.as_bytes()).await;
-                // A response without `Content-Length` never ends.
+                // Without `Content-Length`, send an endless body.
                 while !answer.contains("Content-Length") && client.write_all(&[b' '; 65536]).await.is_ok() {}
             });
         }
@@ -350,7 +350,7 @@ async fn saying(answer: &'static str) -> String {
 }
 
 #[tokio::test]
-async fn answers_that_do_not_come_from_a_discovery_service_are_recognised() {
+async fn invalid_discovery_responses_fail_startup_with_clear_error() {
     const PAGE: &str = "HTTP/1.1 200 OK\r\nContent-Length: 15\r\nConnection: close\r\n\r\n<html>hi</html>";
     const ENDLESS: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
     const WORD: &str =

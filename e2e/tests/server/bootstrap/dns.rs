@@ -1,4 +1,4 @@
-//! Members and clients find the cluster through SRV records of a real name server.
+//! Tests DNS SRV discovery by members and clients, against a real name server.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use quorate_e2e::wait::{self, Look};
 use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Time for which the name server is paused. It is longer than the timeout after which a resolver asks again.
+/// How long the name server is paused. Longer than the resolver's retry timeout.
 const LATE: Duration = Duration::from_secs(3);
 
-/// Returns a zone with the addresses of the members m0, m1, ... (127.0.0.11, 127.0.0.12, ...), and with service records
+/// Returns a zone with the addresses of the members m0, m1, ... (127.0.0.11, 127.0.0.12, ...), and with SRV records
 /// for the members in `listed`.
 fn zone(serial: u32, services: &[&str], listed: &[usize]) -> String {
     let mut zone = format!(
@@ -34,7 +34,7 @@ fn zone(serial: u32, services: &[&str], listed: &[usize]) -> String {
 const PLAIN: &[&str] = &["etcd-server", "etcd-client"];
 const SECURED: &[&str] = &["etcd-server-ssl", "etcd-client-ssl"];
 
-/// Members in a separate network with its own name server.
+/// Members in a network namespace with its own name server.
 struct Site {
     members: Vec<Option<Process>>,
     network: Network,
@@ -71,15 +71,15 @@ impl Site {
         self.members[at] = Some(Process::start(&format!("m{at}"), command, &log).unwrap());
     }
 
-    /// Waits until a member has ended with an error, and returns its log.
+    /// Waits until a member has exited with an error, and returns its log.
     async fn refusal(&mut self, at: usize) -> String {
         let member = self.members[at].as_mut().unwrap();
         assert!(!member.end().await.unwrap().success());
         member.log()
     }
 
-    /// Waits until all three endpoints are healthy, and writes a key with both etcdctl. They know only the domain. Only
-    /// our etcdctl checks the health, because upstream's `endpoint health` uses `--endpoints` instead of the domain.
+    /// Waits until all three endpoints are healthy, then writes a key with our etcdctl and upstream's, given only the
+    /// SRV domain. Only ours checks the health, because upstream's `endpoint health` ignores the domain.
     async fn healthy(&mut self, arguments: &[&str]) {
         let ctl = self.network.ctl(&Flavour::Quorate.etcdctl().unwrap());
         let members = &mut self.members;
@@ -107,13 +107,13 @@ impl Site {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn three_members_and_their_clients_find_each_other_in_dns_though_it_answers_late() {
+async fn srv_discovery_tolerates_slow_dns() {
     let mut site = Site::new(&zone(1, PLAIN, &[0, 1, 2])).await;
     site.network.server().pause().unwrap();
     for at in 0..3 {
         site.start(at);
     }
-    // The pause is the tested fault, not a wait for a condition.
+    // This sleep is the injected fault, not a wait for a condition.
     tokio::time::sleep(LATE).await;
     site.network.server().resume().unwrap();
     site.healthy(&[]).await;
@@ -121,12 +121,12 @@ async fn three_members_and_their_clients_find_each_other_in_dns_though_it_answer
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn members_that_dns_names_for_tls_verify_each_other_by_the_authority_or_by_the_domain() {
+async fn srv_discovery_works_with_mtls() {
     let mut site = Site::with_scheme(&zone(1, SECURED, &[0, 1, 2]), "https").await;
     let mut authority = Authority::new(site.folder.path(), "ca").unwrap();
     let names: Vec<_> = (0..3).map(|at| format!("m{at}.example.test")).chain(["127.0.0.1".to_owned()]).collect();
     let peer_names = names.iter().cloned().chain(["example.test".to_owned()]).collect();
-    // By default, clients accept only certificates with the name of the host.
+    // By default, clients require the host name in the certificate's SANs.
     let certificate = authority.sign("member", &Wanted { names, ..Wanted::local("a member") }).unwrap();
     let peer = authority.sign("peer", &Wanted { names: peer_names, ..Wanted::local("a member") }).unwrap();
     let ca = authority.certificate();
@@ -146,7 +146,7 @@ async fn members_that_dns_names_for_tls_verify_each_other_by_the_authority_or_by
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn records_that_are_missing_wrong_or_of_the_other_scheme_are_named_and_right_ones_are_taken_up() {
+async fn startup_reports_bad_srv_records_and_succeeds_once_fixed() {
     let mut site = Site::new(&zone(1, &[], &[])).await;
     site.start(0);
     let log = site.refusal(0).await;

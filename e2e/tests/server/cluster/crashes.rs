@@ -1,8 +1,7 @@
-//! Kills members at random moments during rare operations: the first start, the installation of a snapshot, and the removal of old log
-//! segments. They must start again with all acknowledged data.
+//! Kills members at random points during rare operations: bootstrap, snapshot installation and WAL purging. They must
+//! restart with all acknowledged data.
 //!
-//! `QUORATE_E2E_KILLS=70` sets the number of kills in each test. The default is small: it finds no rare faults, but shows that nothing
-//! common is broken.
+//! `QUORATE_E2E_KILLS=70` sets the number of kills per test. The small default is only a smoke test.
 
 use std::time::Duration;
 
@@ -18,13 +17,13 @@ fn kills() -> u32 {
     std::env::var("QUORATE_E2E_KILLS").map_or(3, |kills| kills.parse().unwrap())
 }
 
-/// Waits for a random time, so that the kill after it can happen at any moment.
+/// Sleeps for a random time up to `within`, to randomize the crash point.
 async fn any_moment(within: Duration) {
     tokio::time::sleep(within.mul_f64(rand::random())).await;
 }
 
 #[tokio::test]
-async fn a_first_start_that_is_cut_short_can_be_repeated() {
+async fn bootstrap_recovers_from_sigkill() {
     for _ in 0..kills().div_ceil(3) {
         let mut cluster = Cluster::builder(Flavour::under_test(), 3).prepare().unwrap();
         for at in 0..3 {
@@ -41,7 +40,7 @@ async fn a_first_start_that_is_cut_short_can_be_repeated() {
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn a_member_that_is_killed_while_it_takes_in_a_snapshot_catches_up() {
+async fn member_killed_during_snapshot_install_catches_up() {
     for _ in 0..kills() {
         let mut cluster = often_purging(3).await;
         let behind = (cluster.leader().await.unwrap() + 1) % 3;
@@ -54,10 +53,11 @@ async fn a_member_that_is_killed_while_it_takes_in_a_snapshot_catches_up() {
     }
 }
 
-/// Keeps a member down until the others' logs no longer have the entries that it missed. Returns when the member receives a snapshot.
+/// Keeps a member down until the others have compacted the Raft entries that it missed, then restarts it. Returns once
+/// it starts receiving a snapshot.
 async fn receive_snapshot(cluster: &mut Cluster, behind: usize) {
     const MISSED: usize = 1500;
-    /// What a leader of Quorate or of etcd logs when its log lacks these entries.
+    /// Log messages by which a Quorate or etcd leader shows that it has compacted the missed entries.
     const SIGNS: [&str; 2] = ["sending merged snapshot", "saved snapshot"];
     let others = [(behind + 1) % 3, (behind + 2) % 3];
     let client = cluster.members()[others[0]].client().await.unwrap();
@@ -77,7 +77,7 @@ async fn receive_snapshot(cluster: &mut Cluster, behind: usize) {
     cluster.member(behind).running().unwrap().logs("receiving database snapshot").await.unwrap();
 }
 
-/// Starts a cluster that makes a snapshot and removes old log segments whenever it checks for this, which is once a second.
+/// Starts a cluster that takes a snapshot and purges old WAL segments at every check, which is once a second.
 async fn often_purging(size: usize) -> Cluster {
     let builder = Cluster::builder(Flavour::under_test(), size);
     builder.flag("--snapshot-count=100").flag("--snapshot-catchup-entries=10").start().await.unwrap()
@@ -85,14 +85,14 @@ async fn often_purging(size: usize) -> Cluster {
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn a_member_that_is_killed_while_it_removes_old_log_has_all_it_acknowledged() {
+async fn member_killed_during_wal_purge_keeps_acknowledged_writes() {
     const WRITES: usize = 200;
     for _ in 0..kills() {
         let mut cluster = often_purging(1).await;
         let client = cluster.client().await.unwrap();
         let log = cluster.members()[0].data_dir().join("member/wal");
         let mut batches = 0;
-        wait::until("a second file of the log", LIMIT, async || {
+        wait::until("a second WAL segment", LIMIT, async || {
             put_all(&client, batches, WRITES, 64 << 10).await;
             batches += 1;
             let files = std::fs::read_dir(&log).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());

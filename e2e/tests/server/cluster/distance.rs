@@ -1,4 +1,5 @@
-//! Members that are far apart. They must keep their leader, answer every call, and give new members their vote.
+//! Tests clusters on slow networks. They must keep their leader, serve every request, and promote new members to
+//! voters.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,23 +15,23 @@ use quorate_e2e::wait::{self, Look};
 use crate::recovery::damage::{put_many, until_vote};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Bandwidth to a member that catches up slowly. It needs 40 s for the values that [`with_a_slow_newcomer`] writes.
+/// Bandwidth of the throttled link. At this rate, replicating the values from [`with_a_slow_newcomer`] takes 40 s.
 pub const SLOW_BYTES_PER_SECOND: u64 = 200_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_130_ms_apart_work_with_default_flags() {
+async fn cluster_is_stable_at_130_ms_rtt_with_default_flags() {
     work_without_elections(130, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn members_300_ms_apart_work_with_default_flags() {
+async fn cluster_is_stable_at_300_ms_rtt_with_default_flags() {
     work_without_elections(300, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn members_300_ms_apart_work_with_tuned_flags() {
+async fn cluster_is_stable_at_300_ms_rtt_with_tuned_flags() {
     work_without_elections(300, &["--heartbeat-interval=300", "--election-timeout=3000"]).await;
 }
 
@@ -64,7 +65,7 @@ async fn answers_every_kind_of_call(member: &Member) {
     assert_eq!(renewed.ttl(), TTL_SECONDS);
 }
 
-/// Leaves the cluster with nothing but heartbeats for longer than an election timeout. Answers to writes would hide lost heartbeats.
+/// Leaves the cluster idle for longer than an election timeout. Replication traffic would mask lost heartbeats.
 async fn rest_until_a_lease_expires(member: &Member) {
     let mut client = member.client().await.unwrap();
     let lease = client.lease_grant(4, None).await.unwrap().id();
@@ -82,7 +83,7 @@ async fn rest_until_a_lease_expires(member: &Member) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_added_130_ms_away_gets_its_vote() {
+async fn new_member_is_promoted_to_voter_at_130_ms_rtt() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
     let link = cluster.link(2).await.unwrap();
     link.delay(Duration::from_millis(65));
@@ -98,8 +99,8 @@ async fn a_member_that_is_added_130_ms_away_gets_its_vote() {
     put_many(&cluster, 2, 3, 3).await;
 }
 
-/// Returns a cluster of three with a fourth member that has started and still receives its data, the index of the leader, and the
-/// throttled link to the new member.
+/// Starts three members and adds a fourth that is still catching up over a throttled link. Returns the cluster, the
+/// leader's index and the link.
 pub async fn with_a_slow_newcomer() -> (Cluster, usize, Link) {
     let mut cluster = Cluster::builder(Flavour::Quorate, 4).prepare().unwrap();
     let link = cluster.link(3).await.unwrap();
@@ -119,7 +120,7 @@ pub async fn with_a_slow_newcomer() -> (Cluster, usize, Link) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn a_voter_that_waits_for_its_vote_shows_in_metrics_log_and_status() {
+async fn member_awaiting_promotion_shows_in_metrics_log_and_status() {
     const WAITS: &str = "waits for its vote";
     let (mut cluster, leader, link) = with_a_slow_newcomer().await;
     for member in cluster.members() {

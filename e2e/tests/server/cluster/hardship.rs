@@ -1,4 +1,4 @@
-//! Failures that a cluster must survive: slow disks, lost connections, and members that are restored one by one.
+//! Faults that a cluster must survive: slow disks, partial network partitions and a rolling snapshot restore.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn disks_that_sync_in_350_ms_have_a_leader_again() {
+async fn election_succeeds_with_350_ms_fsync_latency() {
     let mut cluster = machines(3).await;
     let old = cluster.leader().await.unwrap().unwrap();
     (0..3).filter_map(|at| cluster.member(at)).for_each(|member| member.disk.delay(Duration::from_millis(350)));
@@ -26,7 +26,7 @@ async fn disks_that_sync_in_350_ms_have_a_leader_again() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn a_leader_of_four_that_reaches_one_other_gives_way() {
+async fn leader_without_quorum_is_replaced_in_partial_partition() {
     let mut cluster = machines(4).await;
     let old = cluster.leader().await.unwrap().unwrap();
     let cut_off = [(old + 1) % 4, (old + 2) % 4];
@@ -43,7 +43,7 @@ async fn machines(size: usize) -> Machines {
     machines
 }
 
-/// Repeats a write until it succeeds.
+/// Retries a write until it succeeds.
 async fn put_to(cluster: &Machines, at: usize) {
     let mut client = connect(&cluster.endpoints()[at..=at]).await.unwrap();
     wait::until("a write", LIMIT, async || Ok(Look::ok(client.put("key", "value", None).await.map(drop))))
@@ -64,7 +64,7 @@ fn restore(snapshot: &Path, cluster: &Cluster, at: usize, token: &str) {
 /// etcd's runbooks describe this procedure. Members of the old cluster still run at the same addresses when the first members of the new
 /// one start.
 #[tokio::test]
-async fn a_cluster_is_restored_in_place_one_member_after_the_other() {
+async fn rolling_in_place_snapshot_restore_succeeds() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     cluster.members()[0].client().await.unwrap().put("key", "saved", None).await.unwrap();
     let snapshot = cluster.folder().join("snapshot.db");

@@ -1,4 +1,4 @@
-//! Adds and removes members while clients use the cluster and members are killed during each change.
+//! Tests membership changes, including under client load and with members killed during each change.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use rand::{RngExt, SeedableRng};
 const PREFIX: &str = "h/";
 const CLIENTS: usize = 10;
 const KEYS: u32 = 12;
-/// Time limit for a change of the members. Like etcd, the server refuses changes until every member has been connected
-/// for five seconds.
+/// Timeout for a membership change. Like etcd, the server rejects changes until every member has been connected for 5
+/// s.
 const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 const CALLS_BETWEEN_STEPS: u64 = 50;
 
-/// A cluster whose members are changed alternately with our etcdctl and upstream's.
+/// A cluster under reconfiguration. Commands alternate between our etcdctl and upstream's.
 struct Growing {
     cluster: Cluster,
     /// Indexes of the running members.
@@ -53,7 +53,8 @@ impl Growing {
         Ok(self.listed(at).await?.and_then(|line| line.split(", ").next().map(str::to_owned)))
     }
 
-    /// Repeats a change until the list shows it. If the leader was killed during the change, the outcome is unknown.
+    /// Retries a membership change until `member list` shows it. A failed attempt is inconclusive, because the leader
+    /// may have been killed during it.
     async fn until_listed(&mut self, what: &str, at: usize, arguments: &[&str], done: impl Fn(Option<&str>) -> bool) {
         let this = &mut *self;
         wait::until(what, CHANGE_LIMIT, async || {
@@ -124,14 +125,14 @@ impl Growing {
         self.until_listed("a member removed", at, &["member", "remove", &id], |line| line.is_none()).await;
         self.running = others;
         let status = self.cluster.member(at).running().unwrap().end().await.unwrap();
-        assert!(status.success(), "a removed member ends as one that was stopped: {status}");
+        assert!(status.success(), "a removed member must exit with code 0: {status}");
         self.more_calls("a member left").await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn a_cluster_grows_to_five_and_shrinks_to_one_under_load() {
+async fn cluster_scales_to_five_and_back_to_one_under_load() {
     let seed = rand::random();
     println!("seed {seed}");
     let mut cluster = Cluster::builder(Flavour::under_test(), 5).prepare().unwrap();
@@ -190,7 +191,7 @@ impl Growing {
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn the_survivor_of_a_lost_quorum_continues_alone_and_the_cluster_grows_again() {
+async fn force_new_cluster_recovers_from_quorum_loss() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let mut client = cluster.members()[leader].client().await.unwrap();
@@ -204,7 +205,7 @@ async fn the_survivor_of_a_lost_quorum_continues_alone_and_the_cluster_grows_aga
     let survivor = (leader + 1) % 3;
     let list = cluster.initial_cluster().to_owned();
     cluster.member(survivor).flag("--force-new-cluster");
-    // Started twice, because the flag must do no harm after it has taken effect.
+    // Start twice, because the flag must be idempotent.
     for _ in 0..2 {
         cluster.member(survivor).start(&list).unwrap();
         cluster.member(survivor).ready().await.unwrap();
@@ -231,7 +232,7 @@ async fn the_survivor_of_a_lost_quorum_continues_alone_and_the_cluster_grows_aga
 }
 
 #[tokio::test]
-async fn force_new_cluster_has_no_effect_after_the_cluster_has_grown_again() {
+async fn leftover_force_new_cluster_flag_is_ignored_after_member_add() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 2).start().await.unwrap();
     cluster.kill_all().unwrap();
     cluster.member(0).flag("--force-new-cluster");
@@ -252,10 +253,10 @@ async fn force_new_cluster_has_no_effect_after_the_cluster_has_grown_again() {
     cluster.member(1).running().unwrap().must_run().unwrap();
 }
 
-/// A removed member must always end, whatever it was doing when it was removed.
+/// A removed member must always exit, whatever it was doing when it was removed.
 #[tokio::test]
 #[ignore = "needs time"]
-async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its_place() {
+async fn member_removed_during_restart_exits_and_can_be_replaced() {
     const ROUNDS: usize = 8;
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let list = cluster.initial_cluster().to_owned();
@@ -271,7 +272,7 @@ async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its
             .await
             .unwrap();
         let status = cluster.member(2).running().unwrap().end().await.unwrap();
-        assert!(status.success(), "a removed member ends as one that was stopped: {status}");
+        assert!(status.success(), "a removed member must exit with code 0: {status}");
 
         std::fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
         wait::until("a member added", CHANGE_LIMIT, async || {
@@ -285,9 +286,9 @@ async fn a_member_that_is_removed_while_it_restarts_ends_and_a_new_one_takes_its
     cluster.must_agree().await.unwrap();
 }
 
-/// The new member listens at another address than the cluster knows, so it gets no entry that names the others.
+/// The new member doesn't listen on its advertised peer URL, so it never receives the membership through Raft.
 #[tokio::test]
-async fn a_member_that_is_removed_before_it_has_got_an_entry_ends() {
+async fn member_removed_before_first_raft_entry_exits() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
     let (mut client, id) = first_member_and_learner(&mut cluster).await;
     let elsewhere = Port::reserve().unwrap();
@@ -295,18 +296,18 @@ async fn a_member_that_is_removed_before_it_has_got_an_entry_ends() {
     cluster.launch(1).unwrap();
     let log = cluster.members()[1].data_dir().join("member/wal");
     wait::until("a member that has joined", CHANGE_LIMIT, async || {
-        Ok(if log.exists() { Look::Yes(()) } else { Look::NotYet("it has no log".to_owned()) })
+        Ok(if log.exists() { Look::Yes(()) } else { Look::NotYet("it has no WAL".to_owned()) })
     })
     .await
     .unwrap();
     client.member_remove(id).await.unwrap();
     let status = cluster.member(1).running().unwrap().end().await.unwrap();
-    assert!(status.success(), "a removed member ends as one that was stopped: {status}");
+    assert!(status.success(), "a removed member must exit with code 0: {status}");
 }
 
-/// With its vote, the learner would be needed for the quorum.
+/// As a voter, the unreachable member would be needed for quorum.
 #[tokio::test]
-async fn a_learner_that_has_caught_up_is_not_promoted_while_it_is_away() {
+async fn caught_up_learner_is_not_promoted_while_down() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 2).prepare().unwrap();
     let (mut client, id) = first_member_and_learner(&mut cluster).await;
     cluster.launch(1).unwrap();
@@ -343,9 +344,10 @@ async fn first_member_and_learner(cluster: &mut Cluster) -> (Client, u64) {
     (client, added.member().unwrap().id())
 }
 
-/// Adds a learner that never starts. When this succeeds, all members have been connected for as long as etcd requires.
+/// Adds a learner that never starts. Success proves that all members have been connected long enough for the strict
+/// reconfiguration check.
 async fn add_learner(client: &mut Client) -> u64 {
-    wait::until("a cluster that lets a learner in", CHANGE_LIMIT, async || {
+    wait::until("a learner to be added", CHANGE_LIMIT, async || {
         let options = MemberAddOptions::new().with_is_learner();
         Ok(match client.member_add(["http://127.0.0.1:1"], Some(options)).await {
             Ok(added) => Look::Yes(added.member().unwrap().id()),
@@ -357,7 +359,7 @@ async fn add_learner(client: &mut Client) -> u64 {
 }
 
 #[tokio::test]
-async fn members_may_change_right_after_one_was_silent_for_a_moment() {
+async fn member_add_succeeds_right_after_missed_heartbeat() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let mut client = cluster.members()[leader].client().await.unwrap();
@@ -375,7 +377,7 @@ async fn members_may_change_right_after_one_was_silent_for_a_moment() {
     let before = unanswered().await.unwrap();
     let silent = cluster.member((leader + 1) % 3).running().unwrap();
     silent.pause().unwrap();
-    wait::until("a heartbeat without an answer", CHANGE_LIMIT, async || {
+    wait::until("a failed heartbeat", CHANGE_LIMIT, async || {
         let now = unanswered().await?;
         Ok(if now == before { Look::NotYet(format!("{now:?}")) } else { Look::Yes(()) })
     })
@@ -387,7 +389,7 @@ async fn members_may_change_right_after_one_was_silent_for_a_moment() {
 }
 
 #[tokio::test]
-async fn a_member_with_another_address_serves_on_until_it_is_started_there() {
+async fn cluster_keeps_serving_while_member_changes_peer_url() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let port = Port::reserve().unwrap();
@@ -413,7 +415,7 @@ async fn a_member_with_another_address_serves_on_until_it_is_started_there() {
 }
 
 #[tokio::test]
-async fn a_leader_is_removed_by_one_call() {
+async fn removing_leader_succeeds_without_retry() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let mut client = cluster.members()[(leader + 1) % 3].client().await.unwrap();
@@ -427,7 +429,7 @@ async fn a_leader_is_removed_by_one_call() {
 }
 
 #[tokio::test]
-async fn a_member_whose_cluster_has_more_learners_than_its_flag_allows_does_not_start() {
+async fn startup_fails_when_learners_exceed_max_learners() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 1).flag("--max-learners=2").start().await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for port in 1..3 {

@@ -1,4 +1,4 @@
-//! Kills, pauses and restarts members of a cluster of three while clients use it continuously.
+//! Kills, pauses and restarts members of a three-member cluster under continuous client load.
 
 pub(crate) mod crashes;
 pub(crate) mod distance;
@@ -23,9 +23,9 @@ const CLIENTS: usize = 8;
 const KEYS: u32 = 12;
 /// Duration of the fault injection.
 const FAULTS: Duration = Duration::from_secs(25);
-/// Time limit for two of three members to acknowledge calls again.
+/// How long the remaining two members may take to serve requests again.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
-/// Number of calls that must succeed between two faults, so that each fault happens under load.
+/// Number of requests that must succeed between two faults, so that each fault happens under load.
 const CALLS_BETWEEN_FAULTS: u64 = 200;
 
 pub async fn more_calls(progress: &Progress, after: &str) {
@@ -38,7 +38,7 @@ pub async fn more_calls(progress: &Progress, after: &str) {
     .unwrap();
 }
 
-/// Stops the clients, reads the committed events from every member, and checks the history.
+/// Stops the clients, reads the committed events from every member, and checks linearizability.
 pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
     let operations = traffic.stop().await.unwrap();
     let hashes = cluster.hashes().await.unwrap();
@@ -49,7 +49,7 @@ pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
     }
     let verdict = check(&operations, &histories[0]).unwrap_or_else(|violation| panic!("{violation}"));
     for (member, history) in cluster.members().iter().zip(&histories) {
-        assert!(history.events == histories[0].events, "{} tells another history by watch", member.name());
+        assert!(history.events == histories[0].events, "{} has a different watch history", member.name());
     }
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "HashKV differs: {hashes:?}");
     println!("{verdict:?}");
@@ -58,7 +58,7 @@ pub async fn judge(cluster: &Cluster, traffic: Traffic) -> Verdict {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn killing_members_loses_nothing_and_reads_stay_linearizable() {
+async fn history_stays_linearizable_while_members_are_killed() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let seed = rand::random();
     println!("seed {seed}");
@@ -69,7 +69,7 @@ async fn killing_members_loses_nothing_and_reads_stay_linearizable() {
     let start = Instant::now();
     let mut kills = 0;
     while start.elapsed() < FAULTS {
-        // Every second time, the leader is killed.
+        // Every other kill hits the leader.
         let victim = if kills % 2 == 0 { cluster.leader().await.unwrap() } else { random.random_range(0..3) };
         cluster.member(victim).kill().unwrap();
         more_calls(&progress, "kill -9 of one member").await;
@@ -84,7 +84,7 @@ async fn killing_members_loses_nothing_and_reads_stay_linearizable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_leader_answers_nothing_stale_when_it_wakes() {
+async fn paused_leader_serves_no_stale_reads_after_resume() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, rand::random());
     let progress = traffic.progress();
@@ -100,9 +100,10 @@ async fn a_paused_leader_answers_nothing_stale_when_it_wakes() {
     judge(&cluster, traffic).await;
 }
 
-/// A leader takes no requests while it hands over. etcd's continues after an election timeout; here, the third member takes over.
+/// A leader accepts no requests during a leadership transfer. etcd aborts the transfer after an election timeout; in
+/// Quorate, the third member takes over.
 #[tokio::test]
-async fn a_cluster_serves_soon_after_a_paused_member_was_chosen_as_its_leader() {
+async fn cluster_recovers_from_leadership_transfer_to_paused_member() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -115,9 +116,10 @@ async fn a_cluster_serves_soon_after_a_paused_member_was_chosen_as_its_leader() 
     cluster.member(chosen).kill().unwrap();
 }
 
-/// The chosen member has missed a write, so it can't win. The third one is gone, so it needs the vote of the former leader.
+/// The transferee has missed a write, so the old leader won't vote for it. The third member is down, so only the old
+/// leader can win.
 #[tokio::test]
-async fn a_leader_continues_if_no_other_member_can_take_over() {
+async fn leader_resumes_when_transfer_has_no_viable_successor() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let (chosen, third) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -133,9 +135,9 @@ async fn a_leader_continues_if_no_other_member_can_take_over() {
 }
 
 #[tokio::test]
-async fn a_member_that_lost_its_quorum_says_that_it_has_no_leader() {
+async fn member_reports_no_leader_after_quorum_loss() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
-    // First the remaining member was the leader, then it was a follower.
+    // The survivor is the leader in the first round, and a follower in the second.
     for leads in [true, false] {
         let leader = cluster.leader().await.unwrap();
         let left = if leads { leader } else { (leader + 1) % 3 };
@@ -160,9 +162,9 @@ async fn a_member_that_lost_its_quorum_says_that_it_has_no_leader() {
     }
 }
 
-/// etcd returns the same error, but only after the full time limit of a request.
+/// etcd returns the same error, but only after the full request timeout.
 #[tokio::test]
-async fn a_write_that_a_killed_leader_left_undecided_is_answered_by_its_successor() {
+async fn in_flight_write_fails_fast_after_leader_failover() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let follower = &cluster.members()[(leader + 1) % 3];
@@ -170,7 +172,7 @@ async fn a_write_that_a_killed_leader_left_undecided_is_answered_by_its_successo
     let mut client = follower.client().await.unwrap();
     cluster.member(leader).running().unwrap().pause().unwrap();
     let write = tokio::spawn(async move { client.put("a", "1", None).await });
-    wait::until("a write on its way", RECOVERY_LIMIT, async || {
+    wait::until("a pending proposal", RECOVERY_LIMIT, async || {
         let (_, metrics) = health::get(address, "/metrics").await?;
         let is_pending = metrics.lines().any(|line| line == "etcd_server_proposals_pending 1");
         Ok(if is_pending || write.is_finished() { Look::Yes(()) } else { Look::NotYet("none".into()) })
@@ -178,15 +180,15 @@ async fn a_write_that_a_killed_leader_left_undecided_is_answered_by_its_successo
     .await
     .unwrap();
     cluster.member(leader).kill().unwrap();
-    // On a slow machine, the follower may have noticed earlier that the leader is silent. Then it has waited for the
-    // new leader, and the write succeeds.
+    // On a slow machine, the follower may notice the unresponsive leader before it forwards the write. It then waits
+    // for the new leader, and the write succeeds.
     if let Err(error) = write.await.unwrap() {
         assert!(error.to_string().contains("possibly due to previous leader failure"), "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killing_all_members_at_once_loses_nothing() {
+async fn killing_all_members_at_once_loses_no_write() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).start().await.unwrap();
     let traffic = Traffic::start(&cluster.endpoints(), PREFIX, CLIENTS, KEYS, rand::random());
     let progress = traffic.progress();
@@ -200,7 +202,7 @@ async fn killing_all_members_at_once_loses_nothing() {
 }
 
 #[tokio::test]
-async fn signals_that_a_program_in_go_ignores_end_no_member() {
+async fn member_ignores_same_signals_as_go_runtime() {
     let mut cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let pid = cluster.member(0).running().unwrap().pid();
     for signal in [Signal::USR1, Signal::USR2, Signal::ALARM, Signal::VTALARM, Signal::PROF, Signal::IO, Signal::POWER]
@@ -212,7 +214,7 @@ async fn signals_that_a_program_in_go_ignores_end_no_member() {
 }
 
 #[tokio::test]
-async fn a_member_serves_with_as_many_threads_as_gomaxprocs_says() {
+async fn gomaxprocs_sets_worker_thread_count() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
     cluster.member(0).environment("GOMAXPROCS", "3");
     cluster.launch_all().await.unwrap();

@@ -1,4 +1,4 @@
-//! A removed member has no say any more, and no removal may cost the cluster its quorum.
+//! Tests member removal: a removed member must not disrupt the cluster, and a removal must not cause quorum loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,19 +15,20 @@ use crate::recovery::full_disk::put_until_accepted;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Raft alone would let both leaders continue.
+/// Plain Raft would allow a split brain here, with a leader on each side.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_that_a_forced_one_has_removed_stop_when_they_reach_it() {
+async fn members_removed_by_force_new_cluster_exit_when_partition_heals() {
     force_the_minority(0).await;
 }
 
-/// Raft alone would make the forced member follow the leader of the later term.
+/// With plain Raft, the `--force-new-cluster` member would follow the removed leader because of its higher term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_leader_with_a_later_term_stops_too() {
+async fn removed_leader_exits_despite_higher_term() {
     force_the_minority(2).await;
 }
 
-/// Cuts member 0 off and makes it a cluster of its own. The other two continue, until their term is at least so far ahead.
+/// Partitions member 0 and restarts it with `--force-new-cluster`. The other two run until their term is at least
+/// `terms_ahead` higher, and must exit when the partition heals.
 async fn force_the_minority(terms_ahead: u64) {
     let mut cluster = Cluster::builder(Flavour::under_test(), 3).prepare().unwrap();
     let link = cluster.link(0).await.unwrap();
@@ -38,7 +39,7 @@ async fn force_the_minority(terms_ahead: u64) {
     link.cut();
     put(&cluster.members()[1], "majority 1").await;
 
-    // The link cuts only the connections to member 0. The others must not answer it while it starts.
+    // The link only cuts inbound connections to member 0. Pause the others, so that it can't reach them at startup.
     for at in [1, 2] {
         cluster.member(at).running().unwrap().pause().unwrap();
     }
@@ -66,7 +67,7 @@ async fn force_the_minority(terms_ahead: u64) {
     assert_eq!(keys, ["before", "minority 1", "minority 2"]);
 }
 
-/// Moves the leadership between two members until one of them leads in this term or a later one.
+/// Transfers leadership between two members until the leader's term is at least `term`.
 async fn move_leader_until(pair: &[Member], term: u64) {
     wait::until(&format!("a leader of term {term}"), LIMIT, async || {
         for (member, other) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
@@ -90,16 +91,17 @@ async fn put(member: &Member, key: &str) {
     put_until_accepted(&mut member.client().await.unwrap(), key, b"").await;
 }
 
-/// The leader and the dead member would be the only voters, and the new member couldn't get its vote without a quorum.
+/// The removal would leave the leader and the dead member as the only voters. Without quorum, the new member could
+/// never be promoted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn a_removal_does_not_count_on_a_member_that_waits_for_its_vote() {
+async fn removal_quorum_check_excludes_member_awaiting_promotion() {
     let (mut cluster, leader, link) = with_a_slow_newcomer().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     let (dead_id, alive_id) =
         (cluster.members()[dead].id().await.unwrap(), cluster.members()[alive].id().await.unwrap());
     cluster.member(dead).kill().unwrap();
-    // A member counts as healthy when it has answered for five seconds. By then, the leader has missed the dead one too.
+    // A member counts as healthy once it has responded for 5 s. By then, the leader has also detected the dead member.
     wait::until("seven seconds of catching up", LIMIT, async || {
         let bytes = link.carried_bytes();
         Ok(if bytes > 7 * SLOW_BYTES_PER_SECOND { Look::Yes(()) } else { Look::NotYet(format!("{bytes} bytes")) })

@@ -1,4 +1,4 @@
-//! Profiles of a running member that Go's tool can read, and changes of its log level.
+//! Tests the pprof endpoints and runtime log level changes.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -38,15 +38,15 @@ fn writer(cluster: &Cluster) -> tokio::task::JoinHandle<()> {
 
 #[tokio::test]
 #[ignore = "needs go, tools"]
-async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
+async fn go_tool_pprof_reads_symbolized_cpu_and_heap_profiles() {
     // Go builds the tool when it is first used, which takes longer than any profile.
     let tool = Command::new("go").args(["tool", "-n", "pprof"]).kill_on_drop(true).output().await.unwrap();
     let tool = String::from_utf8(tool.stdout).unwrap();
     let (cluster, address) = member("--enable-pprof").await;
     // With many writers, the profile has enough samples even on a busy machine.
     let writers: Vec<_> = (0..16).map(|_| writer(&cluster)).collect();
-    // Every thread of our server has this function on its stack, regardless of inlining. If the tool can't find the
-    // names of functions, it doesn't show this one either.
+    // Every Quorate thread has this function on its stack, regardless of inlining. It only appears if symbolization
+    // works.
     let function =
         if Flavour::under_test() == Flavour::Upstream { "etcdserver" } else { "__rust_begin_short_backtrace" };
     for (profile, kind) in [("profile?seconds=5", "Type: cpu"), ("heap?seconds=5", "Type: inuse_space")] {
@@ -67,9 +67,9 @@ async fn the_go_tool_reads_profiles_and_finds_the_busy_functions() {
 }
 
 #[tokio::test]
-async fn one_profile_is_taken_at_a_time_and_ends_when_its_client_disconnects() {
+async fn cpu_profile_is_exclusive_and_stops_on_client_disconnect() {
     let (_cluster, address) = member("--enable-pprof").await;
-    // Either request may arrive first. The response to the other one comes long before the end of the profile, and ends both connections.
+    // Either request may start the profile. The other fails at once, and `select!` then drops both connections.
     let long = || ask(address, "GET", "/debug/pprof/profile?seconds=60", "");
     let (code, body) = tokio::select! {
         answer = long() => answer,
@@ -85,7 +85,7 @@ async fn one_profile_is_taken_at_a_time_and_ends_when_its_client_disconnects() {
 }
 
 #[tokio::test]
-async fn profiles_are_served_with_their_flag_or_with_log_level_debug() {
+async fn pprof_requires_enable_pprof_or_debug_log_level() {
     for (flag, code) in [("--log-level=info", 404), ("--enable-pprof", 200), ("--log-level=debug", 200)] {
         let (_cluster, address) = member(flag).await;
         assert_eq!(health::get(address, "/debug/pprof/").await.unwrap().0, code, "{flag}");
@@ -94,14 +94,14 @@ async fn profiles_are_served_with_their_flag_or_with_log_level_debug() {
 }
 
 #[tokio::test]
-async fn the_level_of_the_log_is_changed_while_the_member_runs() {
+async fn log_level_can_be_changed_at_runtime() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).flag("--enable-pprof").start().await.unwrap();
     let address = cluster.members()[0].endpoint().parse().unwrap();
     let path = "/config/local/log";
     assert_eq!(ask(address, "GET", path, "").await, (200, r#"{"Level":"INFO"}"#.to_owned()));
     assert_eq!(ask(address, "PUT", path, r#"{"Level":"DEBUG"}"#).await, (204, String::new()));
     assert_eq!(ask(address, "GET", path, "").await, (200, r#"{"Level":"DEBUG"}"#.to_owned()));
-    cluster.member(0).running().unwrap().logs("the level of the log changes").await.unwrap();
+    cluster.member(0).running().unwrap().logs("changing log level").await.unwrap();
     assert_eq!(ask(address, "PUT", path, r#"{"Level":"LOUD"}"#).await.0, 400);
 
     let (_other, address) = member("--log-level=info").await;

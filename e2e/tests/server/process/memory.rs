@@ -1,4 +1,4 @@
-//! Checks that a member's memory follows its load.
+//! Checks that an idle member releases its memory.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use quorate_e2e::cluster::Cluster;
 use quorate_e2e::cost::Cost;
 use quorate_e2e::wait::{self, Look};
 
-/// The log keeps its newest entries in memory for up to 20 s.
+/// Generous, because the newest Raft log entries stay cached for up to 20 s.
 const LIMIT: Duration = Duration::from_secs(60);
 const AT_REST_BYTES: u64 = 60_000_000;
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn after_a_light_load_a_member_flushes_its_store_and_needs_less_than_60_mb() {
+async fn idle_member_flushes_memtables_and_uses_under_60_mb() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     // Far too little to fill a memtable, and too few entries for a snapshot.

@@ -1,4 +1,4 @@
-//! Tests what a member's process reports, and its memory.
+//! Tests the server process: profiling, memory use, systemd notification and tracing.
 
 pub(crate) mod debugging;
 pub(crate) mod memory;

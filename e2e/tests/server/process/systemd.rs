@@ -7,7 +7,7 @@ use quorate_e2e::cluster::Cluster;
 use tokio::net::UnixDatagram;
 
 #[tokio::test]
-async fn systemd_hears_that_a_member_is_ready_when_it_serves() {
+async fn member_notifies_systemd_when_ready() {
     let mut cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
     let path = cluster.folder().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();

@@ -1,4 +1,4 @@
-//! Members send a span for each call to an OTLP collector.
+//! Tests distributed tracing: members export a span for each RPC to an OTLP collector.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 /// Time limit for a span to arrive. Members export spans every five seconds.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// All received spans, each with the attributes of its sender.
+/// All received spans, each with its resource attributes.
 type Received = Arc<Mutex<Vec<(BTreeMap<String, String>, Span)>>>;
 
 /// A collector that stores all received spans. It runs until it is dropped.
@@ -76,7 +76,7 @@ impl TraceService for Keep {
     }
 }
 
-/// Converts the values of attributes to text.
+/// Returns the attributes with their values as strings.
 fn texts(attributes: &[KeyValue]) -> BTreeMap<String, String> {
     let text = |value: &Value| match value {
         Value::StringValue(text) => text.clone(),
@@ -110,7 +110,7 @@ async fn put(cluster: &Cluster, key: &str, traceparent: Option<&str>) {
 }
 
 #[tokio::test]
-async fn a_call_is_part_of_its_callers_trace_whatever_the_sampling_rate() {
+async fn sampled_traceparent_overrides_sampling_rate() {
     let port = Port::reserve().unwrap();
     let collector = Collector::start(port.address());
     let cluster = member(port.address(), 0).await;
@@ -126,13 +126,13 @@ async fn a_call_is_part_of_its_callers_trace_whatever_the_sampling_rate() {
     assert_eq!(attributes["rpc.response.status_code"], "OK");
     let (_, within) = collector.span("put").await;
     assert_eq!((within.trace_id, within.parent_span_id), (call.trace_id, call.span_id));
-    // The rate is 0, so the call without a trace of its caller isn't sampled.
+    // The sampling rate is 0, so the request without `traceparent` isn't sampled.
     let calls = collector.received.lock().iter().filter(|(_, span)| span.name == "etcdserverpb.KV/Put").count();
     assert_eq!(calls, 1);
 }
 
 #[tokio::test]
-async fn spans_show_times_and_contain_neither_keys_nor_values() {
+async fn spans_cover_raft_stages_and_omit_keys_and_values() {
     let port = Port::reserve().unwrap();
     let collector = Collector::start(port.address());
     let cluster = member(port.address(), 1_000_000).await;
@@ -152,11 +152,11 @@ async fn spans_show_times_and_contain_neither_keys_nor_values() {
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn calls_succeed_without_a_collector_and_one_log_line_reports_it() {
+async fn collector_outage_is_logged_once_and_fails_no_request() {
     let port = Port::reserve().unwrap();
     let mut cluster = member(port.address(), 1_000_000).await;
     let mut client = cluster.client().await.unwrap();
-    // Each call has three spans, so together they are more than the queue can hold.
+    // At three spans per request, this overflows the export queue.
     for at in 0..1000 {
         client.put("a", format!("{at}"), None).await.unwrap();
     }

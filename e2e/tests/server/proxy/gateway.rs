@@ -1,4 +1,4 @@
-//! Clients use a cluster through `etcd gateway`.
+//! Tests the TCP proxy `etcd gateway`.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use quorate_e2e::port::Port;
 use quorate_e2e::process::Process;
 
 #[tokio::test]
-async fn clients_reach_the_members_that_are_there_and_never_the_gateway_itself() {
+async fn gateway_skips_dead_members_and_rejects_itself_as_endpoint() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let port = Port::reserve().unwrap();
     let own = port.address().to_string();
@@ -21,7 +21,7 @@ async fn clients_reach_the_members_that_are_there_and_never_the_gateway_itself()
     };
     let mut looping = gateway(&[cluster.endpoints()[0].clone(), own.clone()]);
     assert!(!looping.end().await.unwrap().success());
-    assert!(looping.log().contains("call itself without end"), "{}", looping.log());
+    assert!(looping.log().contains("forward connections to itself"), "{}", looping.log());
 
     let mut gateway = gateway(&cluster.endpoints());
     gateway.logs("ready to proxy client requests").await.unwrap();

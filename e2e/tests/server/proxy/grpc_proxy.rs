@@ -1,4 +1,4 @@
-//! Clients use a cluster through `etcd grpc-proxy`.
+//! Tests `etcd grpc-proxy`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -117,7 +117,7 @@ pub async fn until_watchers(cluster: &Cluster, wanted: i64) {
 }
 
 #[tokio::test]
-async fn both_etcdctls_work_through_the_proxy() {
+async fn etcdctl_commands_work_through_proxy() {
     for members in [Flavour::Quorate, Flavour::Upstream] {
         let cluster = Cluster::builder(members, 3).start().await.unwrap();
         let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
@@ -161,7 +161,7 @@ async fn both_etcdctls_work_through_the_proxy() {
 }
 
 #[tokio::test]
-async fn watchers_of_the_same_keys_share_one_watch_whenever_they_started() {
+async fn watchers_of_same_key_are_coalesced_from_any_revision() {
     let cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut writer = cluster.client().await.unwrap();
@@ -177,7 +177,7 @@ async fn watchers_of_the_same_keys_share_one_watch_whenever_they_started() {
         clients.push(client);
     }
     until_watchers(&cluster, 1).await;
-    // This watcher starts at an old revision. When it has caught up, it must share the watch of the others.
+    // This watcher starts at an old revision. Once it has caught up, it must be coalesced with the others.
     let mut client = proxy.client().await;
     let mut old = created(&mut client, "key", Some(WatchOptions::new().with_start_revision(first))).await;
     assert_eq!(values(&mut old, 2).await, ["0", "1"]);
@@ -195,7 +195,7 @@ async fn watchers_of_the_same_keys_share_one_watch_whenever_they_started() {
     assert!(metrics.contains("etcd_grpc_proxy_watchers_coalescing_total 6\n"), "{metrics}");
     assert!(metrics.contains("etcd_grpc_proxy_events_coalescing_total 6\n"), "{metrics}");
 
-    // A watcher with other options needs a second watch, which must end when the watcher leaves.
+    // A watcher with different options needs its own server watch, which must be cancelled with it.
     let mut client = proxy.client().await;
     let mut other = created(&mut client, "key", Some(WatchOptions::new().with_prev_key())).await;
     until_watchers(&cluster, 2).await;
@@ -206,7 +206,7 @@ async fn watchers_of_the_same_keys_share_one_watch_whenever_they_started() {
 }
 
 #[tokio::test]
-async fn a_watch_misses_nothing_and_repeats_nothing_when_members_are_killed() {
+async fn watch_delivers_events_exactly_once_across_member_kills() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
@@ -218,7 +218,7 @@ async fn a_watch_misses_nothing_and_repeats_nothing_when_members_are_killed() {
                 cluster.member(killed).kill().unwrap();
             }
             let value = written.to_string();
-            // If a write has no response, it is repeated. The watch may then show its value twice, but must not miss it.
+            // Failed writes are retried, so the watch may show a value twice. It must never miss one.
             wait::until("a write", LIMIT, async || {
                 let found = client.put("key", value.as_str(), None).await;
                 Ok(found.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
@@ -242,7 +242,7 @@ async fn a_watch_misses_nothing_and_repeats_nothing_when_members_are_killed() {
 }
 
 #[tokio::test]
-async fn a_watcher_with_a_future_revision_does_not_delay_other_watchers() {
+async fn watcher_at_future_revision_does_not_delay_others() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
@@ -256,7 +256,7 @@ async fn a_watcher_with_a_future_revision_does_not_delay_other_watchers() {
 }
 
 #[tokio::test]
-async fn a_slow_watcher_does_not_delay_other_watchers() {
+async fn slow_watcher_does_not_delay_others() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut slow_client = proxy.client().await;
@@ -264,7 +264,7 @@ async fn a_slow_watcher_does_not_delay_other_watchers() {
     let mut quick_client = proxy.client().await;
     let mut quick = created(&mut quick_client, "key", None).await;
     let mut writer = cluster.client().await.unwrap();
-    // The values are larger than all buffers on the way together.
+    // Write more than all transport buffers can hold, so that the slow watcher causes backpressure.
     let large = "x".repeat(256 << 10);
     let count = 200;
     for number in 0..count {
@@ -278,7 +278,7 @@ async fn a_slow_watcher_does_not_delay_other_watchers() {
 }
 
 #[tokio::test]
-async fn progress_is_reported_on_request_and_compacted_revisions_are_refused() {
+async fn watch_reports_progress_and_rejects_compacted_revision() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
@@ -302,7 +302,7 @@ async fn progress_is_reported_on_request_and_compacted_revisions_are_refused() {
 }
 
 #[tokio::test]
-async fn a_lease_lives_as_long_as_clients_keep_it_alive_through_the_proxy() {
+async fn lease_expires_only_after_proxied_keepalives_stop() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut client = proxy.client().await;
@@ -322,7 +322,7 @@ async fn a_lease_lives_as_long_as_clients_keep_it_alive_through_the_proxy() {
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
     assert_eq!(client.get("leased", None).await.unwrap().count(), 1);
-    wait::until("the lease's end", LIMIT, async || {
+    wait::until("the lease to expire", LIMIT, async || {
         let count = client.get("leased", None).await.map_or(1, |found| found.count());
         Ok(if count == 0 { Look::Yes(()) } else { Look::NotYet("it is there".into()) })
     })
@@ -334,7 +334,7 @@ async fn a_lease_lives_as_long_as_clients_keep_it_alive_through_the_proxy() {
 }
 
 #[tokio::test]
-async fn clients_with_a_namespace_see_only_its_keys() {
+async fn namespace_restricts_clients_to_its_prefix() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &["--namespace=tenant/"]).await;
     let mut outside = cluster.client().await.unwrap();
@@ -361,7 +361,7 @@ async fn clients_with_a_namespace_see_only_its_keys() {
 }
 
 #[tokio::test]
-async fn the_proxy_follows_the_members_and_lists_the_other_proxies() {
+async fn proxy_auto_syncs_endpoints_and_lists_registered_proxies() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let arguments = ["--endpoints-auto-sync-interval=200ms", "--resolver-prefix=/proxies", "--resolver-ttl=5"];
     let one = cluster.endpoints()[..1].to_vec();
@@ -379,7 +379,7 @@ async fn the_proxy_follows_the_members_and_lists_the_other_proxies() {
     first.process.logs("refreshed the endpoints").await.unwrap();
     // The proxy was started with only this member as its endpoint.
     cluster.member(0).kill().unwrap();
-    wait::until("a write by way of another member", LIMIT, async || {
+    wait::until("a write through another member", LIMIT, async || {
         let written = first.client().await.put("key", "value", None).await;
         Ok(written.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
     })
@@ -388,7 +388,7 @@ async fn the_proxy_follows_the_members_and_lists_the_other_proxies() {
 }
 
 #[tokio::test]
-async fn both_sides_of_the_proxy_speak_tls() {
+async fn proxy_uses_mtls_with_clients_and_members() {
     let folder = tempfile::tempdir().unwrap();
     let mut authority = Authority::new(folder.path(), "ca").unwrap();
     let server = authority.sign("server", &Wanted::local("a server")).unwrap();
@@ -435,7 +435,7 @@ async fn both_sides_of_the_proxy_speak_tls() {
 }
 
 #[tokio::test]
-async fn a_proxy_refuses_settings_that_it_can_not_use() {
+async fn proxy_rejects_invalid_flags_but_waits_for_members() {
     let cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     for (argument, text) in [
         ("--endpoints=ftp://127.0.0.1:1", "ftp://127.0.0.1:1"),
@@ -459,7 +459,7 @@ async fn a_proxy_refuses_settings_that_it_can_not_use() {
     let mut cluster = cluster;
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
-    wait::until("the proxy's way to the member", LIMIT, async || {
+    wait::until("the proxy to reach the member", LIMIT, async || {
         let put = proxy.ctl(Flavour::Upstream).run(&["put", "key", "value"]).await?;
         Ok(if put.code == 0 { Look::Yes(()) } else { Look::NotYet(put.stderr) })
     })
@@ -468,7 +468,7 @@ async fn a_proxy_refuses_settings_that_it_can_not_use() {
 }
 
 #[tokio::test]
-async fn locks_and_elections_work_through_the_proxy() {
+async fn locks_and_elections_work_through_proxy() {
     let cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut direct = cluster.client().await.unwrap();
@@ -479,7 +479,7 @@ async fn locks_and_elections_work_through_the_proxy() {
     let told = tokio::time::timeout(LIMIT, leaders.message()).await.unwrap().unwrap().unwrap();
     assert_eq!(told.kv().unwrap().key(), elected.leader().unwrap().key());
 
-    // If a client stops waiting for the lock, the proxy must also end its call to the member.
+    // If a client stops waiting for the lock, the proxy must also cancel its RPC to the member.
     let mut waiting = client.clone();
     let call = tokio::spawn(async move { waiting.lock("job", None).await });
     for (expected, ends) in [(2, true), (1, false)] {

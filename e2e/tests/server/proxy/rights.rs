@@ -1,4 +1,4 @@
-//! Users lose their rights while they use a cluster through `etcd grpc-proxy`.
+//! Checks that watch coalescing in `etcd grpc-proxy` doesn't bypass RBAC.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ async fn log_in(proxy: &Proxy, name: &str) -> Client {
 }
 
 #[tokio::test]
-async fn a_user_whose_rights_have_ended_joins_no_watch_that_runs() {
+async fn user_with_revoked_access_cannot_join_coalesced_watch() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let proxy = Proxy::start(&cluster, &cluster.endpoints(), &[]).await;
     let mut admin = cluster.client().await.unwrap();
@@ -32,7 +32,7 @@ async fn a_user_whose_rights_have_ended_joins_no_watch_that_runs() {
     for name in ["revoked", "changed", "deleted"] {
         let mut user = log_in(&proxy, name).await;
         let running = created(&mut user, "key", None).await;
-        // A user that has its rights may share the running watch.
+        // While the user has permission, it may join the existing watch.
         created(&mut user, "key", None).await;
         users.push((user, running));
     }

@@ -1,4 +1,5 @@
-//! A damaged copy of a data directory, started elsewhere to look at it, must never get the original removed from its cluster.
+//! Starts corrupt copies of a data directory elsewhere, as an administrator might to inspect them. A copy must never
+//! get the original member removed from its cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::recovery::repairs::{KEYS, all_are_back, fill, listed, spoil, three};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Returns a cluster whose member 2 is down, its ids, and a member at other addresses with a damaged copy of that one's data directory.
+/// Returns a cluster with member 2 stopped, its member IDs, and a separate member with a corrupt copy of member 2's
+/// data directory.
 async fn original_and_copy() -> (Cluster, BTreeSet<u64>, Member) {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
@@ -25,7 +27,7 @@ async fn original_and_copy() -> (Cluster, BTreeSet<u64>, Member) {
 }
 
 #[tokio::test]
-async fn a_damaged_copy_is_refused_while_the_original_is_down_and_while_it_runs() {
+async fn corrupt_data_dir_copy_is_rejected_with_original_up_or_down() {
     let (mut cluster, before, mut copied) = original_and_copy().await;
     for _ in 0..2 {
         copied.start(&copied.initial_entry()).unwrap();
@@ -39,7 +41,7 @@ async fn a_damaged_copy_is_refused_while_the_original_is_down_and_while_it_runs(
 }
 
 #[tokio::test]
-async fn a_damaged_copy_starts_alone_with_force_new_cluster() {
+async fn corrupt_data_dir_copy_starts_alone_with_force_new_cluster() {
     let (mut cluster, before, mut copied) = original_and_copy().await;
     copied.flag("--force-new-cluster");
     copied.start(&copied.initial_entry()).unwrap();
@@ -53,15 +55,15 @@ async fn a_damaged_copy_starts_alone_with_force_new_cluster() {
     all_are_back(&mut cluster, &before).await;
 }
 
-/// A cloned machine has the original's flags, but the others don't reach it at the advertised URL.
+/// A cloned VM has the original's flags, but isn't reachable at the advertised peer URL.
 #[tokio::test]
-async fn a_damaged_copy_that_advertises_the_url_of_the_original_does_not_replace_it() {
+async fn corrupt_clone_with_same_peer_url_does_not_replace_original() {
     let (mut cluster, before, mut copied) = original_and_copy().await;
     let original = &cluster.members()[2];
     copied.flag(format!("--name={}", original.name()));
     copied.flag(format!("--initial-advertise-peer-urls={}", original.peer_url()));
     copied.start(cluster.initial_cluster()).unwrap();
-    wait::until("the leader's answer to the copy", LIMIT, async || {
+    wait::until("the leader's response to the copy", LIMIT, async || {
         let process = copied.running()?;
         let log = process.log();
         let has_asked =
@@ -70,7 +72,7 @@ async fn a_damaged_copy_that_advertises_the_url_of_the_original_does_not_replace
     })
     .await
     .unwrap();
-    // The copy may ask again meanwhile.
+    // Give the copy time to retry its replacement request.
     for _ in 0..5 {
         put_many(&cluster, 0, 0, KEYS).await;
     }

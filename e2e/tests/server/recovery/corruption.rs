@@ -1,5 +1,5 @@
-//! Members whose data differs although they have applied the same entries. The difference must be found before a member serves, by periodic
-//! checks, and by the hashes of compactions.
+//! Tests the corruption checks with members whose data differs at the same applied index: the initial check, the
+//! periodic check and the compaction hash check.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use quorate_e2e::wait::{self, Look};
 use crate::recovery::damage;
 
 const KEYS: usize = 20;
-/// Time limit of several intervals of the tested checks.
+/// Covers several check intervals.
 const LIMIT: Duration = Duration::from_secs(30);
 const INITIAL: &str = "--feature-gates=InitialCorruptCheck=true";
 const PERIODIC: &str = "--corrupt-check-time=1s";
 const COMPACTIONS: [&str; 2] = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
 
-/// Saves a snapshot of a cluster in which one key has this value. All other keys are always the same.
+/// Saves a snapshot in which `key` has the given value. All other keys are fixed.
 async fn snapshot(value: &str, file: &Path) {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = cluster.client().await.unwrap();
@@ -33,7 +33,8 @@ async fn snapshot(value: &str, file: &Path) {
     ctl.run(&["snapshot", "save", file.to_str().unwrap()]).await.unwrap().success().unwrap();
 }
 
-/// Returns a cluster that isn't started yet. The data directories of its members differ in the value of one key, which the log can't repair.
+/// Returns an unstarted cluster whose members have the given values for one key. Raft replication can't repair this
+/// divergence.
 async fn differing(values: [&str; 3], flags: &[&str]) -> Cluster {
     let builder = flags.iter().fold(Cluster::builder(Flavour::under_test(), 3), |builder, flag| builder.flag(*flag));
     let cluster = builder.prepare().unwrap();
@@ -109,7 +110,7 @@ fn is_refused(outcome: Result<impl Sized, ClientError>) -> bool {
 }
 
 #[tokio::test]
-async fn a_member_with_different_data_serves_only_after_the_others_have_replaced_it() {
+async fn diverged_member_serves_only_after_being_replaced() {
     let mut cluster = differing(["a", "a", "b"], &[INITIAL]).await;
     for at in [0, 1] {
         cluster.launch(at).unwrap();
@@ -128,9 +129,9 @@ async fn a_member_with_different_data_serves_only_after_the_others_have_replaced
     assert_eq!(corrupted(&mut client).await, Vec::<u64>::new());
 }
 
-/// In upstream's cluster, every member that finds a difference ends.
+/// In etcd, every member that finds a hash mismatch exits.
 #[tokio::test]
-async fn a_member_that_agrees_with_the_majority_serves_beside_one_that_differs() {
+async fn initial_corrupt_check_keeps_majority_serving() {
     let mut cluster = differing(["a", "a", "b"], &[]).await;
     for at in [0, 1] {
         cluster.member(at).flag(INITIAL);
@@ -143,7 +144,7 @@ async fn a_member_that_agrees_with_the_majority_serves_beside_one_that_differs()
 }
 
 #[tokio::test]
-async fn a_member_that_starts_first_compares_with_the_others_when_they_come() {
+async fn initial_corrupt_check_fails_on_tie_and_covers_late_peers() {
     let mut cluster = differing(["b", "a", "a"], &[INITIAL]).await;
     // Two members have different data, and there is no third one to decide which is right.
     cluster.member(0).flag("--feature-gates=InitialCorruptCheck=false");
@@ -172,7 +173,7 @@ async fn a_member_that_starts_first_compares_with_the_others_when_they_come() {
 }
 
 #[tokio::test]
-async fn the_alarm_names_the_member_that_differs_and_all_members_refuse_calls_about_keys() {
+async fn corrupt_alarm_names_diverged_member_and_blocks_writes() {
     let mut cluster = differing(["a", "b", "a"], &[PERIODIC]).await;
     launch_differing(&mut cluster).await;
     let differing = member_id(&cluster, 1).await;
@@ -205,28 +206,28 @@ async fn the_alarm_names_the_member_that_differs_and_all_members_refuse_calls_ab
 }
 
 #[tokio::test]
-async fn without_a_majority_the_alarm_names_no_member() {
+async fn corrupt_alarm_names_no_member_without_hash_majority() {
     let mut cluster = differing(["a", "b", "c"], &[PERIODIC]).await;
     launch_differing(&mut cluster).await;
     assert_eq!(until_alarmed(&cluster, 0).await, [0]);
 }
 
 #[tokio::test]
-async fn a_member_that_writes_different_rows_for_an_entry_is_found_at_once() {
+async fn divergent_apply_is_detected_without_periodic_check() {
     let mut cluster = differing(["a", "a", "b"], &[]).await;
     cluster.launch_all().await.unwrap();
     let before = damage::ids(&cluster).await;
     let mut client = cluster.members()[0].client().await.unwrap();
     let written = |value: &str| vec![TxnOp::put("written", value, None)];
     let depends = Txn::new().when([Compare::value("key", CompareOp::Equal, "a")]);
-    // The members have been restored from snapshots, so they take over the leader's sum with its first heartbeat. Only differences after
-    // that are found, so the transaction is repeated.
-    wait::until("different sums", LIMIT, async || {
-        // The member with different data may be the leader. When it ends, the transaction gets no response.
+    // After a snapshot restore, members adopt the leader's running checksum from its first heartbeat. Only later
+    // divergence is detected, so repeat the transaction.
+    wait::until("different checksums", LIMIT, async || {
+        // Ignore errors: the diverged member may be the leader, and stop before it responds.
         let _ = client.txn(depends.clone().and_then(written("a")).or_else(written("b"))).await;
         let log = cluster.member(2).running()?.log();
         let is_found = log.contains("found data inconsistency with peers");
-        Ok(if is_found { Look::Yes(()) } else { Look::NotYet("the same sums".to_owned()) })
+        Ok(if is_found { Look::Yes(()) } else { Look::NotYet("the same checksums".to_owned()) })
     })
     .await
     .unwrap();
@@ -234,7 +235,7 @@ async fn a_member_that_writes_different_rows_for_an_entry_is_found_at_once() {
 }
 
 #[tokio::test]
-async fn the_stored_hashes_of_a_compaction_show_which_member_differs() {
+async fn compact_hash_check_identifies_diverged_member() {
     let mut cluster = differing(["a", "a", "b"], &COMPACTIONS).await;
     cluster.launch_all().await.unwrap();
     let differing = member_id(&cluster, 2).await;
@@ -249,7 +250,7 @@ async fn the_stored_hashes_of_a_compaction_show_which_member_differs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs time"]
-async fn equal_members_raise_no_alarm_during_kills_and_compactions() {
+async fn no_false_corrupt_alarm_during_kills_and_compactions() {
     let mut builder = Cluster::builder(Flavour::under_test(), 3).flag(PERIODIC).flag(COMPACTIONS[1]);
     builder = builder.flag("--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true");
     let mut cluster = builder.start().await.unwrap();
@@ -288,7 +289,7 @@ async fn equal_members_raise_no_alarm_during_kills_and_compactions() {
 }
 
 #[tokio::test]
-async fn the_members_port_hashes_for_tools() {
+async fn peer_port_serves_hashkv_over_http() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let mut client = cluster.client().await.unwrap();
     for n in 0..KEYS {

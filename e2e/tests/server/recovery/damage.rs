@@ -1,5 +1,5 @@
-//! Data directories that have lost a part, or that belong to another cluster. A member must never continue with less data than it has
-//! acknowledged. If the others have the missing data, it returns as a new member. If it is alone, it refuses to start.
+//! Tests data directories that have lost data or belong to another cluster. A member must never run with less data than
+//! it has acknowledged. It rejoins under a new ID if its peers have the data, and refuses to start if it has no peers.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
@@ -24,13 +24,13 @@ pub async fn put_many(cluster: &Cluster, at: usize, from: u32, count: u32) {
     }
 }
 
-/// Waits until a member that must refuse to start has ended, and returns its log.
+/// Waits for a member to exit with code 1, and returns its log.
 pub async fn refusal(cluster: &mut Cluster, at: usize) -> String {
     refusal_of(cluster.member(at)).await
 }
 
 pub async fn refusal_of(member: &mut Member) -> String {
-    let status = wait::until("the end of a member that refuses", END_LIMIT, async || {
+    let status = wait::until("the member to exit", END_LIMIT, async || {
         Ok(member.running()?.ended()?.map_or_else(|| Look::NotYet("it runs".to_owned()), Look::Yes))
     })
     .await
@@ -46,7 +46,7 @@ pub fn copy(from: &Path, to: &Path) {
     assert!(status.success());
 }
 
-/// Copies a member's data directory between two of its runs, as backups do.
+/// Stops a member, copies its data directory like a file-level backup, and restarts it. Returns the copy's path.
 pub async fn copy_between_runs(cluster: &mut Cluster, at: usize) -> PathBuf {
     cluster.member(at).terminate().await.unwrap();
     let older = cluster.folder().join("older");
@@ -69,8 +69,8 @@ pub async fn count(client: &mut Client) -> i64 {
 }
 
 #[tokio::test]
-async fn a_store_without_its_log_is_refused() {
-    // A store that was flushed, and one that is still empty.
+async fn startup_fails_when_wal_is_missing() {
+    // A graceful shutdown flushes the store. After SIGKILL, the store is still empty.
     for was_stopped in [true, false] {
         let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
         put_many(&cluster, 0, 0, 10).await;
@@ -86,7 +86,7 @@ async fn a_store_without_its_log_is_refused() {
         if was_stopped {
             assert_eq!(forced(&mut cluster).await, 10);
         } else {
-            // There is nothing to continue with.
+            // With an empty store and no WAL, there is no data to recover.
             cluster.member(0).flag("--force-new-cluster");
             cluster.launch(0).unwrap();
             refusals::check(&refusal(&mut cluster, 0).await, "--force-new-cluster is refused");
@@ -95,7 +95,7 @@ async fn a_store_without_its_log_is_refused() {
 }
 
 #[tokio::test]
-async fn a_member_that_began_with_another_token_waits_and_says_why() {
+async fn member_with_wrong_cluster_token_waits_and_logs_reason() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).prepare().unwrap();
     cluster.member(2).flag("--initial-cluster-token=another");
     for at in 0..3 {
@@ -112,7 +112,7 @@ async fn a_member_that_began_with_another_token_waits_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_running_members_folder_is_refused() {
+async fn startup_fails_on_copy_of_running_members_data_dir() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let copied = copy_between_runs(&mut cluster, 2).await;
     let mut copy = Member::prepare(Flavour::Quorate, "copy", cluster.folder()).unwrap();
@@ -125,7 +125,7 @@ async fn a_copy_of_a_running_members_folder_is_refused() {
 }
 
 #[tokio::test]
-async fn a_truncated_log_is_refused() {
+async fn startup_fails_when_wal_is_truncated() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     put_many(&cluster, 0, 0, 50).await;
     cluster.member(0).kill().unwrap();
@@ -137,22 +137,22 @@ async fn a_truncated_log_is_refused() {
 }
 
 #[tokio::test]
-async fn after_an_orderly_stop_a_truncated_log_costs_no_data_if_the_member_may_continue() {
+async fn force_new_cluster_recovers_wal_truncated_after_clean_shutdown() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     put_many(&cluster, 0, 0, 50).await;
     cluster.member(0).terminate().await.unwrap();
     let segment = newest_segment(&cluster, 0);
     std::fs::OpenOptions::new().write(true).open(&segment).unwrap().set_len(4096).unwrap();
     cluster.launch(0).unwrap();
-    refusals::check(&refusal(&mut cluster, 0).await, "can't be used, because it is damaged or incomplete");
+    refusals::check(&refusal(&mut cluster, 0).await, "can't be used, because it is corrupt or incomplete");
     assert_eq!(forced(&mut cluster).await, 50);
     let kept = segment.parent().unwrap().join("damaged").join(segment.file_name().unwrap());
     assert_eq!(kept.metadata().unwrap().len(), 4096);
 }
 
-/// Such a member has forgotten its votes, and the others would still count them.
+/// A member without its WAL has forgotten its votes, but its peers would still count them.
 #[tokio::test]
-async fn a_member_without_its_log_does_not_continue_alone_while_the_others_run() {
+async fn force_new_cluster_without_wal_is_rejected_while_peers_run() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let before = ids(&cluster).await;
     put_many(&cluster, 0, 0, 50).await;
@@ -168,7 +168,7 @@ async fn a_member_without_its_log_does_not_continue_alone_while_the_others_run()
 
 /// The store may be empty too, because it was never flushed. Most people leave out `--initial-cluster` after the first start.
 #[tokio::test]
-async fn a_member_without_its_log_finds_the_others_without_a_list() {
+async fn member_without_wal_rejoins_without_initial_cluster_flag() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let before = ids(&cluster).await;
     put_many(&cluster, 0, 0, 50).await;
@@ -193,14 +193,14 @@ async fn forced(cluster: &mut Cluster) -> i64 {
     found[0]
 }
 
-/// Returns the newest segment of a member's log.
+/// Returns the newest segment of a member's WAL.
 pub fn newest_segment(cluster: &Cluster, at: usize) -> PathBuf {
     let files = std::fs::read_dir(cluster.members()[at].data_dir().join("member/wal")).unwrap();
     let files = files.map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "wal")).max().unwrap()
 }
 
-/// Overwrites the last bytes of a file with zeros. A disk that has lost its last writes leaves the file in this state.
+/// Zeroes the end of a file's data, to simulate a disk that lost its last writes.
 pub fn lose_end(path: &Path, bytes: usize) {
     let content = std::fs::read(path).unwrap();
     let used = content.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -214,7 +214,7 @@ pub async fn ids(cluster: &Cluster) -> BTreeSet<u64> {
     listed.members().iter().map(etcd_client::Member::id).collect()
 }
 
-/// Waits until a member that was started has the same data as the others, a new id, and a vote.
+/// Waits until a member has rejoined as a voter, with a new ID and the same data as its peers.
 pub async fn comes_back_as_new(cluster: &mut Cluster, at: usize, before: &BTreeSet<u64>) {
     cluster.member(at).ready().await.unwrap();
     cluster.must_agree().await.unwrap();
@@ -223,27 +223,31 @@ pub async fn comes_back_as_new(cluster: &mut Cluster, at: usize, before: &BTreeS
     until_vote(cluster, at, before).await;
 }
 
-/// Waits until a member votes, unless its id is one of those `before`. Only the leader's log says so: for clients, it is a voter all along.
+/// Waits until a member is promoted to voter, unless its ID is in `before`. Only the leader's log shows the promotion,
+/// because the API lists the member as a voter from the start.
 pub async fn until_vote(cluster: &mut Cluster, at: usize, before: &BTreeSet<u64>) {
     let mut client = cluster.members()[at].client().await.unwrap();
     let id = client.status().await.unwrap().header().unwrap().member_id();
     if before.contains(&id) {
         return;
     }
-    wait::until("the new member's vote", END_LIMIT, async || {
+    wait::until("the new member's promotion", END_LIMIT, async || {
         let logs = (0..cluster.members().len()).filter_map(|other| Some(cluster.member(other).running().ok()?.log()));
         let logs: String = logs.collect();
-        let is_given = logs.lines().any(|line| line.contains("gets its vote") && line.contains(&format!("{id:x}")));
-        Ok(if is_given { Look::Yes(()) } else { Look::NotYet("no vote".to_owned()) })
+        // Release 90d04af5, which leads in the upgrade tests, uses the second wording.
+        let is_promotion =
+            |line: &str| line.contains("promoting a member that has caught up") || line.contains("gets its vote");
+        let is_given = logs.lines().any(|line| is_promotion(line) && line.contains(&format!("{id:x}")));
+        Ok(if is_given { Look::Yes(()) } else { Look::NotYet("not promoted".to_owned()) })
     })
     .await
     .unwrap();
-    // The leader makes one change at a time, so it refuses this one only after the vote is committed.
+    // Membership changes are serialized, so this one is only rejected once the promotion has committed.
     assert!(client.member_promote(id).await.is_err());
 }
 
 #[tokio::test]
-async fn a_single_member_whose_disk_lost_the_last_writes_says_so() {
+async fn single_member_reports_lost_wal_tail() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     put_many(&cluster, 0, 0, 50).await;
     cluster.member(0).kill().unwrap();
@@ -256,7 +260,7 @@ async fn a_single_member_whose_disk_lost_the_last_writes_says_so() {
 }
 
 #[tokio::test]
-async fn a_member_whose_disk_lost_the_last_writes_takes_no_part_until_the_others_have_sent_them() {
+async fn member_with_lost_wal_tail_does_not_vote_until_replaced() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let before = ids(&cluster).await;
     cluster.member(2).terminate().await.unwrap();
@@ -290,18 +294,18 @@ async fn answers_while_it_waits(member: &Member) {
 }
 
 #[tokio::test]
-async fn a_damaged_store_is_made_anew_from_a_log_that_is_complete() {
+async fn corrupt_store_is_rebuilt_from_complete_wal() {
     let mut cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     put_many(&cluster, 0, 0, 200).await;
     cluster.member(0).terminate().await.unwrap();
     flip_largest_table(&cluster, 0);
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
-    assert!(cluster.member(0).running().unwrap().log().contains("rebuilding it from the log"));
+    assert!(cluster.member(0).running().unwrap().log().contains("rebuilding it from the WAL"));
     assert_eq!(count(&mut cluster.client().await.unwrap()).await, 200);
 }
 
-/// Flips a bit in the largest table of a store.
+/// Flips a bit in a member's largest SST file.
 fn flip_largest_table(cluster: &Cluster, at: usize) {
     let largest = cluster.members()[at].largest_table().unwrap();
     let mut content = std::fs::read(&largest).unwrap();
@@ -310,9 +314,9 @@ fn flip_largest_table(cluster: &Cluster, at: usize) {
     std::fs::write(largest, content).unwrap();
 }
 
-/// The restored directory has a term and a log from before the member was the leader.
+/// The restored data directory has the term and WAL from before the member became leader.
 #[tokio::test]
-async fn a_member_that_has_forgotten_that_it_led_does_not_vote() {
+async fn former_leader_with_rolled_back_data_dir_does_not_vote() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let before = ids(&cluster).await;
     let victim = (cluster.leader().await.unwrap() + 1) % 3;
@@ -342,7 +346,7 @@ async fn lead(cluster: &Cluster, at: usize) {
         if leader == at {
             return Ok(Look::Yes(()));
         }
-        // The leader refuses to hand over its leadership while the other member lags.
+        // The leadership transfer fails while the target lags.
         let moved = cluster.members()[leader].client().await?.move_leader(id).await;
         Ok(Look::NotYet(format!("{moved:?}")))
     })
@@ -351,7 +355,7 @@ async fn lead(cluster: &Cluster, at: usize) {
 }
 
 #[tokio::test]
-async fn a_member_with_an_older_copy_of_its_folder_comes_back_as_a_new_one() {
+async fn member_with_rolled_back_data_dir_rejoins_with_new_id() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     let before = ids(&cluster).await;
     let leader = cluster.leader().await.unwrap();

@@ -27,8 +27,7 @@ async fn put_value(client: &mut Client, key: &str, value: Vec<u8>) -> Result<(),
     }
 }
 
-/// Puts a value under new keys until the server refuses because the disk is full. `written` keys exist already. Returns the number of
-/// all keys.
+/// Puts new keys until the disk is full. `written` is the number of existing keys. Returns the new total.
 pub async fn put_until_refused(client: &mut Client, mut written: i64, value: &[u8]) -> i64 {
     let said = loop {
         match put_value(client, &format!("key {written}"), value.to_vec()).await {
@@ -69,7 +68,8 @@ pub async fn on_volume(members: usize, megabytes: u32) -> (Cluster, Volume) {
     (cluster, volume)
 }
 
-/// Fills the first member's volume, also the space that the member gives back, until the member has found that it can't flush its store.
+/// Keeps filling member 0's volume, including any space that the member releases, until it logs that it can't flush its
+/// store.
 async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
     const NOTICED: &str = "no space to flush the store";
     let member = cluster.member(0).running().unwrap();
@@ -85,7 +85,7 @@ async fn fill_to_the_last_byte(cluster: &mut Cluster, volume: &Volume) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
+async fn member_reads_deletes_and_restarts_on_full_disk() {
     let (mut cluster, volume) = on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
     for key in 0..100 {
@@ -104,15 +104,15 @@ async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
     cluster.member(0).kill().unwrap();
     volume.fill().unwrap();
     cluster.launch(0).unwrap();
-    // The member frees the space that it has reserved for its log.
-    wait::until("an answer", LIMIT, async || {
+    // To start, the member releases the space that it reserved for its WAL.
+    wait::until("a successful read", LIMIT, async || {
         let got = cluster.client().await?.get("key 1", None).await;
         Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(())))
     })
     .await
     .unwrap();
-    // A disk that fills in the middle of this would stop the store.
-    cluster.member(0).running().unwrap().logs("returned compacted space to the disk").await.unwrap();
+    // Wait until the space is reclaimed. Filling the disk during that would stop the store.
+    cluster.member(0).running().unwrap().logs("reclaimed disk space after compaction").await.unwrap();
     fill_to_the_last_byte(&mut cluster, &volume).await;
     let mut client = cluster.client().await.unwrap();
     until_refused(&mut client).await;
@@ -124,7 +124,7 @@ async fn a_member_whose_disk_others_have_filled_reads_deletes_and_starts() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
+async fn cluster_accepts_writes_when_leader_disk_is_full() {
     let (mut cluster, volume) = on_volume(3, 400).await;
     let leader = cluster.leader().await.unwrap();
     if leader != 0 {
@@ -160,7 +160,7 @@ async fn a_cluster_accepts_writes_while_the_disk_of_its_leader_is_full() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
+async fn member_too_full_to_delete_reports_no_space_and_restarts() {
     let (mut cluster, volume) = on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
     for key in 0..100 {
@@ -168,7 +168,7 @@ async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
     }
     let ctl = Ctl::etcdctl(Flavour::Quorate, &cluster.endpoints()).unwrap();
     fill_to_the_last_byte(&mut cluster, &volume).await;
-    // The store can keep deletes in memory, but a defragmentation makes it write tables.
+    // Deletes fit in the memtable, but defragmentation forces the store to write SST files.
     let defragmented = ctl.run(&["defrag", "--command-timeout=1s"]).await.unwrap();
     assert_ne!(defragmented.code, 0, "{defragmented:?}");
     wait::until("a refused delete", LIMIT, async || {
@@ -178,14 +178,14 @@ async fn a_member_that_cannot_even_delete_says_why_and_starts_again() {
     })
     .await
     .unwrap();
-    // A client that tries again many times would log each attempt.
+    // Short output proves that etcdctl doesn't keep retrying, because it logs each attempt.
     let health = ctl.run(&["endpoint", "health"]).await.unwrap();
     assert!(health.code == 1 && health.stderr.lines().count() < 10, "{health:?}");
 
     cluster.member(0).kill().unwrap();
     volume.fill().unwrap();
     cluster.launch(0).unwrap();
-    let mut client = wait::until("an answer", LIMIT, async || {
+    let mut client = wait::until("a successful read", LIMIT, async || {
         let mut client = cluster.client().await?;
         let got = client.get("key 2", None).await;
         Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
@@ -201,8 +201,9 @@ async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
     cluster.member(0).flag(format!("--data-dir={}", volume.path().join("data").display()));
     for key in ["key 1", "key 2"] {
         cluster.launch(0).unwrap();
-        // A member that takes its disk for full never becomes healthy, but answers reads.
-        let mut client = wait::until("an answer", LIMIT, async || {
+        // Wait for a read, not for health: a member that considers its disk full serves reads but never becomes
+        // healthy.
+        let mut client = wait::until("a successful read", LIMIT, async || {
             let mut client = cluster.client().await?;
             let got = client.get(key, None).await;
             Ok(got.map_or_else(|error| Look::NotYet(error.to_string()), |_| Look::Yes(client)))
@@ -217,7 +218,7 @@ async fn takes_writes(mut cluster: Cluster, volume: &Volume) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_file_system_that_reports_no_size_is_not_full() {
+async fn file_system_reporting_zero_size_is_not_treated_as_full() {
     let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
     let volume = Volume::without_size(cluster.folder()).await.unwrap();
     takes_writes(cluster, &volume).await;
@@ -225,7 +226,7 @@ async fn a_file_system_that_reports_no_size_is_not_full() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn root_writes_to_the_blocks_that_are_reserved_for_it() {
+async fn reserved_blocks_count_as_free_space_for_root() {
     let cluster = Cluster::builder(Flavour::under_test(), 1).prepare().unwrap();
     let volume = Volume::reserved_for_root(cluster.folder()).await.unwrap();
     takes_writes(cluster, &volume).await;

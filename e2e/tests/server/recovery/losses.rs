@@ -1,8 +1,8 @@
-//! Damages the data directory of one member at random while clients write to the cluster. No response may be wrong, no acknowledged write may be
-//! missing, and the member must recover without manual steps.
+//! Randomly corrupts one member's data directory under write load. No response may be wrong, no acknowledged write may
+//! be lost, and the member must recover automatically.
 //!
-//! `QUORATE_E2E_LOSSES=500` sets the number of damaged directories. The default is small: it finds no rare faults, but shows that nothing
-//! common is broken. `QUORATE_E2E_SEED=7` repeats the random choices of a run.
+//! `QUORATE_E2E_LOSSES=500` sets the number of injected faults. The small default is only a smoke test.
+//! `QUORATE_E2E_SEED=7` replays the random choices of a run.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use crate::recovery::damage::{copy, copy_between_runs, ids, put_back, until_vote};
 
 const REPAIR_LIMIT: Duration = Duration::from_secs(60);
-/// Number of damages after which a new cluster is started, so that logs of all ages are tested.
+/// A new cluster is started after this many faults, so that both short and long WALs are tested.
 const PER_CLUSTER: u32 = 10;
 
 fn number(name: &str, otherwise: u64) -> u64 {
@@ -76,7 +76,7 @@ impl Writing {
     }
 }
 
-/// Returns the files of the log and the store. Leaves out files that RocksDB writes only for information.
+/// Returns the files of the WAL and the store, except RocksDB's purely informational files.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut folders = vec![folder.join("member/wal"), folder.join("member/store")];
@@ -97,12 +97,12 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the length of the content of a preallocated file.
+/// Returns the length of a preallocated file without its trailing zeros.
 fn used(path: &Path) -> u64 {
     fs::read(path).unwrap().iter().rposition(|byte| *byte != 0).map_or(1, |last| last as u64 + 1)
 }
 
-/// Damages a data directory whose member isn't running, and returns a description of the damage.
+/// Injects a random fault into a stopped member's data directory, and returns its description.
 fn damage(folder: &Path, older: Option<&Path>, random: &mut StdRng) -> String {
     let kind = random.random_range(0..if older.is_some() { 5 } else { 4 });
     if let (4, Some(older)) = (kind, older) {
@@ -143,7 +143,7 @@ async fn check(cluster: &Cluster, at: usize, acknowledged: u64, said: &str) {
     let found = client.get("", Some(GetOptions::new().with_all_keys())).await.unwrap();
     for pair in found.kvs() {
         let key: u64 = pair.key_str().unwrap().parse().unwrap();
-        assert_eq!(pair.value_str().unwrap(), value(key), "{said}: member {at} answers wrongly");
+        assert_eq!(pair.value_str().unwrap(), value(key), "{said}: member {at} returned a wrong value");
     }
     let count = found.kvs().len() as u64;
     assert!(count >= acknowledged, "{said}: member {at} has {count} of {acknowledged} acknowledged writes");
@@ -151,7 +151,7 @@ async fn check(cluster: &Cluster, at: usize, acknowledged: u64, said: &str) {
 
 #[tokio::test]
 #[ignore = "needs time"]
-async fn a_damaged_member_of_a_cluster_is_repaired_by_the_others() {
+async fn randomly_corrupted_member_recovers_from_peers() {
     let count = number("QUORATE_E2E_LOSSES", 5) as u32;
     let seed = number("QUORATE_E2E_SEED", rand::random());
     println!("QUORATE_E2E_SEED={seed}");
@@ -213,7 +213,7 @@ async fn more(writing: &Writing, writes: u64) {
     .unwrap();
 }
 
-/// Waits until a member answers a linearizable read.
+/// Waits until a member serves a linearizable read.
 async fn repaired(cluster: &mut Cluster, at: usize) -> Result<(), quorate_e2e::Error> {
     let member = cluster.member(at);
     wait::until("a repaired member", REPAIR_LIMIT, async || {
@@ -222,16 +222,16 @@ async fn repaired(cluster: &mut Cluster, at: usize) -> Result<(), quorate_e2e::E
         Ok(match tokio::time::timeout(Duration::from_secs(2), asked).await {
             Ok(Ok(_)) => Look::Yes(()),
             Ok(Err(error)) => Look::NotYet(error.to_string()),
-            Err(_) => Look::NotYet("no answer".to_owned()),
+            Err(_) => Look::NotYet("no response".to_owned()),
         })
     })
     .await
 }
 
-/// A single member may refuse to start, but must not give wrong answers.
+/// A single member may refuse to start, but must never serve wrong data.
 #[tokio::test]
 #[ignore = "needs time"]
-async fn a_damaged_single_member_has_everything_or_refuses_to_start() {
+async fn randomly_corrupted_single_member_keeps_all_data_or_exits() {
     let count = number("QUORATE_E2E_LOSSES", 5);
     let seed = number("QUORATE_E2E_SEED", rand::random());
     println!("QUORATE_E2E_SEED={seed}");
@@ -254,7 +254,7 @@ async fn a_damaged_single_member_has_everything_or_refuses_to_start() {
         println!("{said}");
         cluster.launch(0).unwrap();
         let member = cluster.member(0);
-        let serves = wait::until("an answer or an end", REPAIR_LIMIT, async || {
+        let serves = wait::until("the member to serve or exit", REPAIR_LIMIT, async || {
             if member.running()?.ended()?.is_some() {
                 return Ok(Look::Yes(false));
             }

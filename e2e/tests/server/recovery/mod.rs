@@ -1,4 +1,4 @@
-//! Runs the commands of docs/recovery.md after each kind of disaster. The result must be a healthy cluster.
+//! Runs the disaster recovery runbooks of docs/recovery.md. Each must result in a healthy cluster.
 
 pub(crate) mod copies;
 pub(crate) mod corruption;
@@ -27,7 +27,7 @@ use crate::recovery::damage::{comes_back_as_new, copy, copy_between_runs, count,
 const LIMIT: Duration = Duration::from_secs(60);
 const KEYS: i64 = 200;
 
-/// Returns the code blocks under a heading in order.
+/// Returns the shell blocks under a heading of docs/recovery.md.
 fn commands(heading: &str) -> Vec<String> {
     let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
     let (_, section) = page.split_once(&format!("## {heading}\n")).unwrap_or_else(|| panic!("no heading {heading}"));
@@ -35,7 +35,7 @@ fn commands(heading: &str) -> Vec<String> {
     section.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap().to_owned()).collect()
 }
 
-/// Values for the variables in the page's commands.
+/// Environment variables for the runbook's commands.
 #[derive(Clone, Default)]
 struct Values(Vec<(&'static str, String)>);
 
@@ -69,7 +69,7 @@ impl Values {
         }
     }
 
-    /// Starts a server, which replaces the shell that runs the command.
+    /// Starts a server with `exec`, so that signals reach the server and not the shell.
     fn serve(&self, script: &str, log: &Path) -> Process {
         Process::start("a member of the runbook", self.shell(&format!("exec {script}")), log).unwrap()
     }
@@ -108,7 +108,7 @@ fn new_folder(cluster: &Cluster, name: &str) -> PathBuf {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
+async fn delete_and_compact_make_full_disk_writable_again() {
     const FITTING_KEYS: i64 = 20;
     let (cluster, _volume) = full_disk::on_volume(1, 400).await;
     let mut client = cluster.client().await.unwrap();
@@ -119,7 +119,7 @@ async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
     // Random values can't be compressed.
     let value: Vec<u8> = rand::random_iter().take(1 << 20).collect();
     for round in 0..2 {
-        // The space returns bit by bit, so that a put may be refused after another one was accepted.
+        // Space is reclaimed gradually, so a put may fail even after an earlier one succeeded.
         for key in 0..FITTING_KEYS {
             full_disk::put_until_accepted(&mut client, &format!("key {key}"), &value).await;
         }
@@ -132,7 +132,7 @@ async fn a_full_disk_takes_new_keys_when_others_are_deleted_and_compacted() {
     }
 }
 
-/// Adds member `at` with an empty directory. First removes the lost member with this id, if there is one.
+/// Adds member `at` with an empty data directory. If `lost` has a member ID, removes that member first.
 async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
     let blocks = commands("One member is gone, the others have their quorum");
     let [change, start] = blocks.as_slice() else { panic!("{blocks:?}") };
@@ -143,7 +143,8 @@ async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<Strin
         printed += &wait::until(line, LIMIT, async || {
             Ok(match change_values.run(line) {
                 Ok(printed) => Look::Yes(printed),
-                // The page says that the change is refused until the other members have been connected for a while.
+                // As the runbook explains, the change is rejected until the other members have been connected for a
+                // while.
                 Err(text) => {
                     assert!(text.contains("unhealthy cluster"), "{text}");
                     Look::NotYet(text)
@@ -160,7 +161,7 @@ async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<Strin
     member
 }
 
-/// Starts the only member of a new cluster on a directory.
+/// Starts a member on the given data directory with the runbook's `--force-new-cluster` command.
 async fn force(cluster: &Cluster, member: &Member, folder: &Path) -> Process {
     let blocks = commands("The quorum is gone for good, one data directory is left");
     let [start] = blocks.as_slice() else { panic!("{blocks:?}") };
@@ -171,7 +172,7 @@ async fn force(cluster: &Cluster, member: &Member, folder: &Path) -> Process {
 }
 
 #[tokio::test]
-async fn a_member_whose_disk_is_gone_is_replaced() {
+async fn runbook_replaces_member_after_disk_loss() {
     let mut cluster = filled().await;
     let endpoints = [0, 1].map(|at| cluster.members()[at].endpoint()).join(",");
     let lost = cluster.members()[2].name().to_owned();
@@ -185,7 +186,7 @@ async fn a_member_whose_disk_is_gone_is_replaced() {
 }
 
 #[tokio::test]
-async fn the_last_data_folder_becomes_a_cluster_and_gets_new_members() {
+async fn runbook_rebuilds_cluster_from_last_data_dir() {
     let mut cluster = filled().await;
     for at in 0..3 {
         cluster.member(at).kill().unwrap();
@@ -203,7 +204,7 @@ async fn the_last_data_folder_becomes_a_cluster_and_gets_new_members() {
     whole(&cluster, 0).await;
 }
 
-/// Returns the last log entry that a member has, according to its log.
+/// Starts a member and returns the term and index of its last Raft entry, as logged at startup.
 async fn last_entry(cluster: &mut Cluster, at: usize) -> (u64, u64) {
     cluster.launch(at).unwrap();
     let process = cluster.member(at).running().unwrap();
@@ -216,12 +217,12 @@ async fn last_entry(cluster: &mut Cluster, at: usize) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn the_folder_with_the_newest_entry_has_all_acknowledged_writes() {
+async fn data_dir_with_newest_raft_entry_has_all_acknowledged_writes() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 4).start().await.unwrap();
     put_many(&cluster, 0, 0, 50).await;
     cluster.member(3).terminate().await.unwrap();
     cluster.leader().await.unwrap();
-    // The quorum has this write in its logs. The members may not know yet that it is committed.
+    // A quorum has this write in its WALs, but the followers may not know yet that it is committed.
     put_many(&cluster, 0, 50, 1).await;
     for at in 0..3 {
         cluster.member(at).kill().unwrap();
@@ -234,10 +235,10 @@ async fn the_folder_with_the_newest_entry_has_all_acknowledged_writes() {
     assert_eq!(count(&mut member.client().await.unwrap()).await, 51, "{left:?}");
 }
 
-/// The leader with the copy and the member that lags would be a quorum without the late writes.
+/// The rolled-back leader and the lagging member would form a quorum that lacks the latest writes.
 #[tokio::test]
-async fn an_older_copy_of_the_leaders_folder_costs_no_write_if_all_members_restart() {
-    // On a busy machine, the last one may start a second after the first.
+async fn rolled_back_leader_loses_no_write_if_all_members_restart() {
+    // A long election timeout, because on a busy machine the last member may start a second after the first.
     let builder = Cluster::builder(Flavour::Quorate, 3).flag("--election-timeout=3000");
     let mut cluster = builder.start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
@@ -264,7 +265,7 @@ async fn an_older_copy_of_the_leaders_folder_costs_no_write_if_all_members_resta
 }
 
 #[tokio::test]
-async fn the_old_data_of_a_replaced_member_can_be_opened() {
+async fn quarantined_data_of_replaced_member_can_be_opened() {
     let mut cluster = filled().await;
     let before = ids(&cluster).await;
     let leader = cluster.leader().await.unwrap();
@@ -290,7 +291,7 @@ async fn the_old_data_of_a_replaced_member_can_be_opened() {
 }
 
 #[tokio::test]
-async fn a_snapshot_becomes_a_cluster_of_three() {
+async fn runbook_restores_three_member_cluster_from_snapshot() {
     let mut cluster = filled().await;
     let snapshot = cluster.folder().join("snapshot.db");
     let ctl = Ctl::etcdctl(Flavour::Upstream, &cluster.endpoints()[..1]).unwrap();

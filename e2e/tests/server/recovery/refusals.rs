@@ -1,4 +1,4 @@
-//! Members that end because of an error must log a reason that docs/recovery.md explains.
+//! A member that exits with a fatal error must log a reason that docs/recovery.md explains.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -20,7 +20,7 @@ use crate::recovery::full_disk;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Checks that the last line of the log contains the reason, and that the page explains it.
+/// Asserts that the last log line contains `reason`, and that docs/recovery.md mentions it.
 pub fn check(said: &str, reason: &str) {
     let page = fs::read_to_string(repository().join("docs/recovery.md")).unwrap();
     assert!(page.contains(reason), "docs/recovery.md doesn't explain {reason:?}");
@@ -42,19 +42,19 @@ async fn check_start(mut cluster: Cluster, reason: &str) {
 }
 
 #[tokio::test]
-async fn a_single_member_names_the_data_that_it_has_lost() {
+async fn single_member_reports_truncated_or_corrupt_wal() {
     let cluster = stopped().await;
     fs::remove_file(cluster.members()[0].data_dir().join("member/wal/synced.tmp")).unwrap();
     lose_end(&newest_segment(&cluster, 0), 3000);
-    check_start(cluster, "the disk has lost the end of the log").await;
+    check_start(cluster, "the disk has lost the end of the WAL").await;
 
     let cluster = stopped().await;
     let log = fs::File::options().write(true).open(newest_segment(&cluster, 0)).unwrap();
     log.write_all_at(&[0xff; 8], 3000).unwrap();
-    check_start(cluster, "is damaged at byte").await;
+    check_start(cluster, "is corrupt at byte").await;
 }
 
-/// Returns a member that was stopped after its log had deleted the first entries.
+/// Returns a stopped member whose first WAL segment has been purged.
 async fn purged() -> Cluster {
     let builder =
         Cluster::builder(Flavour::Quorate, 1).flag("--snapshot-count=20").flag("--snapshot-catchup-entries=5");
@@ -62,7 +62,7 @@ async fn purged() -> Cluster {
     let mut client = cluster.client().await.unwrap();
     let first = newest_segment(&cluster, 0);
     let value = vec![7_u8; 128 << 10];
-    wait::until("the removal of the first log segment", LIMIT, async || {
+    wait::until("the removal of the first WAL segment", LIMIT, async || {
         for _ in 0..100 {
             client.put("key", value.clone(), None).await.map_err(Error::client("put"))?;
         }
@@ -75,14 +75,14 @@ async fn purged() -> Cluster {
 }
 
 #[tokio::test]
-async fn a_single_member_reports_that_it_can_not_rebuild_its_store() {
+async fn startup_fails_when_purged_wal_cannot_rebuild_store() {
     let mut cluster = purged().await;
     let store = cluster.members()[0].data_dir().join("member/store");
     let whole = cluster.folder().join("whole");
     copy(&store, &whole);
     fs::remove_dir_all(&store).unwrap();
     cluster.launch(0).unwrap();
-    check(&refusal(&mut cluster, 0).await, "the store is missing or too old for this log");
+    check(&refusal(&mut cluster, 0).await, "the store is missing or too old for this WAL");
 
     copy(&whole, &store);
     let largest = cluster.members()[0].largest_table().unwrap();
@@ -92,7 +92,7 @@ async fn a_single_member_reports_that_it_can_not_rebuild_its_store() {
 }
 
 #[tokio::test]
-async fn a_new_member_that_cannot_join_says_why() {
+async fn failed_join_reports_reason() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let away = Member::prepare(Flavour::Quorate, "away", cluster.folder()).unwrap();
     for (name, other, reason) in [
@@ -107,7 +107,7 @@ async fn a_new_member_that_cannot_join_says_why() {
 }
 
 #[tokio::test]
-async fn a_member_with_settings_that_cannot_work_says_which() {
+async fn startup_reports_port_in_use_and_invalid_flags() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let used = format!("--listen-client-urls={}", cluster.members()[0].client_url());
     for (name, flag, reason) in
@@ -122,7 +122,7 @@ async fn a_member_with_settings_that_cannot_work_says_which() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_member_that_cannot_have_its_folder_says_so() {
+async fn startup_reports_locked_or_unwritable_data_dir() {
     let cluster = Cluster::single(Flavour::Quorate).await.unwrap();
     let start = async |name: &str, folder: &Path| {
         let mut member = Member::prepare(Flavour::Quorate, name, cluster.folder()).unwrap();
@@ -142,7 +142,7 @@ async fn a_member_that_cannot_have_its_folder_says_so() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_member_that_has_no_space_to_start_says_so() {
+async fn startup_reports_full_disk() {
     let (mut cluster, volume) = full_disk::on_volume(1, 400).await;
     put_many(&cluster, 0, 0, 20).await;
     cluster.member(0).kill().unwrap();
@@ -156,7 +156,7 @@ async fn a_member_that_has_no_space_to_start_says_so() {
 
 #[tokio::test]
 #[ignore = "needs root, tools"]
-async fn a_member_whose_disk_fails_ends_and_says_so() {
+async fn member_exits_and_reports_disk_io_error() {
     let mut machines = Machines::prepare(Flavour::Quorate, 1, &[]).await.unwrap();
     machines.launch(0).unwrap();
     machines.leader().await.unwrap().unwrap();
@@ -165,7 +165,7 @@ async fn a_member_whose_disk_fails_ends_and_says_so() {
     let member = machines.member(0).unwrap();
     member.disk.fail();
     client.put("key", "lost", None).await.unwrap_err();
-    let reason = "the member ended because a part of it failed";
+    let reason = "the member exited because a component failed";
     let log = wait::until("the last line of the log", END_LIMIT, async || {
         let log = member.process.log();
         Ok(if log.contains(reason) { Look::Yes(log) } else { Look::NotYet(log) })
@@ -176,7 +176,7 @@ async fn a_member_whose_disk_fails_ends_and_says_so() {
 }
 
 #[tokio::test]
-async fn a_member_that_begins_again_on_an_empty_folder_is_refused() {
+async fn bootstrapped_member_cannot_restart_with_empty_data_dir() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     cluster.member(2).kill().unwrap();
     fs::remove_dir_all(cluster.members()[2].data_dir()).unwrap();
@@ -185,11 +185,10 @@ async fn a_member_that_begins_again_on_an_empty_folder_is_refused() {
 }
 
 #[tokio::test]
-async fn the_only_complete_copy_is_kept() {
+async fn member_exits_and_keeps_data_when_majority_is_rolled_back() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
     put_many(&cluster, 0, 0, 20).await;
-    // Both members stop before either of them is copied. So neither copy knows a later term in which the other one was
-    // the leader.
+    // Stop both members before copying either, so that neither copy has seen a later term led by the other.
     for at in [0, 1] {
         cluster.member(at).terminate().await.unwrap();
     }
@@ -218,9 +217,9 @@ async fn the_only_complete_copy_is_kept() {
 }
 
 #[tokio::test]
-async fn the_only_complete_copy_is_kept_after_the_others_have_continued() {
-    // With these flags, the other members' logs don't go back to the entry at which the histories diverge. They must
-    // send a snapshot.
+async fn member_rejects_snapshot_from_rolled_back_majority() {
+    // With these flags, the other members compact their Raft logs past the point of divergence and must send a
+    // snapshot.
     let builder =
         Cluster::builder(Flavour::Quorate, 3).flag("--snapshot-count=50").flag("--snapshot-catchup-entries=10");
     let mut cluster = builder.start().await.unwrap();
@@ -248,9 +247,10 @@ async fn the_only_complete_copy_is_kept_after_the_others_have_continued() {
     }
 }
 
-/// The older copy has forgotten its vote, so both histories have entries of the same term at the same positions.
+/// The rolled-back member has forgotten its vote, so both Raft logs have different entries with the same term and
+/// index.
 #[tokio::test]
-async fn two_histories_of_the_same_term_are_not_mixed() {
+async fn diverged_raft_logs_with_same_term_are_not_merged() {
     for later_writes in [5, 150] {
         let mut cluster = Cluster::builder(Flavour::Quorate, 3).start().await.unwrap();
         put_many(&cluster, 0, 0, 20).await;
@@ -266,7 +266,8 @@ async fn two_histories_of_the_same_term_are_not_mixed() {
         }
         put_back(&older, &folder);
         start_only(&mut cluster, [1, 2]).await;
-        // After a split vote, the first history has a later term. It would then win, and the other two members would end.
+        // A split vote may have given member 0 a higher term. Catch up with it, or its Raft log would win and the other
+        // two would exit.
         while term(&cluster, 1).await < first_term {
             move_leader_often(&cluster, [1, 2]).await;
         }
@@ -297,7 +298,7 @@ async fn start_only<const N: usize>(cluster: &mut Cluster, members: [usize; N]) 
     }
 }
 
-/// Moves the leadership between these two members until their term is higher than any that the third member knows.
+/// Transfers leadership between these two members until their term is higher than any that the third member knows.
 async fn move_leader_often(cluster: &Cluster, members: [usize; 2]) {
     for _ in 0..3 {
         let leader = cluster.leader().await.unwrap();
@@ -309,7 +310,7 @@ async fn move_leader_often(cluster: &Cluster, members: [usize; 2]) {
 }
 
 #[tokio::test]
-async fn only_a_new_member_needs_a_name_that_fits_into_the_initial_cluster() {
+async fn name_with_comma_or_equals_is_rejected_only_at_bootstrap() {
     let mut cluster = stopped().await;
     let member = cluster.member(0);
     member.flag("--name=a,b");

@@ -1,5 +1,5 @@
-//! The limits of automatic repair. A member is not replaced because of a fault that can pass, or against the administrator's choice. A
-//! replacement that has begun must succeed.
+//! Tests the automatic replacement of a member that has lost data. It must not happen on a transient fault or with
+//! `--on-data-loss=stop`. Once started, it must complete.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -16,7 +16,7 @@ use quorate_e2e::wait::{self, Look};
 use crate::recovery::damage::{comes_back_as_new, copy, count, ids, newest_segment, put_back, put_many, refusal};
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// Time for which a member waits before it takes a fault that can pass for a loss.
+/// How long a member waits before it treats a possibly transient fault as data loss.
 const PATIENCE: Duration = Duration::from_secs(60);
 pub const KEYS: u32 = 50;
 
@@ -46,7 +46,7 @@ pub async fn all_are_back(cluster: &mut Cluster, before: &BTreeSet<u64>) {
     assert_eq!(&ids(cluster).await, before);
 }
 
-/// Returns the member list according to the leader. Unlike [`ids`], it asks no member that is down.
+/// Returns the member IDs according to member 0, the leader. Unlike [`ids`], it never queries a stopped member.
 pub async fn listed(cluster: &Cluster) -> BTreeSet<u64> {
     let list = cluster.members()[0].client().await.unwrap().member_list().await.unwrap();
     list.members().iter().map(etcd_client::Member::id).collect()
@@ -58,7 +58,7 @@ pub fn spoil(wal: &Path) {
     fs::File::options().write(true).open(segment).unwrap().write_all_at(&[0xff; 8], 3000).unwrap();
 }
 
-/// Waits until a member answers that it isn't ready, and returns the reason.
+/// Waits until a member's `/readyz` returns 503, and returns the reason.
 pub async fn until_unready(member: &mut Member) -> String {
     wait::until(&format!("a failed /readyz of {}", member.name()), LIMIT, async || {
         member.running()?.must_run()?;
@@ -75,7 +75,8 @@ fn wal(cluster: &Cluster, at: usize) -> PathBuf {
     cluster.members()[at].data_dir().join("member/wal")
 }
 
-/// Moves the WAL of a stopped member to a directory of its own, as on another volume, and leaves a symbolic link. Returns that directory.
+/// Moves a stopped member's WAL to a separate directory, as if on another volume, and leaves a symlink. Returns the new
+/// directory.
 fn link_wal(cluster: &Cluster, at: usize) -> PathBuf {
     let volume = cluster.folder().join(format!("volume{at}"));
     fs::rename(wal(cluster, at), &volume).unwrap();
@@ -85,7 +86,7 @@ fn link_wal(cluster: &Cluster, at: usize) -> PathBuf {
 
 #[tokio::test]
 #[ignore = "needs tools"]
-async fn read_errors_at_the_start_of_all_members_leave_no_mark() {
+async fn cluster_recovers_from_transient_read_errors_at_startup() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
     cluster.kill_all().unwrap();
@@ -100,7 +101,7 @@ async fn read_errors_at_the_start_of_all_members_leave_no_mark() {
         let reason = until_unready(cluster.member(at)).await;
         assert!(reason.contains("Input/output error"), "{reason}");
     }
-    // The storage returns. One member is restarted, and the others notice it while they wait.
+    // The disks recover. Member 0 is restarted, and the others must notice the recovery while running.
     cluster.member(0).kill().unwrap();
     cluster.member(0).wrap(&[]);
     cluster.launch(0).unwrap();
@@ -111,7 +112,7 @@ async fn read_errors_at_the_start_of_all_members_leave_no_mark() {
 }
 
 #[tokio::test]
-async fn members_whose_wal_is_behind_a_dangling_link_exit_and_change_nothing() {
+async fn member_with_dangling_wal_symlink_exits_without_changes() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
     cluster.kill_all().unwrap();
@@ -132,7 +133,7 @@ async fn members_whose_wal_is_behind_a_dangling_link_exit_and_change_nothing() {
 
 /// The others have a leader, which could replace the member at once.
 #[tokio::test]
-async fn a_member_with_an_empty_wal_directory_waits_for_the_mount() {
+async fn member_with_empty_wal_dir_waits_for_mount() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
@@ -145,12 +146,12 @@ async fn a_member_with_an_empty_wal_directory_waits_for_the_mount() {
         put_many(&cluster, 0, 0, KEYS).await;
     }
     assert_eq!(listed(&cluster).await, before);
-    // This replaces the directory in one step, as a mount does, but only if it is still empty.
+    // Like a mount, the rename is atomic. It fails if the member has written to the directory.
     fs::rename(&unmounted, &mount_point).unwrap();
     all_are_back(&mut cluster, &before).await;
 }
 
-/// Stops member 2 and gives it back an earlier state of these directories, so that it has forgotten writes that it acknowledged.
+/// Stops member 2 and rolls these directories back, so that it loses writes that it has acknowledged.
 async fn set_back(cluster: &mut Cluster, directories: &[&Path]) {
     let older = |at: usize| cluster.folder().join(format!("older{at}"));
     let older: Vec<PathBuf> = (0..directories.len()).map(older).collect();
@@ -164,7 +165,7 @@ async fn set_back(cluster: &mut Cluster, directories: &[&Path]) {
     directories.iter().zip(&older).for_each(|(directory, older)| put_back(older, directory));
 }
 
-/// Starts member 2 and waits until it has replaced its former self. It may be healthy under its old id for a moment.
+/// Starts member 2 and waits until it has rejoined with a new ID. It may briefly be healthy under its old ID.
 async fn is_replaced(cluster: &mut Cluster, before: &BTreeSet<u64>) {
     let begun = Instant::now();
     cluster.launch(2).unwrap();
@@ -179,12 +180,12 @@ async fn is_replaced(cluster: &mut Cluster, before: &BTreeSet<u64>) {
     .await
     .unwrap();
     comes_back_as_new(cluster, 2, before).await;
-    assert!(begun.elapsed() < PATIENCE, "a certain loss needs no patience");
+    assert!(begun.elapsed() < PATIENCE, "definite data loss must not wait for the transient fault timeout");
 }
 
 /// As with `/var/lib/etcd-wal`, the server's user owns the directory, but not its parent.
 #[tokio::test]
-async fn a_replacement_needs_no_write_access_to_the_parent_of_the_wal_directory() {
+async fn member_replacement_works_with_read_only_wal_parent_dir() {
     let mut cluster = three();
     let (data, parent) = (cluster.members()[2].data_dir(), cluster.folder().join("lib"));
     let wal = parent.join("wal");
@@ -200,12 +201,12 @@ async fn a_replacement_needs_no_write_access_to_the_parent_of_the_wal_directory(
 }
 
 #[tokio::test]
-async fn a_replaced_member_has_its_new_wal_behind_the_same_link() {
+async fn member_replacement_preserves_wal_symlink() {
     let mut cluster = three();
     fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
     let (data, volume) = (cluster.members()[2].data_dir(), link_wal(&cluster, 2));
-    // The member keeps an older copy of its data, but no damaged WAL.
+    // Covers both paths: rolled-back data is quarantined, and a corrupt WAL is deleted.
     for is_older_copy in [true, false] {
         let before = listed(&cluster).await;
         if is_older_copy {
@@ -221,22 +222,22 @@ async fn a_replaced_member_has_its_new_wal_behind_the_same_link() {
 }
 
 #[tokio::test]
-async fn on_data_loss_stop_keeps_a_damaged_member_as_it_is() {
+async fn on_data_loss_stop_exits_and_keeps_corrupt_wal() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
     spoil(&wal(&cluster, 2));
     let contents = Contents::of(&wal(&cluster, 2)).unwrap();
-    stops_on_data_loss(&mut cluster, &before, "is damaged at byte").await;
+    stops_on_data_loss(&mut cluster, &before, "is corrupt at byte").await;
     assert_eq!(contents.losses().unwrap(), []);
 
     cluster.member(2).flag("--on-data-loss=replace");
     is_replaced(&mut cluster, &before).await;
 }
 
-/// Only the leader can notice this loss, when the member runs already.
+/// Only the leader can detect a rollback, after the member has started.
 #[tokio::test]
-async fn on_data_loss_stop_keeps_an_older_copy() {
+async fn on_data_loss_stop_exits_and_keeps_rolled_back_data() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
     let data = cluster.members()[2].data_dir();
@@ -247,7 +248,7 @@ async fn on_data_loss_stop_keeps_an_older_copy() {
     is_replaced(&mut cluster, &before).await;
 }
 
-/// Starts member 2 twice, as a supervisor would.
+/// Starts member 2 twice, as a supervisor would. Both times it must exit with `reason` and keep its data.
 async fn stops_on_data_loss(cluster: &mut Cluster, before: &BTreeSet<u64>, reason: &str) {
     cluster.member(2).flag("--on-data-loss=stop");
     for _ in 0..2 {

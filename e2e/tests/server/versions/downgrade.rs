@@ -1,4 +1,4 @@
-//! Runs a downgrade from beginning to end, and checks what members, probes and snapshots report.
+//! Enables and cancels a downgrade, and checks the versions that members and snapshots report.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ async fn until_told(cluster: &Cluster, ctl: &Ctl, expected: &str) {
     .unwrap();
 }
 
-/// Saves a snapshot and returns the version in its file.
+/// Saves a snapshot and returns its storage version.
 async fn saved(cluster: &Cluster, flavour: Flavour) -> String {
     let file = cluster.folder().join("snapshot.db").display().to_string();
     let ctl = Ctl::etcdctl(flavour, &cluster.endpoints()[..1]).unwrap();
@@ -67,7 +67,7 @@ async fn saved(cluster: &Cluster, flavour: Flavour) -> String {
 }
 
 #[tokio::test]
-async fn a_downgrade_lowers_the_clusters_version_until_it_is_cancelled() {
+async fn downgrade_lowers_cluster_version_until_cancelled() {
     let flavour = Flavour::under_test();
     let mut cluster = Cluster::builder(flavour, 3).start().await.unwrap();
     let ctl = Ctl::etcdctl(flavour, &cluster.endpoints()).unwrap();
@@ -92,7 +92,7 @@ async fn a_downgrade_lowers_the_clusters_version_until_it_is_cancelled() {
 }
 
 #[tokio::test]
-async fn the_state_of_a_downgrade_is_served_only_to_get() {
+async fn downgrade_enabled_endpoint_only_allows_get() {
     let cluster = Cluster::single(Flavour::under_test()).await.unwrap();
     let url = format!("{}/downgrade/enabled", cluster.members()[0].peer_url());
     assert_eq!(ask(Method::GET, &url).await, (200, "false".to_owned()));

@@ -30,7 +30,7 @@ fn read(path: &Path) -> Value {
     serde_json::from_reader(File::open(path).unwrap()).unwrap()
 }
 
-/// Starts the only member of a cluster and compares its keys with those in a file of the sample.
+/// Starts the cluster's only member and compares its keys with the JSON file `keys`.
 async fn must_have_the_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
     cluster.launch(0).unwrap();
     cluster.member(0).ready().await.unwrap();
@@ -44,7 +44,7 @@ async fn must_have_the_keys(cluster: &mut Cluster, keys: &Path) -> Ctl {
 }
 
 #[tokio::test]
-async fn data_folders_of_earlier_releases_are_opened_with_all_data() {
+async fn data_dirs_of_earlier_releases_open_with_all_data() {
     for sample in samples() {
         for state in ["killed", "stopped"] {
             let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
@@ -64,7 +64,7 @@ async fn data_folders_of_earlier_releases_are_opened_with_all_data() {
 }
 
 #[tokio::test]
-async fn data_folders_of_other_forms_are_opened() {
+async fn earlier_data_dirs_open_with_purged_wal_separate_wal_or_peers() {
     for (archive, folder, keys, flag) in [
         ("purged.tgz", "sample.etcd", "purged.json", ""),
         ("wal-dir.tgz", "sample.etcd", "keys.json", "--wal-dir"),
@@ -87,7 +87,7 @@ async fn data_folders_of_other_forms_are_opened() {
 }
 
 #[tokio::test]
-async fn encrypted_backups_are_restored() {
+async fn encrypted_backups_of_earlier_releases_restore() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
         unpack(&sample.join("encrypted.tgz"), cluster.folder());
@@ -99,7 +99,7 @@ async fn encrypted_backups_are_restored() {
 }
 
 #[tokio::test]
-async fn snapshots_are_restored() {
+async fn snapshots_of_earlier_releases_restore() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
         let snapshot = cluster.folder().join("snapshot.db");
@@ -116,7 +116,7 @@ async fn snapshots_are_restored() {
 }
 
 #[tokio::test]
-async fn backups_are_restored_with_the_changes_after_them() {
+async fn backups_of_earlier_releases_support_pitr() {
     for sample in samples() {
         let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
         unpack(&sample.join("backups.tgz"), cluster.folder());

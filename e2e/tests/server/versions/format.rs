@@ -1,4 +1,4 @@
-//! A data directory names its format version. One of a later release is refused, and never taken for damaged.
+//! Tests the data directory's format version. A newer format must be rejected, and never mistaken for corruption.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use crate::recovery::damage::refusal;
 use crate::recovery::repairs::{all_are_back, fill, listed, spoil, three};
 
 #[tokio::test]
-async fn a_data_directory_has_format_version_1_and_opens_without_the_file() {
+async fn data_dir_has_format_version_1_and_opens_without_format_file() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     let before = fill(&mut cluster).await;
     cluster.member(0).terminate().await.unwrap();
@@ -23,13 +23,13 @@ async fn a_data_directory_has_format_version_1_and_opens_without_the_file() {
 }
 
 #[tokio::test]
-async fn a_newer_format_is_refused_unchanged_and_its_member_is_not_replaced() {
+async fn newer_format_is_rejected_without_changing_data_or_membership() {
     let mut cluster = three();
     let before = fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
     let data = cluster.members()[2].data_dir();
     fs::write(data.join("member/format"), "2\n").unwrap();
-    // To this release, the records of a later one look like damage.
+    // A newer release's WAL records would look corrupt to this release.
     spoil(&data.join("member/wal"));
     let contents = Contents::of(&data).unwrap();
     for flag in ["--force-new-cluster=false", "--force-new-cluster"] {

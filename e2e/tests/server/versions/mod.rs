@@ -1,4 +1,4 @@
-//! Tests with the data and the members of other releases, and of etcd.
+//! Tests upgrades, downgrades, and migration from etcd.
 
 pub(crate) mod downgrade;
 pub(crate) mod earlier;

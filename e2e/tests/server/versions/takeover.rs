@@ -1,4 +1,5 @@
-//! Starts our server on the data directories of a real etcd, and the reverse. Either it serves, or etcd can start on the directory again.
+//! Tests in-place migration: starts Quorate on etcd's data directories, and vice versa. Quorate must either serve or
+//! leave the directory usable by etcd.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ async fn is_refused_beside_etcd(cluster: &mut Cluster, at: usize) {
     assert!(said.lines().last().unwrap().contains("still run etcd"), "{said}");
 }
 
-/// Starts our server and then etcd on the directory of a member that is down.
+/// Starts Quorate on a stopped etcd member's data directory, expects it to exit without changes, and restarts etcd.
 async fn swap_and_return(cluster: &mut Cluster, at: usize) {
     let contents = Contents::of(&cluster.members()[at].data_dir()).unwrap();
     launch_as(cluster, at, Flavour::Quorate);
@@ -39,7 +40,7 @@ async fn swap_and_return(cluster: &mut Cluster, at: usize) {
 }
 
 #[tokio::test]
-async fn one_member_of_an_idle_etcd_is_not_taken_over() {
+async fn migrating_one_member_of_idle_etcd_cluster_is_rejected() {
     let mut cluster = of_etcd(3);
     let before = fill(&mut cluster).await;
     cluster.member(2).terminate().await.unwrap();
@@ -48,7 +49,7 @@ async fn one_member_of_an_idle_etcd_is_not_taken_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_member_of_a_busy_etcd_is_not_taken_over_after_a_stop_or_a_kill() {
+async fn migrating_one_member_of_busy_etcd_cluster_is_rejected() {
     let mut cluster = of_etcd(3);
     cluster.launch_all().await.unwrap();
     let traffic = Traffic::start(&cluster.endpoints(), PREFIX, 3, 12, rand::random());
@@ -65,9 +66,9 @@ async fn one_member_of_a_busy_etcd_is_not_taken_over_after_a_stop_or_a_kill() {
     judge(&cluster, traffic).await;
 }
 
-/// Stops all members of etcd, and starts our server on the directory of member 0. Returns what the directory had.
+/// Stops all etcd members and starts Quorate on member 0's data directory. Returns the directory's previous contents.
 async fn wait_to_import(cluster: &mut Cluster) -> Contents {
-    // The leader is last, so that it doesn't hand over.
+    // Stop the leader last, so that it doesn't transfer leadership.
     for at in [2, 1, 0] {
         cluster.member(at).terminate().await.unwrap();
     }
@@ -79,7 +80,7 @@ async fn wait_to_import(cluster: &mut Cluster) -> Contents {
 }
 
 #[tokio::test]
-async fn etcd_starts_again_on_a_directory_whose_import_waited_for_the_others() {
+async fn etcd_restarts_on_data_dir_with_pending_import() {
     let mut cluster = of_etcd(3);
     let before = fill(&mut cluster).await;
     let contents = wait_to_import(&mut cluster).await;
@@ -92,7 +93,7 @@ async fn etcd_starts_again_on_a_directory_whose_import_waited_for_the_others() {
 }
 
 #[tokio::test]
-async fn a_waiting_import_is_given_up_when_the_others_return_as_etcd() {
+async fn pending_import_aborts_when_peers_restart_as_etcd() {
     let mut cluster = of_etcd(3);
     let before = fill(&mut cluster).await;
     let contents = wait_to_import(&mut cluster).await;
@@ -106,7 +107,7 @@ async fn a_waiting_import_is_given_up_when_the_others_return_as_etcd() {
 }
 
 #[tokio::test]
-async fn a_waiting_import_is_completed_when_a_quorum_runs_our_server() {
+async fn pending_import_completes_when_quorum_runs_quorate() {
     let mut cluster = of_etcd(3);
     let before = fill(&mut cluster).await;
     wait_to_import(&mut cluster).await;
@@ -121,7 +122,7 @@ async fn a_waiting_import_is_completed_when_a_quorum_runs_our_server() {
 }
 
 #[tokio::test]
-async fn a_new_member_does_not_join_a_running_etcd() {
+async fn quorate_member_refuses_to_join_etcd_cluster() {
     let mut cluster = of_etcd(2);
     cluster.launch_first(1).await.unwrap();
     cluster.add(1).await.unwrap();
@@ -131,15 +132,15 @@ async fn a_new_member_does_not_join_a_running_etcd() {
     cluster.member(1).ready().await.unwrap();
 }
 
-/// Installers roll back by starting the former program on the same directory.
+/// Installers roll back by starting the previous binary on the same directory.
 #[tokio::test]
-async fn a_member_serves_its_data_after_etcd_has_failed_on_its_directory() {
+async fn data_survives_failed_etcd_start_on_quorate_data_dir() {
     let mut cluster = Cluster::builder(Flavour::Quorate, 1).prepare().unwrap();
     let before = fill(&mut cluster).await;
     cluster.member(0).terminate().await.unwrap();
     launch_as(&mut cluster, 0, Flavour::Upstream);
     let etcd = cluster.member(0).running().unwrap();
-    let status = wait::until("the end of etcd", LIMIT, async || {
+    let status = wait::until("etcd to exit", LIMIT, async || {
         Ok(etcd.ended()?.map_or_else(|| Look::NotYet(etcd.log()), Look::Yes))
     });
     assert!(!status.await.unwrap().success());

@@ -1,4 +1,4 @@
-//! Upgrades a cluster of the previous release one member at a time. Members of both releases must work together meanwhile.
+//! Tests a rolling upgrade from the previous release. The mixed-version cluster must keep working.
 
 use quorate_e2e::binaries::{self, Flavour};
 use quorate_e2e::cluster::Cluster;
@@ -40,7 +40,7 @@ async fn every_member_serves(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs history"]
-async fn a_cluster_is_upgraded_one_member_at_a_time_under_load() {
+async fn rolling_upgrade_stays_linearizable_under_load() {
     let mut cluster = of_previous_release();
     cluster.launch_all().await.unwrap();
     let before = ids(&cluster).await;
@@ -49,7 +49,7 @@ async fn a_cluster_is_upgraded_one_member_at_a_time_under_load() {
     more_calls(&progress, "the start").await;
     for at in 0..3 {
         upgrade(&mut cluster, at).await;
-        // Member 2 is upgraded last, so the leader is first a new member and then an old one.
+        // Member 2 is upgraded last, so this covers a leader of each release.
         for leader in [at, 2] {
             cluster.lead(leader).await.unwrap();
             every_member_serves(&cluster).await;
@@ -62,13 +62,13 @@ async fn a_cluster_is_upgraded_one_member_at_a_time_under_load() {
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn an_old_leader_replaces_a_new_member_that_has_lost_its_wal() {
+async fn old_release_leader_replaces_upgraded_member_after_wal_loss() {
     replace_in_a_mixed_cluster(2).await;
 }
 
 #[tokio::test]
 #[ignore = "needs history"]
-async fn a_new_leader_replaces_an_old_member_that_has_lost_its_wal() {
+async fn upgraded_leader_replaces_old_release_member_after_wal_loss() {
     replace_in_a_mixed_cluster(0).await;
 }
 
