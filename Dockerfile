@@ -1,18 +1,18 @@
 # Each target is an image:
 #   docker build --target server .     etcd, etcdctl and etcdutl only; the default
 #   docker build --target debug .      the same with a shell
-#   docker build --target operator .   the Kubernetes operator, and quorate-backup, which runs in the pods that make backups
+#   docker build --target operator .   the Kubernetes operator, and quorate-backup for backup pods
 #
-# The binaries are static, so the images need no base image. By default the stage `binaries` compiles them. With
-# `--build-context binaries=DIR` they come from a directory that dev/scripts/image-root has filled, and no image is pulled.
-# `cargo xtask images` does this for the tests.
+# The binaries are static, so there is no base image. The stage `binaries` compiles them by default. With
+# `--build-context binaries=DIR`, they come from a directory populated by dev/scripts/image-root, and no image is
+# pulled. `cargo xtask images` does this for the tests.
 
 FROM docker.io/library/rust:1.95.0-bookworm AS binaries
 RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static ca-certificates
 WORKDIR /source
 COPY . .
-# Only downloads and RocksDB are cached. Builds of RocksDB are named by their inputs. Cargo's target directory isn't: cargo compares
-# modification times, and would take the build of another checkout for this one's.
+# Cache only downloads and RocksDB, whose builds are keyed by their inputs. Cargo compares mtimes, so a cached target
+# directory could supply stale artifacts from another checkout.
 RUN --mount=type=cache,id=quorate-registry,sharing=locked,target=/usr/local/cargo/registry \
     --mount=type=cache,id=quorate-rocksdb,target=/rocksdb \
     ROCKSDB_LIB_DIR=/rocksdb make build && dev/scripts/image-root bin /
@@ -22,7 +22,6 @@ ARG VERSION=unreleased
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="An etcd-compatible key-value server, with etcdctl and etcdutl" \
-      org.opencontainers.image.source="https://github.com/quorate/quorate" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
@@ -31,9 +30,9 @@ COPY --from=binaries /image/server/ /
 COPY --from=binaries --chown=65532:65532 /image/data/ /var/etcd/
 COPY --from=binaries --chown=65532:65532 /image/data/ /var/lib/etcd/
 ENV PATH=/usr/local/bin:/bin
-# Relative paths, such as that of the default data directory, mean the same as in etcd's image.
+# Relative paths, including the default data directory, resolve as in etcd's image.
 WORKDIR /var/lib/etcd
-# The user is a number because Kubernetes can't verify that a user name isn't root's.
+# Kubernetes needs a numeric UID to verify runAsNonRoot.
 USER 65532:65532
 EXPOSE 2379 2380
 CMD ["/usr/local/bin/etcd"]
@@ -45,8 +44,7 @@ FROM scratch AS operator
 ARG VERSION=unreleased
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Quorate operator" \
-      org.opencontainers.image.description="Runs clusters of Quorate on Kubernetes" \
-      org.opencontainers.image.source="https://github.com/quorate/quorate" \
+      org.opencontainers.image.description="Runs Quorate clusters on Kubernetes" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"

@@ -1,4 +1,4 @@
-# Searches for faults that the fixed seeds and inputs of `make test` don't reach.
+# Simulation, mutation testing and fuzzing beyond the fixed seeds and corpus of `make test`.
 name: nightly
 on:
   schedule:

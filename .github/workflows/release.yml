@@ -1,4 +1,4 @@
-# Makes and publishes a release when a tag such as v1.2.3 is pushed.
+# Builds and publishes a release when a tag such as v1.2.3 is pushed.
 name: release
 on:
   push:
@@ -20,7 +20,7 @@ jobs:
           persist-credentials: false
           # One test upgrades from an earlier commit.
           fetch-depth: 0
-      # The checkout belongs to another user than the container's.
+      # The container's user doesn't own the checkout.
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@d35c59abb061a4a6fb18e82ac0862c26744d6ab5 # v5.5.0
         with:
@@ -34,7 +34,7 @@ jobs:
           path: bin/release
           if-no-files-found: error
 
-  # Only this job may write. It compiles nothing.
+  # Only this job has write permissions, and it compiles nothing.
   publish:
     needs: make
     runs-on: ubuntu-24.04

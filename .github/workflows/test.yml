@@ -1,4 +1,4 @@
-# Runs on each push what developers run on their machines.
+# Runs the same make targets as local development.
 name: test
 on: [push, pull_request]
 
@@ -11,7 +11,8 @@ env:
 jobs:
   make:
     runs-on: ubuntu-24.04
-    # The tests start servers, networks and containers of their own. containerd's overlayfs can't be on top of Docker's, so /tmp is a volume.
+    # Privileged, because the tests create networks and containers. /tmp is a volume, because containerd's overlayfs
+    # can't be nested in Docker's.
     container:
       image: rust:1.95.0-bookworm
       options: --privileged --volume /tmp --sysctl net.ipv6.conf.all.disable_ipv6=0
@@ -34,7 +35,7 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           cache: ${{ matrix.target }}
-      # In CI, the tests of these languages' clients may not be skipped.
+      # CI must not skip the Node.js and Java client tests.
       - if: contains(matrix.target, 'processes-extra')
         run: apt-get update && apt-get install --yes --no-install-recommends nodejs npm default-jdk-headless maven
       - run: make ${{ matrix.target }}

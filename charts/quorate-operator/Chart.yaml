@@ -6,4 +6,3 @@ version: 0.1.0
 appVersion: 0.1.0
 kubeVersion: ">=1.30.0-0"
 keywords: [etcd, operator, database]
-sources: [https://github.com/quorate/quorate]

@@ -1,68 +1,66 @@
-# Number of operator pods. They elect one that is active. If it fails, another takes over within seconds.
+# Operator replicas, with leader election. Failover takes about 15 seconds.
 replicas: 2
 
-# Registry of all images for which neither another value nor an EtcdCluster names one.
+# The default images aren't published. Push them to your own registry and set `mirror`: see
+# docs/operator/install.md#images.
 registry:
-  # Registry with copies of the images under the same paths, such as registry.example/mirror. It replaces ghcr.io.
+  # Replaces ghcr.io in the operator, backup and default member images, such as registry.example/mirror.
   mirror: ""
-  # Names of Secrets for pulling the operator's image, and those of members and backups. Each namespace with clusters needs
-  # these Secrets.
+  # Image pull Secrets for operator, member and backup pods. They must also exist in every namespace with clusters.
   pullSecrets: []
 
-# Proxy between the pods of backups and their stores.
+# HTTP proxy for connections from backup pods to object stores.
 proxy:
   # Proxy for stores with an https:// URL, such as http://proxy.example:3128.
   https: ""
   # Proxy for stores with an http:// URL.
   http: ""
-  # Hosts, domains and networks to which the pods connect without a proxy, separated by commas. Services of this Kubernetes
-  # cluster never need one.
+  # NO_PROXY: comma-separated hosts, domains and CIDRs. In-cluster Services always bypass the proxy.
   exceptions: ""
 
 image:
   repository: ghcr.io/quorate/quorate-operator
-  # Defaults to v and the chart's appVersion.
+  # Defaults to the chart's appVersion, prefixed with v.
   tag: ""
   # Digest of the image, such as sha256:…. If set, the tag is ignored.
   digest: ""
   pullPolicy: IfNotPresent
-# Names of further Secrets for pulling only the operator's image.
+# Additional image pull Secrets, for the operator pods only.
 imagePullSecrets: []
 
-# Image, with its tag, for members whose EtcdCluster doesn't name one. Defaults to the image that is built into the
-# operator.
+# Default member image, including its tag. If empty, the operator uses its built-in default.
 memberImage: ""
 
 log:
-  # error, warn, info or debug. `debug` also has the details of each step.
+  # error, warn, info or debug. `debug` logs the details of each step.
   level: info
-  # json, or text for people.
+  # json or text.
   format: json
 
 updates:
-  # Maximum number of clusters that are updated at the same time, if this release has another member image or creates
-  # different pods. One cluster is updated alone first. 0 stops these updates, but not changes of an EtcdCluster.
+  # Maximum number of concurrent rolling updates when a release changes the member image or pod spec. One canary cluster
+  # goes first. 0 suspends these updates; changes to an EtcdCluster still roll out.
   atOnce: 5
 
-# Namespace that the operator watches. It then has no rights in other namespaces. If empty, it watches all namespaces.
+# Watches only this namespace, with namespaced RBAC. If empty, the operator is cluster-wide.
 watchNamespace: ""
 
-# Whether the platform chooses the user ids of all pods and refuses others, as OpenShift does. `auto` recognises OpenShift.
+# Omits UIDs and GIDs from all pods, for platforms that assign them. `auto` detects OpenShift.
 platformAssignsIds: auto
 
 crds:
-  # Installs the custom resource definitions, and upgrades them with the chart.
+  # Installs and upgrades the CRDs with the chart.
   install: true
-  # Keeps the definitions, and with them all clusters, when the chart is uninstalled.
+  # Keeps the CRDs on uninstall. Deleting them deletes all clusters.
   keep: true
 
 serviceAccount:
   create: true
-  # Defaults to a name made from the release's name, or to `default` if `create` is false.
+  # Derived from the release name by default, or `default` if `create` is false.
   name: ""
   annotations: {}
 
-# Creates the operator's roles and their bindings. If false, you must grant these rights yourself.
+# Creates the RBAC roles and bindings. If false, you must create them yourself.
 rbac:
   create: true
 
@@ -75,42 +73,42 @@ resources:
 
 nodeSelector: {}
 tolerations: []
-# Replaces the default, which prefers a different node for each pod.
+# Overrides the default soft pod anti-affinity across nodes.
 affinity: {}
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
 
 podDisruptionBudget:
-  # Takes effect only with several replicas.
+  # The PDB is created only with more than one replica.
   enabled: true
 
 metrics:
   # Port of /livez, /readyz and /metrics.
   port: 8080
   podMonitor:
-    # Creates a PodMonitor, whose definition comes with the Prometheus operator.
+    # Creates a PodMonitor. Requires the Prometheus Operator's CRDs.
     enabled: false
     labels: {}
     interval: ""
   rules:
-    # Creates a PrometheusRule with alerts. Its definition comes with the Prometheus operator.
+    # Creates a PrometheusRule with alerts. Requires the Prometheus Operator's CRDs.
     enabled: false
     labels: {}
-    # Maximum age in seconds of a schedule's last successful backup; above it, an alert fires. Set more than two backup
-    # intervals.
+    # QuorateBackupTooOld fires when a schedule's last successful backup is older than this. Set it above twice the
+    # backup interval to tolerate one failed backup.
     backupAgeSeconds: 93600
-    # URL of the directory that contains docs/. Alerts link to the pages there.
+    # Base of each alert's runbook_url: the directory that contains docs/. The default isn't published, so point it at
+    # your copy of the repository.
     runbooks: https://github.com/quorate/quorate/blob/main
   dashboards:
-    # Creates a ConfigMap for each dashboard in files/dashboards/. The sidecar of Grafana, which comes with
-    # kube-prometheus-stack, finds them by this label.
+    # Creates a ConfigMap for each file in files/dashboards/. The Grafana sidecar of kube-prometheus-stack discovers
+    # them by the label below.
     enabled: false
     labels:
       grafana_dashboard: "1"
     annotations: {}
 
 networkPolicy:
-  # Allows incoming connections only for metrics and probes. Outgoing connections stay open, because the chart doesn't
-  # know the API server's address.
+  # Restricts ingress to metrics and probes. Egress stays open, because the chart doesn't know the API server's address.
   enabled: false

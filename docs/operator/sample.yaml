@@ -1,4 +1,4 @@
-# Three members with certificates of the cluster's own authority, each with a volume of the default storage class.
+# Three members with mTLS from a per-cluster CA, each with a PVC of the default StorageClass.
 apiVersion: quorate.io/v1alpha1
 kind: EtcdCluster
 metadata:
@@ -7,7 +7,7 @@ spec:
   replicas: 3
   storage:
     size: 1Gi
-  # What a busy node leaves to each member at least: one without a share of its own waits, and its leader with it.
+  # Without requests, a member can starve on a busy node and stall its leader.
   resources:
     requests:
       cpu: 200m

@@ -7,14 +7,14 @@ inputs:
 runs:
   using: composite
   steps:
-    # The checkout belongs to another user than the container's.
+    # The container's user doesn't own the checkout.
     - run: git config --global --add safe.directory "$PWD"
       shell: sh
     - uses: actions/setup-go@d35c59abb061a4a6fb18e82ac0862c26744d6ab5 # v5.5.0
       with:
         go-version: "1.26"
         cache: false
-    # Cargo compiles our own crates again, because the checkout is newer than the restored builds.
+    # Workspace crates are still rebuilt, because the checkout is newer than the cache.
     - uses: actions/cache@5a3ec84eff668545956fd18022155c47e93e2684 # v4.2.3
       with:
         path: |

@@ -2,7 +2,7 @@
 {{- range (lookup "quorate.io/v1alpha1" "EtcdCluster" .Release.Namespace "").items }}
 {{- $labels := .metadata.labels | default dict }}
 {{- if and (eq (get $labels "app.kubernetes.io/name") "etcd-cluster") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (ne .metadata.name $name) }}
-{{- fail (printf "name: this release has the EtcdCluster %s, and a cluster can't be renamed: helm would delete it and make an empty one. Install another release, and move the data by a backup" .metadata.name) }}
+{{- fail (printf "name: this release has the EtcdCluster %s, and a cluster can't be renamed: helm would delete it and create an empty one. Install another release, and restore a backup into it" .metadata.name) }}
 {{- end }}
 {{- end }}
 apiVersion: quorate.io/v1alpha1

@@ -11,7 +11,7 @@ spec:
     matchLabels: {{- toYaml $members | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Members connect to each other.
+    # Peer traffic.
     - from:
         - podSelector:
             matchLabels: {{- toYaml $members | nindent 14 }}
@@ -35,7 +35,7 @@ spec:
         {{- end }}
       ports:
         - {port: 2379, protocol: TCP}
-    # The operator connects to the peer port to check which certificate authorities a member trusts.
+    # The operator probes the peer port to check which CAs a member trusts.
     - from:
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: {{ .Values.networkPolicy.operatorNamespace }}}

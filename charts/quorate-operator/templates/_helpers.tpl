@@ -40,23 +40,27 @@ default
 {{- end -}}
 {{- end -}}
 
-{{- /* Not empty if the platform chooses the user ids of pods. */ -}}
+{{- /* Non-empty if the platform assigns pod UIDs. */ -}}
 {{- define "operator.assignsIds" -}}
 {{- if eq (toString .Values.platformAssignsIds) "auto" -}}
 {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}yes{{- end -}}
 {{- else if .Values.platformAssignsIds -}}yes{{- end -}}
 {{- end -}}
 
-{{- /* Annotations of an alert with the page that helps, from a list of the root and the page's path. */ -}}
+{{- define "operator.runbookBase" -}}
+{{- .Values.metrics.rules.runbooks | default "https://github.com/quorate/quorate/blob/main" -}}
+{{- end -}}
+
+{{- /* Runbook annotations of an alert. Takes a list of the root context and the runbook's path. */ -}}
 {{- define "operator.runbook" -}}
 {{- $page := last . -}}
 runbook: {{ $page }}
-runbook_url: {{ (first .).Values.metrics.rules.runbooks | default "https://github.com/quorate/quorate/blob/main" }}/{{ $page }}
+runbook_url: {{ include "operator.runbookBase" (first .) }}/{{ $page }}
 {{- end -}}
 
-{{- /* The rights that the operator needs for the objects of clusters, and no others. It reads Secrets by name and can't list them. */ -}}
+{{- /* Least-privilege RBAC rules. The operator reads Secrets by name and can't list them. */ -}}
 {{- define "operator.rules" -}}
-# Creates and deletes the clusters that test whether a backup can be restored. Writes the annotation with the saved state.
+# create and delete are for restore drills; patch writes the saved-state annotation.
 - apiGroups: [quorate.io]
   resources: [etcdclusters]
   verbs: [get, list, watch, create, patch, delete]
@@ -89,7 +93,7 @@ runbook_url: {{ (first .).Values.metrics.rules.runbooks | default "https://githu
   resources: [pods, persistentvolumeclaims, services]
   verbs: [get, list, watch, create, patch, delete]
 {{- if not .Values.watchNamespace }}
-# Changes the reclaim policy of disks, so that they are kept while the pods of their members restart.
+# Sets the reclaim policy of PVs to Retain while their members restart.
 - apiGroups: [""]
   resources: [persistentvolumes]
   verbs: [get, patch]
@@ -111,7 +115,7 @@ runbook_url: {{ (first .).Values.metrics.rules.runbooks | default "https://githu
   verbs: [create, patch]
 {{- end -}}
 
-{{/* The operator uses the same name. Operators that watch different namespaces have different Leases, so each elects its own active pod. */}}
+{{/* Must match the operator's Lease name. Each watched namespace has a separate leader election. */}}
 {{- define "operator.lease" -}}
 quorate-operator{{ with .Values.watchNamespace }}-{{ . }}{{ end }}
 {{- end -}}

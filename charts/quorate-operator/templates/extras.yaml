@@ -28,9 +28,9 @@ spec:
   podMetricsEndpoints:
     - port: metrics
       path: /metrics
-      # The metrics have the namespaces of their clusters. Without this, `namespace` would be the operator's.
+      # Keeps each cluster's `namespace` label instead of overwriting it with the operator's.
       honorLabels: true
-      # Without `honorLabels`, Prometheus would put the cluster's namespace into this label. Users' own rules may read it there.
+      # Users' rules may rely on `exported_namespace`, which Prometheus sets only without `honorLabels`.
       metricRelabelings:
         - {sourceLabels: [cluster, namespace], regex: ".+;(.+)", targetLabel: exported_namespace}
       {{- with .Values.metrics.podMonitor.interval }}

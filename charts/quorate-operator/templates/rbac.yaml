@@ -41,7 +41,7 @@ subjects:
     name: {{ $account }}
     namespace: {{ .Release.Namespace }}
 ---
-# Lets the operator pods elect the active one.
+# Leader election.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

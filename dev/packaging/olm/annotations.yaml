@@ -1,4 +1,4 @@
-# The parts of the bundle, and its place in a catalogue.
+# Bundle layout, package and channels.
 annotations:
   operators.operatorframework.io.bundle.mediatype.v1: registry+v1
   operators.operatorframework.io.bundle.manifests.v1: manifests/
@@ -8,5 +8,5 @@ annotations:
   operators.operatorframework.io.bundle.channel.default.v1: alpha
   operators.operatorframework.io.test.mediatype.v1: scorecard+v1
   operators.operatorframework.io.test.config.v1: tests/scorecard/
-  # The first release with Kubernetes 1.30.
+  # The first OpenShift release with Kubernetes 1.30.
   com.redhat.openshift.versions: v4.17

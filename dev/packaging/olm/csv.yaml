@@ -1,4 +1,4 @@
-# What catalogues of operators show. `make release` adds the version, the examples, and what the chart and the resource definitions say.
+# Catalog metadata. `make release` adds the version, the examples, and the parts derived from the chart and CRDs.
 apiVersion: operators.coreos.com/v1alpha1
 kind: ClusterServiceVersion
 metadata:
@@ -6,12 +6,11 @@ metadata:
     capabilities: Full Lifecycle
     categories: Database
     description: Runs etcd clusters with certificates, users, backups, repairs and upgrades.
-    repository: https://github.com/quorate/quorate
     support: Quorate maintainers
     features.operators.openshift.io/cnf: "false"
     features.operators.openshift.io/cni: "false"
     features.operators.openshift.io/csi: "false"
-    # The images have tags, and mirrors for machines without internet need digests.
+    # Images are referenced by tag, and air-gapped mirrors need digests.
     features.operators.openshift.io/disconnected: "false"
     features.operators.openshift.io/fips-compliant: "false"
     features.operators.openshift.io/proxy-aware: "true"
@@ -28,34 +27,28 @@ metadata:
 spec:
   displayName: Quorate
   description: |
-    Quorate is a key-value server that takes the place of etcd 3.7, with the same API and tools. The operator makes its clusters from
-    `EtcdCluster` resources. It also runs etcd's own images.
+    Quorate is a key-value store compatible with the API and tools of etcd 3.7. The operator runs a cluster for each
+    `EtcdCluster` resource. It also supports upstream etcd images.
 
-    - Members are added, removed, upgraded and replaced one at a time, while the cluster serves.
-    - Certificates come from the operator, from your Secrets or from cert-manager, and are renewed without a restart.
-    - Backups go to S3, Google Cloud Storage, Azure or a volume. Any recorded second can be restored.
-    - Disks and the database's quota grow by themselves, up to a limit.
-    - A running etcd moves in within seconds, with its revisions and leases.
+    - Online scaling, rolling updates and automatic member replacement.
+    - mTLS with a built-in CA, your own Secrets or cert-manager, and certificate renewal without restarts.
+    - Backups to S3, Google Cloud Storage, Azure or a PVC, with point-in-time recovery.
+    - Automatic expansion of PVCs and the database quota, up to a limit.
+    - Live migration from etcd with seconds of write downtime, preserving revisions and leases.
   keywords: [etcd, key-value store, database, consensus, backup]
-  links:
-  - name: Documentation
-    url: https://github.com/quorate/quorate/blob/main/docs/operator/README.md
-  - name: Source
-    url: https://github.com/quorate/quorate
   maintainers:
   - name: Quorate maintainers
     email: quorate@users.noreply.github.com
   maturity: alpha
   provider:
     name: Quorate
-    url: https://github.com/quorate/quorate
   installModes:
   - {type: OwnNamespace, supported: false}
   - {type: SingleNamespace, supported: false}
   - {type: MultiNamespace, supported: false}
   - {type: AllNamespaces, supported: true}
   customresourcedefinitions:
-    # The objects that users see beside each resource.
+    # Objects that the console lists for each custom resource.
     owned:
     - kind: EtcdCluster
       resources:

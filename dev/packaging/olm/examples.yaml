@@ -1,4 +1,4 @@
-# Examples that catalogues offer beside docs/operator/sample.yaml.
+# The CSV's alm-examples, in addition to docs/operator/sample.yaml.
 apiVersion: quorate.io/v1alpha1
 kind: EtcdBackup
 metadata:

@@ -201,6 +201,25 @@ fn alerts_distinguish_same_named_clusters_by_namespace() {
     assert!(output.status.success(), "{output:?}");
 }
 
+#[test]
+fn every_alert_links_to_its_runbook() {
+    let page = std::fs::read_to_string(binaries::repository().join("docs/operator/runbooks.md")).unwrap();
+    let values = ["metrics.rules.enabled=true", "metrics.rules.runbooks=https://d.test"];
+    let manifest = template("quorate-operator", &values).unwrap();
+    let alerts: Vec<&str> = manifest.split("- alert: ").skip(1).collect();
+    let runbooks: Vec<&str> = page.split("\n## ").skip(1).collect();
+    assert_eq!(alerts.len(), runbooks.len());
+    for alert in alerts {
+        let name = alert.lines().next().unwrap();
+        let url = format!("runbook_url: https://d.test/docs/operator/runbooks.md#{}", name.to_lowercase());
+        assert!(alert.lines().any(|line| line.trim() == url), "{alert}");
+        let runbook = runbooks.iter().find(|runbook| runbook.lines().next() == Some(name)).expect(name);
+        for part in ["**Meaning.**", "**Impact.**", "**Diagnosis.**", "```sh\n", "**Mitigation.**"] {
+            assert!(runbook.contains(part), "the runbook of {name} lacks {part:?}");
+        }
+    }
+}
+
 pub struct Site {
     pub kubernetes: Kubernetes,
 }
@@ -333,6 +352,7 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     assert_eq!(site.etcdctl("sample", "prod", &["get", "greeting"]).await.trim(), "greeting\nhello");
 
     assert!(site.nothing_was_forbidden().await.contains("Promote"));
+    notes_warn_about_unpublished_names(&site).await;
     let notes = site.helm(&["get", "notes", "quorate-operator", "--namespace=quorate-system"]).await;
     let example = notes.split_once("<<EOF\n").and_then(|(_, rest)| rest.split_once("  EOF")).unwrap().0;
     let checks = ["create", "--dry-run=server", "--filename=-"];
@@ -363,6 +383,23 @@ async fn helm_installs_upgrades_and_uninstalls_operator_and_cluster() {
     assert!(refusal.code != 0 && refusal.stderr.contains("can't be renamed"), "{refusal:?}");
     // A namespace can be deleted with everything in it.
     site.kubectl(&["delete", "namespace", "red", "--timeout=120s"]).await;
+}
+
+/// `helm template` doesn't print NOTES.txt, and Helm 3 needs an API server for a dry run.
+async fn notes_warn_about_unpublished_names(site: &Site) {
+    let chart = chart("quorate-operator");
+    let subjects = ["operator and worker image", "member image", "runbook URL"];
+    for (values, expected) in [
+        ("metrics.rules.enabled=false", [true, true, false]),
+        ("registry.mirror=r.example", [false, false, false]),
+        ("image.repository=r.example/op", [false, true, false]),
+        ("memberImage=r.example/etcd:v3.7.3", [true, false, false]),
+    ] {
+        let output =
+            site.helm(&["install", "notes", &chart, "--dry-run", "--set=crds.install=false", "--set", values]).await;
+        let warnings = subjects.map(|subject| output.contains(&format!("WARNING: the {subject} ")));
+        assert_eq!(warnings, expected, "{values}: {output}");
+    }
 }
 
 async fn an_upgrade_replaces_an_older_definition(site: &Site) {

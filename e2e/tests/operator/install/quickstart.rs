@@ -1,4 +1,4 @@
-//! Runs every command of docs/operator/quickstart.md without changes.
+//! Runs every command of docs/operator/quickstart.md without changes, and the runbooks' diagnosis commands.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,6 +21,23 @@ pub fn shell(kubernetes: &Kubernetes) -> Command {
     command
 }
 
+/// Runs the diagnosis commands of every runbook against the quickstart's cluster.
+async fn run_runbook_diagnoses(kubernetes: &Kubernetes) {
+    let page = std::fs::read_to_string(binaries::repository().join("docs/operator/runbooks.md")).unwrap();
+    let scripts = blocks(&page);
+    let (variables, diagnoses) = scripts.split_first().unwrap();
+    let mut failures = Vec::new();
+    for diagnosis in diagnoses {
+        let mut command = shell(kubernetes);
+        command.args(["-euc", &format!("{variables}{diagnosis}")]);
+        let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+        if !output.status.success() {
+            failures.push(format!("{diagnosis}{}", String::from_utf8_lossy(&output.stderr)));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
 #[tokio::test]
 async fn quickstart_commands_succeed() {
     let repository = binaries::repository();
@@ -38,6 +55,8 @@ async fn quickstart_commands_succeed() {
     for block in blocks {
         println!("{block}");
         let mut command = shell(&kubernetes);
+        // The nodes have the images preloaded under this registry's names, so nothing is pulled.
+        command.env("REGISTRY", "ghcr.io");
         // `nsenter` changes the working directory.
         command.args(["-euc", &format!("cd {}\n{block}", checkout.display())]);
         let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
@@ -45,6 +64,9 @@ async fn quickstart_commands_succeed() {
         println!("{text}");
         assert!(output.status.success(), "{block}\n{text}{}", String::from_utf8_lossy(&output.stderr));
         all += &text;
+        if text.contains("default/sample: Running") {
+            run_runbook_diagnoses(&kubernetes).await;
+        }
     }
     for shown in ["sample   3/3", "greeting\nhello", "default/sample: Running"] {
         assert!(all.contains(shown), "{shown:?} is not in {all}");
