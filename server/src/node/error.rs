@@ -109,7 +109,7 @@ mod tests {
     /// Returns the messages quoted in the table, each split at placeholders such as `...` and `ID`.
     fn rows() -> Vec<Vec<String>> {
         let page = std::fs::read_to_string("../docs/recovery.md").unwrap();
-        let (_, section) = page.split_once("\n## Why a member ends by itself\n").unwrap();
+        let (_, section) = page.split_once("\n## Exit codes and fatal errors\n").unwrap();
         let cells = section.lines().filter_map(|line| match line.split(" | ").collect::<Vec<_>>()[..] {
             [code, text, _] if code.ends_with(|letter: char| letter.is_ascii_digit()) => Some(text),
             _ => None,

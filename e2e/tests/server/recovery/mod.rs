@@ -134,7 +134,7 @@ async fn delete_and_compact_make_full_disk_writable_again() {
 
 /// Adds member `at` with an empty data directory. If `lost` has a member ID, removes that member first.
 async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<String>) -> Process {
-    let blocks = commands("One member is gone, the others have their quorum");
+    let blocks = commands("Replacing a failed member");
     let [change, start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let values = Values::of_member(&cluster.members()[at], &new_folder(cluster, &format!("new{at}")));
     let change_values = values.clone().set("ENDPOINTS", endpoints).set("ID", lost.clone().unwrap_or_default());
@@ -163,7 +163,7 @@ async fn add(cluster: &Cluster, at: usize, endpoints: String, lost: Option<Strin
 
 /// Starts a member on the given data directory with the runbook's `--force-new-cluster` command.
 async fn force(cluster: &Cluster, member: &Member, folder: &Path) -> Process {
-    let blocks = commands("The quorum is gone for good, one data directory is left");
+    let blocks = commands("Quorum loss");
     let [start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let log = cluster.folder().join(format!("{}-forced.log", member.name()));
     let mut process = Values::of_member(member, folder).serve(start, &log);
@@ -300,7 +300,7 @@ async fn runbook_restores_three_member_cluster_from_snapshot() {
         cluster.member(at).kill().unwrap();
         fs::remove_dir_all(cluster.members()[at].data_dir()).unwrap();
     }
-    let blocks = commands("Everything is gone, a snapshot is left");
+    let blocks = commands("Restoring from a snapshot");
     let [restore, start] = blocks.as_slice() else { panic!("{blocks:?}") };
     let mut members = Vec::new();
     for at in 0..3 {
