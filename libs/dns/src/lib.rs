@@ -10,7 +10,7 @@ use hickory_resolver::proto::rr::RData;
 
 /// Target of an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct SrvTarget {
     /// Host name without the trailing dot.
     pub host: String,
     pub port: u16,
@@ -19,9 +19,9 @@ pub struct Target {
 }
 
 /// Returns the host names in the PTR records of `address`.
-pub async fn names_of(address: IpAddr) -> Result<Vec<String>, Error> {
-    let found = system()?.reverse_lookup(address).await?;
-    Ok(found
+pub async fn reverse_lookup(address: IpAddr) -> Result<Vec<String>, Error> {
+    let lookup = system_resolver()?.reverse_lookup(address).await?;
+    Ok(lookup
         .answers()
         .iter()
         .filter_map(|record| match &record.data {
@@ -32,34 +32,34 @@ pub async fn names_of(address: IpAddr) -> Result<Vec<String>, Error> {
 }
 
 /// A service name and the result of its SRV lookup.
-pub type Looked = (String, Result<Vec<Target>, Error>);
+pub type SrvLookup = (String, Result<Vec<SrvTarget>, Error>);
 
 /// SRV records of etcd's client or peer service, with and without TLS.
-pub struct Services {
+pub struct SrvRecords {
     /// The `-ssl` service.
-    pub secured: Looked,
-    pub plain: Looked,
+    pub tls: SrvLookup,
+    pub plain: SrvLookup,
 }
 
 /// Looks up `_KIND-ssl._tcp` and `_KIND._tcp`, where `kind` is `etcd-server` or `etcd-client`. If `name` isn't empty, it is
 /// appended to both services, for example `_KIND-NAME._tcp`.
-pub async fn services(kind: &str, name: &str, domain: &str) -> Services {
+pub async fn lookup_srv(kind: &str, name: &str, domain: &str) -> SrvRecords {
     let suffix = if name.is_empty() { String::new() } else { format!("-{name}") };
-    let (secured, plain) = (format!("{kind}-ssl{suffix}"), format!("{kind}{suffix}"));
-    let (with_tls, without) = futures::join!(service(&secured, domain), service(&plain, domain));
-    Services { secured: (secured, with_tls), plain: (plain, without) }
+    let (tls, plain) = (format!("{kind}-ssl{suffix}"), format!("{kind}{suffix}"));
+    let (with_tls, without) = futures::join!(srv_targets(&tls, domain), srv_targets(&plain, domain));
+    SrvRecords { tls: (tls, with_tls), plain: (plain, without) }
 }
 
 /// Returns the SRV targets of `_service._tcp.domain`, sorted by priority. As in Go, an empty result is an error.
-async fn service(service: &str, domain: &str) -> Result<Vec<Target>, Error> {
+async fn srv_targets(service: &str, domain: &str) -> Result<Vec<SrvTarget>, Error> {
     // The trailing dot makes the name fully qualified, so the resolver's search domains don't apply.
     let name = format!("_{service}._tcp.{}.", domain.trim_end_matches('.'));
-    let found = system()?.srv_lookup(name).await?;
-    let mut targets: Vec<Target> = found
+    let lookup = system_resolver()?.srv_lookup(name).await?;
+    let mut targets: Vec<SrvTarget> = lookup
         .answers()
         .iter()
         .filter_map(|record| match &record.data {
-            RData::SRV(srv) => Some(Target {
+            RData::SRV(srv) => Some(SrvTarget {
                 host: srv.target.to_string().trim_end_matches('.').to_owned(),
                 port: srv.port,
                 priority: srv.priority,
@@ -73,6 +73,6 @@ async fn service(service: &str, domain: &str) -> Result<Vec<Target>, Error> {
 }
 
 /// Creates a resolver from the current system configuration.
-fn system() -> Result<TokioResolver, Error> {
+fn system_resolver() -> Result<TokioResolver, Error> {
     TokioResolver::builder_tokio()?.build()
 }

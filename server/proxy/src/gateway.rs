@@ -186,10 +186,10 @@ async fn remotes(arguments: &Gateway) -> Result<Vec<Remote>, Error> {
 /// verification.
 async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Error> {
     let name = arguments.discovery_srv_name.as_deref().unwrap_or_default();
-    let services = quorate_dns::services("etcd-client", name, domain).await;
+    let services = quorate_dns::lookup_srv("etcd-client", name, domain).await;
     let mut reasons = Vec::new();
     let mut targets = Vec::new();
-    for (is_secured, (_, found)) in [(true, services.secured), (false, services.plain)] {
+    for (is_secured, (_, found)) in [(true, services.tls), (false, services.plain)] {
         match found {
             Ok(_) if !is_secured && !arguments.insecure_discovery => {
                 reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());

@@ -31,8 +31,8 @@ pub async fn list(config: &Config, domain: &str) -> Result<String, Error> {
         own.push((address.map_err(|source| Error::Advertised { url: url.to_string(), source })?, url));
     }
     let name = config.discovery_srv_name.as_deref().unwrap_or_default();
-    let services = quorate_dns::services("etcd-server", name, domain).await;
-    let secured = members(Scheme::Https, services.secured, domain, &config.name, &own).await;
+    let services = quorate_dns::lookup_srv("etcd-server", name, domain).await;
+    let secured = members(Scheme::Https, services.tls, domain, &config.name, &own).await;
     let plain = members(Scheme::Http, services.plain, domain, &config.name, &own).await;
     let ServiceMembers { members: found, left_out } = match (secured, plain) {
         (Err(first), Err(second)) => {
@@ -72,7 +72,7 @@ struct ServiceMembers {
 /// Finds the members in the records of one service.
 async fn members(
     scheme: Scheme,
-    (service, targets): quorate_dns::Looked,
+    (service, targets): quorate_dns::SrvLookup,
     domain: &str,
     own_name: &str,
     own: &[(SocketAddr, &Url)],

@@ -27,7 +27,7 @@ pub async fn check(names: &Names, remote: IpAddr) -> Result<(), String> {
             Err(error) => failures.push(format!("{name}: {error}")),
         }
     }
-    match quorate_dns::names_of(remote).await {
+    match quorate_dns::reverse_lookup(remote).await {
         Ok(found) if found.iter().any(|found| names.dns.iter().any(|name| is_covered(found, name))) => return Ok(()),
         Ok(_) => {}
         Err(error) => failures.push(error.to_string()),

@@ -198,10 +198,10 @@ async fn endpoints(arguments: &GrpcProxy) -> Result<Vec<String>, Error> {
         return Ok(arguments.endpoints.clone());
     };
     let name = arguments.discovery_srv_name.as_deref().unwrap_or_default();
-    let services = quorate_dns::services("etcd-client", name, domain).await;
+    let services = quorate_dns::lookup_srv("etcd-client", name, domain).await;
     let mut reasons = Vec::new();
     let mut found = Vec::new();
-    for (scheme, (_, targets)) in [("https", services.secured), ("http", services.plain)] {
+    for (scheme, (_, targets)) in [("https", services.tls), ("http", services.plain)] {
         match targets {
             Ok(_) if scheme == "http" && !arguments.insecure_discovery => {
                 reasons.push("members without TLS are skipped, see --insecure-discovery".to_owned());

@@ -10,10 +10,10 @@ pub async fn endpoints(globals: &mut Globals) -> Result<(), Error> {
     if domain.is_empty() {
         return Ok(());
     }
-    let services = quorate_dns::services("etcd-client", &globals.discovery_srv_name, &domain).await;
+    let services = quorate_dns::lookup_srv("etcd-client", &globals.discovery_srv_name, &domain).await;
     let mut failures = Vec::new();
     let mut found = Vec::new();
-    for (scheme, (_, targets)) in [("https", services.secured), ("http", services.plain)] {
+    for (scheme, (_, targets)) in [("https", services.tls), ("http", services.plain)] {
         match targets {
             Ok(targets) => {
                 found.extend(targets.iter().map(|target| format!("{scheme}://{}:{}", target.host, target.port)));
