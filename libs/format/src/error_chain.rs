@@ -15,10 +15,10 @@ fn join(error: &dyn Error, with_repeated: bool) -> String {
     let mut line = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
-        let text = cause.to_string();
-        if with_repeated || !line.contains(&text) {
+        let message = cause.to_string();
+        if with_repeated || !line.contains(&message) {
             line.push_str(": ");
-            line.push_str(&text);
+            line.push_str(&message);
         }
         source = cause.source();
     }

@@ -15,7 +15,7 @@ pub fn member_id<'a>(peer_urls: impl IntoIterator<Item = &'a str>, token: &str, 
     if let Some(seconds) = added_at_seconds {
         text.push_str(&seconds.to_string());
     }
-    first_eight(text.as_bytes())
+    sha1_prefix(text.as_bytes())
 }
 
 /// Computes a cluster ID: SHA-1 over the sorted IDs of its initial members.
@@ -23,10 +23,10 @@ pub fn cluster_id(member_ids: impl IntoIterator<Item = u64>) -> u64 {
     let mut ids: Vec<u64> = member_ids.into_iter().collect();
     ids.sort_unstable();
     let bytes: Vec<u8> = ids.iter().flat_map(|id| id.to_be_bytes()).collect();
-    first_eight(&bytes)
+    sha1_prefix(&bytes)
 }
 
-fn first_eight(bytes: &[u8]) -> u64 {
+fn sha1_prefix(bytes: &[u8]) -> u64 {
     let digest = Sha1::digest(bytes);
     digest.iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte))
 }

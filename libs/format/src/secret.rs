@@ -9,23 +9,23 @@ pub const HIDDEN: &str = "***";
 
 /// Substrings that mark a setting's name as secret. Misspelt settings are logged too, so `passw` covers `password` and
 /// `passwd`.
-const SECRET: [&str; 5] = ["credential", "passphrase", "passw", "secret", "token"];
-/// Flags that match [`SECRET`] but aren't secret. etcd logs them too.
-const PUBLIC: [&str; 4] = ["auth-token", "auth-token-ttl", "discovery-token", "initial-cluster-token"];
+const SECRET_NAME_PARTS: [&str; 5] = ["credential", "passphrase", "passw", "secret", "token"];
+/// Flags that match [`SECRET_NAME_PARTS`] but aren't secret. etcd logs them too.
+const NON_SECRET_FLAGS: [&str; 4] = ["auth-token", "auth-token-ttl", "discovery-token", "initial-cluster-token"];
 
 /// Returns whether the whole value of the flag, variable or field with this name is secret.
 pub fn is_secret(name: &str) -> bool {
-    let flag = flag(name);
-    SECRET.iter().any(|part| flag.contains(part)) && !PUBLIC.contains(&flag.as_str())
+    let flag = flag_name(name);
+    SECRET_NAME_PARTS.iter().any(|part| flag.contains(part)) && !NON_SECRET_FLAGS.contains(&flag.as_str())
 }
 
 /// Returns whether this setting holds a user name, which may be given as `NAME:PASSWORD`.
 fn is_user(name: &str) -> bool {
-    flag(name).contains("user")
+    flag_name(name).contains("user")
 }
 
 /// Normalizes a setting's name: `ETCD_DISCOVERY_USER` becomes `discovery-user`.
-fn flag(name: &str) -> String {
+fn flag_name(name: &str) -> String {
     let name = name.to_ascii_lowercase().replace('_', "-");
     name.trim_start_matches('-').trim_start_matches("etcd-").to_owned()
 }
@@ -43,11 +43,11 @@ pub fn setting(name: &str, value: &str) -> String {
 /// Redacts a command line. Handles both `--flag=value` and `--flag value`.
 pub fn arguments(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let mut flag = String::new();
-    let mut shown = Vec::new();
+    let mut redacted = Vec::new();
     for argument in arguments {
         let (argument, before) = (argument.as_ref(), std::mem::take(&mut flag));
         let is_value = !argument.starts_with('-') || is_secret(&before) || is_user(&before);
-        shown.push(match argument.split_once('=') {
+        redacted.push(match argument.split_once('=') {
             _ if is_value => setting(&before, argument),
             Some((name, value)) => format!("{name}={}", setting(name, value)),
             None => {
@@ -56,42 +56,42 @@ pub fn arguments(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<St
             }
         });
     }
-    shown
+    redacted
 }
 
 /// Redacts the userinfo in an address or a list of addresses. Schemes are optional.
 pub fn address(value: &str) -> String {
     let first = value.split("://").next().unwrap_or(value);
-    let user = user_length(first);
+    let user = userinfo_len(first);
     // Without a scheme, require `user:password`, because other values may contain an `@` too.
     if first[..user].contains(':') {
-        return format!("{HIDDEN}{}", without_users(&value[user..], |_| false));
+        return format!("{HIDDEN}{}", redact_userinfo(&value[user..], |_| false));
     }
-    without_users(value, |_| false)
+    redact_userinfo(value, |_| false)
 }
 
 /// Redacts the userinfo of all URLs in a string.
 pub fn urls(text: &str) -> String {
-    without_users(text, |letter| letter.is_whitespace() || letter == '"')
+    redact_userinfo(text, |c| c.is_whitespace() || c == '"')
 }
 
 /// Redacts the userinfo after each `://`. A URL ends at a character for which `ends` is true.
-fn without_users(text: &str, ends: fn(char) -> bool) -> String {
+fn redact_userinfo(text: &str, ends: fn(char) -> bool) -> String {
     let mut parts = text.split("://").peekable();
-    let mut shown = parts.next().unwrap_or_default().to_owned();
+    let mut redacted = parts.next().unwrap_or_default().to_owned();
     while let Some(part) = parts.next() {
         let address = part.split(ends).next().unwrap_or(part);
         let is_before_another = address.len() == part.len() && parts.peek().is_some();
-        let user = user_length(if is_before_another { without_next(address) } else { address });
-        shown.push_str("://");
-        shown.push_str(if user > 0 { HIDDEN } else { "" });
-        shown.push_str(&part[user..]);
+        let user = userinfo_len(if is_before_another { strip_next_item(address) } else { address });
+        redacted.push_str("://");
+        redacted.push_str(if user > 0 { HIDDEN } else { "" });
+        redacted.push_str(&part[user..]);
     }
-    shown
+    redacted
 }
 
 /// Strips the start of the next list item, whose member name may contain an `@`: `a:1,etcd@b=http` becomes `a:1`.
-fn without_next(address: &str) -> &str {
+fn strip_next_item(address: &str) -> &str {
     match address.rsplit_once(',') {
         Some((address, next)) if !next.contains([':', ';', '/', '?', '#']) => address,
         _ => address,
@@ -99,7 +99,7 @@ fn without_next(address: &str) -> &str {
 }
 
 /// Returns the length of the userinfo before the host. A password may contain unescaped characters such as `/` and `@`.
-fn user_length(address: &str) -> usize {
+fn userinfo_len(address: &str) -> usize {
     let Some(end) = address.rfind('@') else { return 0 };
     let start = address.split(['/', '?', '#']).next().unwrap_or(address);
     let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());

@@ -117,9 +117,9 @@ fn reader_tolerates_one_corrupt_meta_page() {
     let buckets = BTreeMap::from([("key".to_owned(), numbered(10, 10))]);
     let bytes = write(&buckets);
     for meta in 0..2 {
-        let mut damaged = bytes.clone();
-        damaged[meta * PAGE_BYTES + 20] ^= 1;
-        assert_eq!(read(&Reader::new(file(&damaged)).unwrap()).unwrap(), buckets);
+        let mut corrupt = bytes.clone();
+        corrupt[meta * PAGE_BYTES + 20] ^= 1;
+        assert_eq!(read(&Reader::new(file(&corrupt)).unwrap()).unwrap(), buckets);
     }
 }
 
@@ -129,16 +129,16 @@ fn cyclic_or_shared_pages_are_reported_as_corrupt() {
     let branches: Vec<usize> = (2..bytes.len() / PAGE_BYTES).filter(|page| bytes[page * PAGE_BYTES + 8] == 1).collect();
     assert!(branches.len() > 1);
     for target in [branches[0], 3] {
-        let mut damaged = bytes.clone();
+        let mut corrupt = bytes.clone();
         for page in &branches {
             let start = page * PAGE_BYTES;
-            let count = usize::from(u16::from_le_bytes([damaged[start + 10], damaged[start + 11]]));
+            let count = usize::from(u16::from_le_bytes([corrupt[start + 10], corrupt[start + 11]]));
             for child in 0..count {
                 let at = start + 16 + 16 * child + 8;
-                damaged[at..at + 8].copy_from_slice(&(target as u64).to_le_bytes());
+                corrupt[at..at + 8].copy_from_slice(&(target as u64).to_le_bytes());
             }
         }
-        let reader = Reader::new(file(&damaged)).unwrap();
+        let reader = Reader::new(file(&corrupt)).unwrap();
         assert!(matches!(read(&reader), Err(Error::Damaged { .. })));
         assert!(matches!(reader.check(), Err(Error::Damaged { .. })));
         let _ = reader.bucket(b"key").unwrap().unwrap().get(b"12345678");
@@ -191,13 +191,13 @@ proptest! {
 
     #[test]
     fn corrupt_file_never_causes_panic_or_hang(
-        damage in proptest::collection::vec((0.0..1.0_f64, any::<u8>()), 1..30),
+        mutations in proptest::collection::vec((0.0..1.0_f64, any::<u8>()), 1..30),
         rows in 1_u64..3000,
     ) {
         let mut bytes = write(&BTreeMap::from([("key".to_owned(), numbered(rows, 20))]));
-        for (place, byte) in damage {
+        for (fraction, byte) in mutations {
             // Puts half of the corruption into the first bytes of a page, where the structure is.
-            let at = (place * bytes.len() as f64) as usize;
+            let at = (fraction * bytes.len() as f64) as usize;
             let at = if byte % 2 == 0 { at / PAGE_BYTES * PAGE_BYTES + at % 64 } else { at };
             bytes[at.max(2 * PAGE_BYTES)] = byte;
         }

@@ -203,7 +203,7 @@ fn every_bit_flip_is_detected_or_harmless() {
 #[test]
 fn index_u64_max_is_rejected() {
     let snapshot = |index| Record::Snapshot(Snapshot { index, term: 2, conf_state: None });
-    for (record, is_taken) in [
+    for (record, is_accepted) in [
         (entry(u64::MAX, b"a"), false),
         (entry(u64::MAX - 1, b"a"), true),
         (snapshot(u64::MAX), false),
@@ -211,7 +211,7 @@ fn index_u64_max_is_rejected() {
     ] {
         let (segment, _) = encode(&[head(), vec![record]].concat());
         let (_, _, result) = decode(&segment, true);
-        assert_eq!(result.is_ok(), is_taken, "{result:?}");
+        assert_eq!(result.is_ok(), is_accepted, "{result:?}");
     }
 }
 

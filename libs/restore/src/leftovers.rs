@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use quorate_format::data_folder::{MEMBER, RESTORING};
+use quorate_format::data_dir::{MEMBER, RESTORING};
 use quorate_format::wal::SegmentName;
 
 /// Staging directory for the WAL, inside `--wal-dir`.

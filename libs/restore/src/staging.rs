@@ -9,7 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
-use quorate_format::data_folder::{MEMBER, RESTORING};
+use quorate_format::data_dir::{MEMBER, RESTORING};
 
 use crate::database::{self, Contents, Written};
 use crate::leftovers::{self, NOTE, STAGED_LOG, exists, segment_in, sync};

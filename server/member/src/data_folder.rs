@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_format::data_folder::{FORMAT, FORMAT_VERSION, FormatError, MEMBER, RESTORING, check_format};
+use quorate_format::data_dir::{FORMAT, FORMAT_VERSION, FormatError, MEMBER, RESTORING, check_format};
 use quorate_format::position::Position;
 use quorate_machine::disk::{Disk, RealDisk};
 use serde::{Deserialize, Serialize};

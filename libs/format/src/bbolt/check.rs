@@ -8,14 +8,14 @@ use super::layout::{COUNT_OVERFLOW, FREELIST, HEADER_BYTES, Header, NO_FREELIST,
 use super::reader::{DEPTH_MAX, Page, Reader, Root};
 
 /// Which pages have been visited, by page number.
-struct Seen(Vec<bool>);
+struct VisitedPages(Vec<bool>);
 
 /// Placeholder page number for an inline bucket, which lies within its parent's page. Page 0 is a meta page, so no tree
 /// uses it.
 const INLINE: u64 = 0;
 
 /// A page that is still to be checked, and the range of keys it may hold.
-struct Pending {
+struct PendingPage {
     page: u64,
     depth: usize,
     /// The lowest key allowed.
@@ -28,21 +28,21 @@ impl Reader {
     /// Reads the whole file and returns the first inconsistency.
     pub fn check(&self) -> Result<(), Error> {
         let pages = usize::try_from(self.pages()).map_err(|_| Error::Invalid)?;
-        let mut seen = Seen(vec![false; pages]);
-        seen.mark(0, 1)?;
-        seen.mark(1, 1)?;
-        self.check_freelist(&mut seen)?;
+        let mut visited = VisitedPages(vec![false; pages]);
+        visited.mark(0, 1)?;
+        visited.mark(1, 1)?;
+        self.check_freelist(&mut visited)?;
 
-        let mut pending = vec![Pending { page: self.meta.root, depth: 0, from: None, to: None }];
+        let mut pending = vec![PendingPage { page: self.meta.root, depth: 0, from: None, to: None }];
         while let Some(next) = pending.pop() {
             let page = self.page(next.page)?;
             if next.depth == DEPTH_MAX {
-                return Err(page.damaged("the tree is too deep"));
+                return Err(page.corrupt("the tree is too deep"));
             }
-            seen.mark(next.page, u64::from(page.header.overflow) + 1)?;
+            visited.mark(next.page, u64::from(page.header.overflow) + 1)?;
             check_page(&page, &next, &mut pending)?;
         }
-        match seen.0.iter().position(|seen| !seen) {
+        match visited.0.iter().position(|visited| !visited) {
             Some(page) if self.meta.freelist != NO_FREELIST => {
                 Err(Error::Damaged { page: page as u64, reason: "neither reachable nor free" })
             }
@@ -50,44 +50,44 @@ impl Reader {
         }
     }
 
-    fn check_freelist(&self, seen: &mut Seen) -> Result<(), Error> {
+    fn check_freelist(&self, visited: &mut VisitedPages) -> Result<(), Error> {
         if self.meta.freelist == NO_FREELIST {
             return Ok(());
         }
         let id = self.meta.freelist;
-        let damaged = |reason| Error::Damaged { page: id, reason };
+        let corrupt = |reason| Error::Damaged { page: id, reason };
         let bytes = self.page_bytes(id)?;
         let header = Header::parse(&bytes)
             .filter(|header| header.flags == FREELIST)
-            .ok_or_else(|| damaged("not a list of free pages"))?;
-        seen.mark(id, u64::from(header.overflow) + 1)?;
+            .ok_or_else(|| corrupt("not a list of free pages"))?;
+        visited.mark(id, u64::from(header.overflow) + 1)?;
         let (start, count) = match header.count {
-            COUNT_OVERFLOW => (HEADER_BYTES + 8, u64_at(&bytes, HEADER_BYTES).ok_or_else(|| damaged("too short"))?),
+            COUNT_OVERFLOW => (HEADER_BYTES + 8, u64_at(&bytes, HEADER_BYTES).ok_or_else(|| corrupt("too short"))?),
             count => (HEADER_BYTES, u64::from(count)),
         };
-        let room = (bytes.len() - start) as u64 / 8;
-        if count > room {
-            return Err(damaged("its count is too high"));
+        let capacity = (bytes.len() - start) as u64 / 8;
+        if count > capacity {
+            return Err(corrupt("its count is too high"));
         }
         for at in 0..count as usize {
-            let free = u64_at(&bytes, start + 8 * at).ok_or_else(|| damaged("too short"))?;
-            seen.mark(free, 1)?;
+            let free = u64_at(&bytes, start + 8 * at).ok_or_else(|| corrupt("too short"))?;
+            visited.mark(free, 1)?;
         }
         Ok(())
     }
 }
 
-fn check_page(page: &Page, place: &Pending, pending: &mut Vec<Pending>) -> Result<(), Error> {
+fn check_page(page: &Page, bounds: &PendingPage, pending: &mut Vec<PendingPage>) -> Result<(), Error> {
     let outside = |key: &Bytes| {
-        place.from.as_ref().is_some_and(|from| key < from) || place.to.as_ref().is_some_and(|to| key >= to)
+        bounds.from.as_ref().is_some_and(|from| key < from) || bounds.to.as_ref().is_some_and(|to| key >= to)
     };
     let mut last: Option<Bytes> = None;
     for at in 0..page.len() {
         let (key, children) = match page.is_leaf() {
             false => {
                 let (key, child) = page.child(at)?;
-                let to = if at + 1 < page.len() { Some(page.child(at + 1)?.0) } else { place.to.clone() };
-                let child = Pending { page: child, depth: place.depth + 1, from: Some(key.clone()), to };
+                let to = if at + 1 < page.len() { Some(page.child(at + 1)?.0) } else { bounds.to.clone() };
+                let child = PendingPage { page: child, depth: bounds.depth + 1, from: Some(key.clone()), to };
                 (key, Some(child))
             }
             true => {
@@ -95,13 +95,13 @@ fn check_page(page: &Page, place: &Pending, pending: &mut Vec<Pending>) -> Resul
                 let child = match row.is_bucket {
                     // bbolt never writes a bucket within an inline bucket. Accepting them would let a malicious file
                     // cause unbounded recursion.
-                    true if place.page == INLINE => return Err(page.damaged("a bucket within an inline bucket")),
+                    true if bounds.page == INLINE => return Err(page.corrupt("a bucket within an inline bucket")),
                     true => match Root::parse(row.value, page.header.id)? {
-                        Root::Page(root) => Some(Pending { page: root, depth: place.depth + 1, from: None, to: None }),
+                        Root::Page(root) => Some(PendingPage { page: root, depth: bounds.depth + 1, from: None, to: None }),
                         Root::Inline(inline) => {
                             check_page(
                                 &inline,
-                                &Pending { page: INLINE, depth: DEPTH_MAX, from: None, to: None },
+                                &PendingPage { page: INLINE, depth: DEPTH_MAX, from: None, to: None },
                                 &mut Vec::new(),
                             )?;
                             None
@@ -113,7 +113,7 @@ fn check_page(page: &Page, place: &Pending, pending: &mut Vec<Pending>) -> Resul
             }
         };
         if last.as_ref().is_some_and(|last| *last >= key) || outside(&key) {
-            return Err(page.damaged("keys out of order"));
+            return Err(page.corrupt("keys out of order"));
         }
         last = Some(key);
         pending.extend(children);
@@ -121,13 +121,13 @@ fn check_page(page: &Page, place: &Pending, pending: &mut Vec<Pending>) -> Resul
     Ok(())
 }
 
-impl Seen {
+impl VisitedPages {
     fn mark(&mut self, page: u64, pages: u64) -> Result<(), Error> {
         for page in page..page.saturating_add(pages) {
             match usize::try_from(page).ok().and_then(|page| self.0.get_mut(page)) {
                 None => return Err(Error::Damaged { page, reason: "outside of the file" }),
                 Some(true) => return Err(Error::Damaged { page, reason: "used twice" }),
-                Some(seen) => *seen = true,
+                Some(visited) => *visited = true,
             }
         }
         Ok(())

@@ -14,7 +14,7 @@ pub const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
 /// Smallest page size that bbolt opens. Page sizes are powers of two, up to 16 MiB.
 pub(super) const PAGE_BYTES_MIN: u64 = 1 << 10;
-pub(super) const PAGE_BYTES_LARGEST: u64 = 1 << 24;
+pub(super) const PAGE_BYTES_MAX: u64 = 1 << 24;
 
 pub(super) const HEADER_BYTES: usize = 16;
 /// Size of an element in a branch or leaf page.
@@ -114,7 +114,7 @@ impl Meta {
             transaction: u64_at(meta, 48)?,
         };
         let size = u64::from(parsed.page_bytes);
-        (valid && size.is_power_of_two() && (PAGE_BYTES_MIN..=PAGE_BYTES_LARGEST).contains(&size)).then_some(parsed)
+        (valid && size.is_power_of_two() && (PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&size)).then_some(parsed)
     }
 
     /// Returns how many bytes of the file the database uses.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Error;
 use super::layout::{
     BRANCH, BUCKET_BYTES, BUCKET_ELEMENT, ELEMENT_BYTES, HEADER_BYTES, Header, LEAF, META_BYTES, Meta,
-    PAGE_BYTES_LARGEST, PAGE_BYTES_MIN, u32_at, u64_at,
+    PAGE_BYTES_MAX, PAGE_BYTES_MIN, u32_at, u64_at,
 };
 use super::rows::{Row, Rows};
 
@@ -113,25 +113,25 @@ impl Reader {
 
     /// Reads page `id`, of any kind, and its overflow pages.
     pub(super) fn page_bytes(&self, id: u64) -> Result<Bytes, Error> {
-        let damaged = |reason| Error::Damaged { page: id, reason };
+        let corrupt = |reason| Error::Damaged { page: id, reason };
         if id < 2 || id >= self.meta.pages {
-            return Err(damaged("it is referenced, but is a meta page or outside of the file"));
+            return Err(corrupt("it is referenced, but is a meta page or outside of the file"));
         }
         let page_bytes = self.meta.page_bytes as usize;
         let offset = id * page_bytes as u64;
         let mut bytes = vec![0; page_bytes];
         self.file.read_exact_at(&mut bytes, offset).map_err(Error::Read)?;
-        let header = Header::parse(&bytes).ok_or_else(|| damaged("too short"))?;
+        let header = Header::parse(&bytes).ok_or_else(|| corrupt("too short"))?;
         if header.id != id {
-            return Err(damaged("its header has another page's number"));
+            return Err(corrupt("its header has another page's number"));
         }
         if u64::from(header.overflow) >= self.meta.pages - id {
-            return Err(damaged("it reaches beyond the end of the file"));
+            return Err(corrupt("it reaches beyond the end of the file"));
         }
         if header.overflow > 0 {
             let overflow_bytes = page_bytes * header.overflow as usize;
             if page_bytes + overflow_bytes > SPAN_BYTES_MAX || bytes.try_reserve_exact(overflow_bytes).is_err() {
-                return Err(damaged("larger than memory"));
+                return Err(corrupt("larger than memory"));
             }
             bytes.resize(page_bytes + overflow_bytes, 0);
             self.file.read_exact_at(&mut bytes[page_bytes..], offset + page_bytes as u64).map_err(Error::Read)?;
@@ -163,41 +163,41 @@ impl<'a> Bucket<'a> {
             let (_, child) = page.child(last)?;
             page = self.reader.page(child)?;
         }
-        Err(page.damaged("the tree is too deep or has a cycle"))
+        Err(page.corrupt("the tree is too deep or has a cycle"))
     }
 
     fn find(&self, key: &[u8]) -> Result<Option<LeafElement>, Error> {
         let mut page = self.root.page(self.reader)?;
         for _ in 0..DEPTH_MAX {
             if page.is_leaf() {
-                let at = page.partition(|element_key| element_key < key)?;
+                let at = page.partition_point(|element_key| element_key < key)?;
                 return Ok(if at < page.len() {
                     Some(page.row(at)?).filter(|element| element.key == key)
                 } else {
                     None
                 });
             }
-            let after = page.partition(|element_key| element_key <= key)?;
+            let after = page.partition_point(|element_key| element_key <= key)?;
             let (_, child) = page.child(after.saturating_sub(1))?;
             page = self.reader.page(child)?;
         }
-        Err(page.damaged("the tree is too deep or has a cycle"))
+        Err(page.corrupt("the tree is too deep or has a cycle"))
     }
 }
 
 impl Root {
     /// Parses a bucket's header. If the header's root page is 0, the root page itself follows in `value`. Errors name
-    /// the page `holder`.
-    pub(super) fn parse(value: Bytes, holder: u64) -> Result<Self, Error> {
-        let damaged = |reason| Error::Damaged { page: holder, reason };
+    /// the page `parent_page`.
+    pub(super) fn parse(value: Bytes, parent_page: u64) -> Result<Self, Error> {
+        let corrupt = |reason| Error::Damaged { page: parent_page, reason };
         match u64_at(&value, 0) {
-            _ if value.len() < BUCKET_BYTES => Err(damaged("a bucket's header is too short")),
-            None => Err(damaged("a bucket's header is too short")),
+            _ if value.len() < BUCKET_BYTES => Err(corrupt("a bucket's header is too short")),
+            None => Err(corrupt("a bucket's header is too short")),
             Some(0) => {
-                let page = Page::parse(value.slice(BUCKET_BYTES..), 0).map_err(damaged)?;
+                let page = Page::parse(value.slice(BUCKET_BYTES..), 0).map_err(corrupt)?;
                 match page.is_leaf() {
                     true => Ok(Self::Inline(page)),
-                    false => Err(damaged("an inline bucket is not a leaf")),
+                    false => Err(corrupt("an inline bucket is not a leaf")),
                 }
             }
             Some(root) => Ok(Self::Page(root)),
@@ -236,13 +236,13 @@ impl Page {
         usize::from(self.header.count)
     }
 
-    pub(super) fn damaged(&self, reason: &'static str) -> Error {
+    pub(super) fn corrupt(&self, reason: &'static str) -> Error {
         Error::Damaged { page: self.header.id, reason }
     }
 
     pub(super) fn row(&self, at: usize) -> Result<LeafElement, Error> {
         let (flags, key, value) =
-            self.row_ranges(at).ok_or_else(|| self.damaged("an element lies outside of its page"))?;
+            self.row_ranges(at).ok_or_else(|| self.corrupt("an element lies outside of its page"))?;
         Ok(LeafElement {
             is_bucket: flags & BUCKET_ELEMENT != 0,
             key: self.bytes.slice(key),
@@ -251,12 +251,12 @@ impl Page {
     }
 
     pub(super) fn child(&self, at: usize) -> Result<(Bytes, u64), Error> {
-        let (key, page) = self.child_range(at).ok_or_else(|| self.damaged("an element lies outside of its page"))?;
+        let (key, page) = self.child_range(at).ok_or_else(|| self.corrupt("an element lies outside of its page"))?;
         Ok((self.bytes.slice(key), page))
     }
 
     /// Binary search: returns the index of the first element whose key doesn't satisfy `before`.
-    fn partition(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
+    fn partition_point(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);
@@ -264,7 +264,7 @@ impl Page {
                 true => self.row_ranges(middle).map(|(_, key, _)| key),
                 false => self.child_range(middle).map(|(key, _)| key),
             };
-            let key = key.ok_or_else(|| self.damaged("an element lies outside of its page"))?;
+            let key = key.ok_or_else(|| self.corrupt("an element lies outside of its page"))?;
             match before(&self.bytes[key]) {
                 true => low = middle + 1,
                 false => high = middle,
@@ -296,7 +296,7 @@ fn newest_meta(file: &File) -> Result<Meta, Error> {
     let first = meta_at(file, 0)?;
     let sizes = match first {
         Some(meta) => u64::from(meta.page_bytes)..=u64::from(meta.page_bytes),
-        None => PAGE_BYTES_MIN..=PAGE_BYTES_LARGEST,
+        None => PAGE_BYTES_MIN..=PAGE_BYTES_MAX,
     };
     let mut size = *sizes.start();
     let mut second = None;

@@ -67,7 +67,7 @@ impl<'a> Rows<'a> {
             }
             let row = page.row(element)?;
             if self.last_key.as_ref().is_some_and(|last| *last >= row.key) {
-                return Err(page.damaged("keys out of order"));
+                return Err(page.corrupt("keys out of order"));
             }
             self.last_key = Some(row.key.clone());
             return Ok(Some(row));
@@ -77,7 +77,7 @@ impl<'a> Rows<'a> {
     fn descend(&mut self, page: Page) -> Result<(), Error> {
         let pages = u64::from(page.header.overflow) + 1;
         if self.path.len() == DEPTH_MAX || pages > self.pages_left {
-            return Err(page.damaged("the tree is too deep or has a cycle"));
+            return Err(page.corrupt("the tree is too deep or has a cycle"));
         }
         self.pages_left -= pages;
         self.path.push((page, 0));

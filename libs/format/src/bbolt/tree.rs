@@ -40,7 +40,7 @@ impl Tree {
         key: &[u8],
         value: &[u8],
     ) -> io::Result<()> {
-        if !self.leaf.elements.is_empty() && !self.leaf.has_room(key.len() + value.len()) {
+        if !self.leaf.elements.is_empty() && !self.leaf.fits(key.len() + value.len()) {
             self.close_leaf(pages)?;
         }
         let element = Element::Row { flags, key_bytes: key.len() as u32, value_bytes: value.len() as u32 };
@@ -78,7 +78,7 @@ impl Tree {
             self.branches.push(Page::default());
         }
         // bbolt requires at least two children per branch, even if their keys don't fit on one page.
-        if self.branches[level].elements.len() >= 2 && !self.branches[level].has_room(key.len()) {
+        if self.branches[level].elements.len() >= 2 && !self.branches[level].fits(key.len()) {
             let page = self.branches[level].write(pages, BRANCH)?;
             let first_key = std::mem::take(&mut self.branches[level].first_key);
             self.add_child(pages, level + 1, &first_key, page)?;
@@ -93,7 +93,7 @@ impl Page {
         HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data.len()
     }
 
-    fn has_room(&self, data_bytes: usize) -> bool {
+    fn fits(&self, data_bytes: usize) -> bool {
         self.bytes() + ELEMENT_BYTES + data_bytes <= PAGE_BYTES
     }
 

@@ -23,14 +23,14 @@ mod tests {
 
     #[test]
     fn create_replaces_world_readable_file_with_mode_0600() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("snapshot.db.part");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("snapshot.db.part");
         for _ in 0..2 {
             create(&path).unwrap().write_all(b"secret").unwrap();
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
             fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         }
         assert_eq!(fs::read(&path).unwrap(), b"secret");
-        assert!(create(folder.path()).is_err());
+        assert!(create(dir.path()).is_err());
     }
 }

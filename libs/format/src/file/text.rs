@@ -42,8 +42,8 @@ fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
     let (units, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(units.len());
     for decoded in char::decode_utf16(units.iter().map(|bytes| unit(*bytes))) {
-        let Ok(letter) = decoded else { return Err(Error::Utf16 { line: line_at(text.as_bytes(), text.len()) }) };
-        text.push(letter);
+        let Ok(character) = decoded else { return Err(Error::Utf16 { line: line_at(text.as_bytes(), text.len()) }) };
+        text.push(character);
     }
     match rest.is_empty() {
         true => Ok(text),
@@ -66,7 +66,7 @@ fn likely_encoding(text: &[u8]) -> &'static str {
         "Shift_JIS"
     } else if pairs().any(touches_ascii) || words().all(|word| word.len() == 1) {
         "Windows-1252"
-    } else if words().flatten().all(|letter| matches!(letter, 0xa8 | 0xb8 | 0xc0..)) {
+    } else if words().flatten().all(|character| matches!(character, 0xa8 | 0xb8 | 0xc0..)) {
         "Windows-1251"
     } else {
         "GB18030 or EUC-KR"
@@ -82,7 +82,7 @@ mod tests {
         let text = "name: m\u{e9}\r\n# \u{1f642}\r\n";
         let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
-        for (mark, bytes) in [
+        for (bom, bytes) in [
             (&b""[..], text.as_bytes()),
             (b"\xef\xbb\xbf", text.as_bytes()),
             (b"\xff\xfe", &little),
@@ -90,7 +90,7 @@ mod tests {
             (b"", &little),
             (b"", &big),
         ] {
-            assert_eq!(decode(&[mark, bytes].concat()).as_deref(), Ok(text), "{mark:x?}");
+            assert_eq!(decode(&[bom, bytes].concat()).as_deref(), Ok(text), "{bom:x?}");
         }
         assert_eq!(decode(b"").as_deref(), Ok(""));
         assert_eq!(decode(&[b"\xff\xfe", &little[..little.len() - 5]].concat()), Err(Error::Utf16 { line: 2 }));

@@ -81,8 +81,8 @@ fn flag_digits(number: &str) -> Option<(String, u32)> {
     let (digits, base) = prefixed.filter(|(digits, _)| !digits.is_empty()).unwrap_or((&lower, 10));
     // One underscore can follow the prefix.
     let between = if base == 10 { digits } else { digits.strip_prefix('_').unwrap_or(digits) };
-    let is_sound = !between.starts_with(['_', '+', '-']) && !between.ends_with('_') && !between.contains("__");
-    is_sound.then(|| (between.replace('_', ""), base))
+    let is_valid = !between.starts_with(['_', '+', '-']) && !between.ends_with('_') && !between.contains("__");
+    is_valid.then(|| (between.replace('_', ""), base))
 }
 
 const SECOND: u64 = 1_000_000_000;
@@ -126,15 +126,15 @@ pub fn parse_duration(text: &str) -> Result<i64, Error> {
 
 /// Returns `number` times `unit` in nanoseconds. `number` has digits and points. `text` is the whole duration, for errors.
 fn scaled(text: &str, number: &str, unit: &str) -> Result<i128, Error> {
-    let refused = |reason: String| Error {
+    let invalid = |reason: String| Error {
         text: format!("time: {reason} in duration {}", quote(text.as_bytes())),
         is_out_of_range: false,
     };
     if unit.is_empty() {
-        return Err(refused("missing unit".to_owned()));
+        return Err(invalid("missing unit".to_owned()));
     }
     let Some((_, length)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-        return Err(refused(format!("unknown unit {}", quote(unit.as_bytes()))));
+        return Err(invalid(format!("unknown unit {}", quote(unit.as_bytes()))));
     };
     let length = i128::from(*length);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));

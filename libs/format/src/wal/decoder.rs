@@ -69,27 +69,27 @@ impl<R: Read> Decoder<R> {
     #[allow(clippy::should_implement_trait, reason = "an iterator of results would continue after an error")]
     pub fn next(&mut self) -> Result<Option<Record>, Error> {
         let Some(length) = self.length_field()? else { return Ok(None) };
-        let room_bytes = self.segment_bytes.saturating_sub(self.offset + LENGTH_FIELD_BYTES as u64);
-        let body_bytes = length.body_bytes().min(room_bytes);
-        let mut body = vec![0; usize::try_from(body_bytes).map_err(|_| self.damaged("record larger than memory"))?];
-        let read_bytes = read_up_to(&mut self.reader, &mut body).map_err(|source| self.unreadable(source))?;
+        let remaining_bytes = self.segment_bytes.saturating_sub(self.offset + LENGTH_FIELD_BYTES as u64);
+        let body_bytes = length.body_bytes().min(remaining_bytes);
+        let mut body = vec![0; usize::try_from(body_bytes).map_err(|_| self.corrupt("record larger than memory"))?];
+        let read_bytes = read_up_to(&mut self.reader, &mut body).map_err(|source| self.read_error(source))?;
         body.truncate(read_bytes);
 
         if (read_bytes as u64) < length.body_bytes() {
             return Err(self.torn_unless_intact(&body, "it reaches beyond the end of the file"));
         }
         let Some(raw) = RawRecord::parse(&body[..length.record_bytes as usize]) else {
-            return Err(self.torn_or_damaged(&body, "it is not a WAL record"));
+            return Err(self.torn_or_corrupt(&body, "it is not a WAL record"));
         };
         let data = raw.data.map_or(0..0, |(start, end)| start..end);
         let crc = crc32c::crc32c_append(self.crc, &body[data.clone()]);
         if raw.kind != Kind::Crc && crc != raw.crc {
-            return Err(self.torn_or_damaged(&body, "its checksum is wrong"));
+            return Err(self.torn_or_corrupt(&body, "its checksum is wrong"));
         }
-        self.check_place(&raw)?;
+        self.check_record_order(&raw)?;
         let data = Bytes::from(body).slice(data);
         let Some(record) = record::parse(raw.kind, raw.crc, &data) else {
-            return Err(self.damaged("its data doesn't match its record type"));
+            return Err(self.corrupt("its data doesn't match its record type"));
         };
 
         self.crc = raw.crc;
@@ -113,48 +113,48 @@ impl<R: Read> Decoder<R> {
     fn length_field(&mut self) -> Result<Option<Length>, Error> {
         let mut field = [0; LENGTH_FIELD_BYTES];
         let wanted = self.segment_bytes.saturating_sub(self.offset).min(LENGTH_FIELD_BYTES as u64) as usize;
-        let got = read_up_to(&mut self.reader, &mut field[..wanted]).map_err(|source| self.unreadable(source))?;
+        let got = read_up_to(&mut self.reader, &mut field[..wanted]).map_err(|source| self.read_error(source))?;
         if got == 0 {
             return Ok(None);
         }
         if got < LENGTH_FIELD_BYTES {
-            return Err(self.torn_unless_earlier("the file ends inside a length field"));
+            return Err(self.torn_if_last_segment("the file ends inside a length field"));
         }
         if field != [0; LENGTH_FIELD_BYTES] {
             return Length::from_field(field)
                 .map(Some)
-                .ok_or_else(|| self.damaged("its length field contradicts itself"));
+                .ok_or_else(|| self.corrupt("its length field contradicts itself"));
         }
         // Sector writes are atomic. If a length field never reached the disk, the rest of its sector must be zero too.
         let mut sector = [0; SECTOR_BYTES as usize];
         let after = self.offset + LENGTH_FIELD_BYTES as u64;
         let rest_bytes = (after.next_multiple_of(SECTOR_BYTES) - after) as usize;
-        let got = read_up_to(&mut self.reader, &mut sector[..rest_bytes]).map_err(|source| self.unreadable(source))?;
+        let got = read_up_to(&mut self.reader, &mut sector[..rest_bytes]).map_err(|source| self.read_error(source))?;
         match sector[..got].iter().all(|byte| *byte == 0) {
             true => Ok(None),
-            false => Err(self.damaged("its length field is zero, but data follows in the same sector")),
+            false => Err(self.corrupt("its length field is zero, but data follows in the same sector")),
         }
     }
 
     /// Checks the order of records: a segment begins with a CRC record and a metadata record, and has no other metadata.
-    fn check_place(&self, raw: &RawRecord) -> Result<(), Error> {
+    fn check_record_order(&self, raw: &RawRecord) -> Result<(), Error> {
         match (self.records, raw.kind) {
             (0, Kind::Crc) | (2.., Kind::Crc) => match self.chain {
                 Some(chain) if chain != raw.crc => {
-                    Err(self.damaged("the checksum chain is broken: the record before it is missing"))
+                    Err(self.corrupt("the checksum chain is broken: the record before it is missing"))
                 }
                 _ => Ok(()),
             },
-            (0, _) => Err(self.damaged("a segment must begin with a crc record")),
+            (0, _) => Err(self.corrupt("a segment must begin with a crc record")),
             (1, Kind::Metadata) => Ok(()),
-            (1, _) => Err(self.damaged("the second record of a segment must be its metadata")),
-            (_, Kind::Metadata) => Err(self.damaged("metadata in the middle of a segment")),
+            (1, _) => Err(self.corrupt("the second record of a segment must be its metadata")),
+            (_, Kind::Metadata) => Err(self.corrupt("metadata in the middle of a segment")),
             _ => Ok(()),
         }
     }
 
     /// Applies etcd's rule: a bad record is torn if one of its sectors is all zero, because preallocated space is zero.
-    fn torn_or_damaged(&self, body: &[u8], reason: &'static str) -> Error {
+    fn torn_or_corrupt(&self, body: &[u8], reason: &'static str) -> Error {
         let mut rest = body;
         let mut at = self.offset + LENGTH_FIELD_BYTES as u64;
         while !rest.is_empty() {
@@ -165,19 +165,19 @@ impl<R: Read> Decoder<R> {
             at += chunk.len() as u64;
             rest = after;
         }
-        self.damaged(reason)
+        self.corrupt(reason)
     }
 
     /// Treats the record as torn, unless its protobuf lengths and checksum show that it is complete. Then only the
     /// frame's length field is corrupt, and truncating here, as etcd does, would lose acknowledged records.
     fn torn_unless_intact(&self, body: &[u8], reason: &'static str) -> Error {
-        if self.intact_by_its_own_size(body) {
-            return self.damaged("its length field is wrong");
+        if self.is_record_intact(body) {
+            return self.corrupt("its length field is wrong");
         }
-        self.torn_unless_earlier(reason)
+        self.torn_if_last_segment(reason)
     }
 
-    fn intact_by_its_own_size(&self, body: &[u8]) -> bool {
+    fn is_record_intact(&self, body: &[u8]) -> bool {
         let mut rest = body;
         let mut number = |field: u32| match take_field(&mut rest) {
             Some((found, Value::Uint(value))) if found == field => Some(value),
@@ -193,18 +193,18 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    fn torn_unless_earlier(&self, reason: &'static str) -> Error {
+    fn torn_if_last_segment(&self, reason: &'static str) -> Error {
         match self.last_segment {
             true => Error::Torn { offset: self.offset, reason },
-            false => self.damaged(reason),
+            false => self.corrupt(reason),
         }
     }
 
-    fn damaged(&self, reason: &'static str) -> Error {
+    fn corrupt(&self, reason: &'static str) -> Error {
         Error::Damaged { offset: self.offset, reason }
     }
 
-    fn unreadable(&self, source: io::Error) -> Error {
+    fn read_error(&self, source: io::Error) -> Error {
         Error::Read { offset: self.offset, source }
     }
 }

@@ -56,7 +56,7 @@ impl Encoder {
     /// Appends an entry. This is the hot path, so the data is read once for the CRC and copied once.
     pub fn append_entry(&mut self, entry: &Entry, out: &mut Vec<u8>) {
         let Entry { entry_type, term, index, data } = entry;
-        let mut head = Head { bytes: [0; Head::CAPACITY], len: 0 };
+        let mut head = EntryHeader { bytes: [0; EntryHeader::CAPACITY], len: 0 };
         head.push(1 << 3);
         head.push(*entry_type as u8);
         head.push(2 << 3);
@@ -79,7 +79,7 @@ impl Encoder {
         if data_len > 0 {
             record_len += 1 + varint_len(data_len as u64) + data_len;
         }
-        let length = Length::of(record_len);
+        let length = Length::new(record_len);
         let field = length.to_field();
 
         out.reserve(field.len() + record_len + 7);
@@ -97,12 +97,12 @@ impl Encoder {
 }
 
 /// Buffer on the stack for an entry's fields before its data.
-struct Head {
-    bytes: [u8; Head::CAPACITY],
+struct EntryHeader {
+    bytes: [u8; EntryHeader::CAPACITY],
     len: usize,
 }
 
-impl Head {
+impl EntryHeader {
     /// Space for the tags, the type and three varints.
     const CAPACITY: usize = 5 + 3 * VARINT_LEN_MAX;
 

@@ -24,7 +24,7 @@ pub(crate) struct Length {
 }
 
 impl Length {
-    pub(crate) fn of(record_bytes: usize) -> Self {
+    pub(crate) fn new(record_bytes: usize) -> Self {
         let record_bytes = record_bytes as u64;
         Self { record_bytes, padding_bytes: record_bytes.wrapping_neg() % 8 }
     }
@@ -53,9 +53,9 @@ mod tests {
 
     #[test]
     fn length_field_encodes_padding_like_etcd() {
-        assert_eq!(Length::of(16).to_field(), [16, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(Length::of(4).to_field(), [4, 0, 0, 0, 0, 0, 0, 0x84]);
-        assert_eq!(Length::of(0x1_0001).to_field(), [1, 0, 1, 0, 0, 0, 0, 0x87]);
+        assert_eq!(Length::new(16).to_field(), [16, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(Length::new(4).to_field(), [4, 0, 0, 0, 0, 0, 0, 0x84]);
+        assert_eq!(Length::new(0x1_0001).to_field(), [1, 0, 1, 0, 0, 0, 0, 0x87]);
     }
 
     #[test]
@@ -63,6 +63,6 @@ mod tests {
         assert_eq!(Length::from_field([16, 0, 0, 0, 0, 0, 0, 0x84]), None);
         assert_eq!(Length::from_field([4, 0, 0, 0, 0, 0, 0, 0]), None);
         assert_eq!(Length::from_field([4, 0, 0, 0, 0, 0, 0, 0xc4]), None);
-        assert_eq!(Length::from_field([4, 0, 0, 0, 0, 0, 0, 0x84]), Some(Length::of(4)));
+        assert_eq!(Length::from_field([4, 0, 0, 0, 0, 0, 0, 0x84]), Some(Length::new(4)));
     }
 }

@@ -3,7 +3,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use quorate_format::data_folder::{MEMBER, RESTORING};
+use quorate_format::data_dir::{MEMBER, RESTORING};
 use quorate_format::position::Position;
 use quorate_wal::{Options, Wal};
 

@@ -2,7 +2,7 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use quorate_format::data_folder::MEMBER;
+use quorate_format::data_dir::MEMBER;
 use quorate_format::wal::SegmentName;
 
 use super::{Error, STORE, WAL};

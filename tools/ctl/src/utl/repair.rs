@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use quorate_client::failure::Failure;
 use quorate_client::log::warn;
 use quorate_client::output;
-use quorate_format::data_folder::MEMBER;
+use quorate_format::data_dir::MEMBER;
 use quorate_format::error_chain;
 use quorate_format::position::Position;
 use quorate_restore::repair::{Error, MemberCopy, Original};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quorate_client::failure::Failure;
 use quorate_client::go;
 use quorate_format::bbolt::Reader;
-use quorate_format::data_folder::{self, FORMAT, MEMBER};
+use quorate_format::data_dir::{self, FORMAT, MEMBER};
 use quorate_format::error_chain;
 
 use super::failed;
@@ -21,7 +21,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(50);
 pub(super) fn check_format(data_dir: &Path) -> Result<(), String> {
     let path = data_dir.join(MEMBER).join(FORMAT);
     match fs::read(&path) {
-        Ok(content) => data_folder::check_format(&content)
+        Ok(content) => data_dir::check_format(&content)
             .map_err(|error| format!("cannot use the data directory {}: {error}", data_dir.display())),
         Err(error) if is_missing(&error) => Ok(()),
         Err(error) => Err(format!("open {}: {}", path.display(), go::error_text(&error))),
