@@ -72,7 +72,7 @@ pub(crate) fn missing_local(name: &str) -> Error {
 /// A member's fields, as etcd stores them.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Stored<'a> {
+struct MemberJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<u64>,
     #[serde(rename = "peerURLs")]
@@ -84,16 +84,16 @@ struct Stored<'a> {
 impl Member {
     /// Returns the member as etcd writes it to the database and the WAL.
     pub(crate) fn json(&self) -> Result<String, Error> {
-        Stored { id: Some(self.id), peer_urls: &self.peer_urls, name: &self.name }.json()
+        MemberJson { id: Some(self.id), peer_urls: &self.peer_urls, name: &self.name }.json()
     }
 
     /// Returns the member as etcd's v2 store has it, without id and name.
     pub(crate) fn raft_attributes_json(&self) -> Result<String, Error> {
-        Stored { id: None, peer_urls: &self.peer_urls, name: "" }.json()
+        MemberJson { id: None, peer_urls: &self.peer_urls, name: "" }.json()
     }
 }
 
-impl Stored<'_> {
+impl MemberJson<'_> {
     /// Encodes the fields with the escapes of Go's `encoding/json`. The escaped characters occur only inside JSON
     /// strings, so they can be replaced in the whole document.
     fn json(&self) -> Result<String, Error> {

@@ -12,15 +12,15 @@ use quorate_format::bbolt::{self, Bucket, Reader, RowWriter};
 use quorate_format::revision::{Revision, RevisionKey};
 
 use crate::leases::Leases;
-use crate::log::{COMMIT_TERM, commit_index};
+use crate::etcd_wal::{COMMIT_TERM, commit_index};
 use crate::{Cluster, Error};
 
 /// etcd's buckets that a restore rewrites.
-const CHANGED: [&str; 5] = ["key", "lease", "meta", "members", "members_removed"];
-const KEY: &str = "key";
-const MEMBERSHIP: [&str; 2] = ["members", "members_removed"];
+const REWRITTEN_BUCKETS: [&str; 5] = ["key", "lease", "meta", "members", "members_removed"];
+const KEY_BUCKET: &str = "key";
+const MEMBERSHIP_BUCKETS: [&str; 2] = ["members", "members_removed"];
 /// Rows of the bucket `meta` with the revisions of the last scheduled and the last finished compaction.
-const COMPACTIONS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
+const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
 
 /// Options for the new database's contents, besides the rows of the snapshot.
 #[derive(Default)]
@@ -37,12 +37,12 @@ pub struct Contents<'a> {
 /// Receives the rows of the new database. The rows of a bucket are contiguous and in ascending key order.
 pub trait Rows {
     /// Starts a bucket. It exists even if it gets no rows.
-    fn begin(&mut self, bucket: &str) -> Result<(), Error>;
+    fn start_bucket(&mut self, bucket: &str) -> Result<(), Error>;
     fn put(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Result<(), Error>;
 }
 
 impl<W: Write + Seek> Rows for RowWriter<W> {
-    fn begin(&mut self, bucket: &str) -> Result<(), Error> {
+    fn start_bucket(&mut self, bucket: &str) -> Result<(), Error> {
         Ok(Self::begin(self, bucket)?)
     }
 
@@ -68,7 +68,7 @@ pub enum Change {
 
 /// Summary of the database that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct RestoreStats {
     /// Number of rows in the bucket `key`, excluding the placeholder row of a revision bump.
     pub rows: u64,
     /// Number of these rows that came from the changes.
@@ -91,7 +91,7 @@ pub fn write(
     cluster: Option<&Cluster>,
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
-) -> Result<Written, Error> {
+) -> Result<RestoreStats, Error> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let file = file.map_err(|source| Error::Open { path: path.to_owned(), source })?;
     let mut rows = RowWriter::create(file)?;
@@ -108,7 +108,7 @@ pub(crate) fn copy(
     cluster: Option<&Cluster>,
     contents: Contents<'_>,
     progress: &mut dyn FnMut(usize),
-) -> Result<Written, Error> {
+) -> Result<RestoreStats, Error> {
     let Contents { last_revision, changes, bump_revision, remaining_ttl_s } = contents;
     let mut meta = all_rows(snapshot, "meta")?;
     let compacted = compacted(&meta)?;
@@ -116,21 +116,21 @@ pub(crate) fn copy(
         return Err(Error::Compacted { wanted, compacted });
     }
 
-    let is_changed = |name: &[u8]| {
-        let kept = cluster.is_none() && MEMBERSHIP.iter().any(|kept| kept.as_bytes() == name);
-        !kept && CHANGED.iter().any(|changed| changed.as_bytes() == name)
+    let is_rewritten = |name: &[u8]| {
+        let kept = cluster.is_none() && MEMBERSHIP_BUCKETS.iter().any(|kept| kept.as_bytes() == name);
+        !kept && REWRITTEN_BUCKETS.iter().any(|changed| changed.as_bytes() == name)
     };
-    for name in snapshot.buckets()?.iter().filter(|name| !is_changed(name)) {
+    for name in snapshot.buckets()?.iter().filter(|name| !is_rewritten(name)) {
         copy_bucket(snapshot, name, rows, progress)?;
     }
 
     let mut leases = Leases::default();
-    rows.begin(KEY)?;
-    let mut keys = Keys { rows: &mut *rows, last_revision, count: 0, latest: 0, progress };
+    rows.start_bucket(KEY_BUCKET)?;
+    let mut keys = KeyBucketWriter { rows: &mut *rows, last_revision, count: 0, latest: 0, progress };
     if let Some(bucket) = snapshot.bucket(b"key")? {
         keys.copy(&bucket)?;
     }
-    let of_snapshot = keys.count;
+    let snapshot_rows = keys.count;
     if let Some(changes) = changes {
         while let Some(change) = changes.next().map_err(Error::Changes)? {
             match change {
@@ -143,11 +143,11 @@ pub(crate) fn copy(
         }
     }
     let mut written =
-        Written { rows: keys.count, changes: keys.count - of_snapshot, latest: keys.latest, compacted, bumped: None };
+        RestoreStats { rows: keys.count, changes: keys.count - snapshot_rows, latest: keys.latest, compacted, bumped: None };
     written.bumped = bumped(written.latest, bump_revision)?;
     if let Some(bumped) = written.bumped {
         // Like etcd, adds a row without a value: only its revision matters.
-        rows.put(KEY, &Revision::new(bumped, 0).to_bytes(), &[])?;
+        rows.put(KEY_BUCKET, &Revision::new(bumped, 0).to_bytes(), &[])?;
         meta.insert(b"scheduledCompactRev".to_vec(), Revision::new(bumped, 0).to_bytes().to_vec());
     }
 
@@ -169,7 +169,7 @@ pub(crate) fn copy(
 }
 
 /// Writer of the bucket `key`. Expects the rows in order.
-struct Keys<'a> {
+struct KeyBucketWriter<'a> {
     rows: &'a mut dyn Rows,
     last_revision: Option<i64>,
     count: u64,
@@ -177,7 +177,7 @@ struct Keys<'a> {
     progress: &'a mut dyn FnMut(usize),
 }
 
-impl Keys<'_> {
+impl KeyBucketWriter<'_> {
     /// Copies the rows up to `last_revision`.
     fn copy(&mut self, bucket: &Bucket<'_>) -> Result<(), Error> {
         let mut rows = bucket.rows();
@@ -195,7 +195,7 @@ impl Keys<'_> {
         if self.last_revision.is_some_and(|last| last < revision) {
             return Ok(false);
         }
-        self.rows.put(KEY, key, value)?;
+        self.rows.put(KEY_BUCKET, key, value)?;
         self.count += 1;
         self.latest = revision;
         (self.progress)(key.len() + value.len());
@@ -206,12 +206,12 @@ impl Keys<'_> {
 fn bumped(latest: i64, amount: Option<u64>) -> Result<Option<i64>, Error> {
     let Some(amount) = amount else { return Ok(None) };
     let bumped = i64::try_from(amount).ok().and_then(|amount| latest.checked_add(amount));
-    bumped.map(Some).ok_or(Error::BumpTooFar { amount, latest })
+    bumped.map(Some).ok_or(Error::BumpOverflow { amount, latest })
 }
 
 fn compacted(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<i64, Error> {
     let mut compacted = -1;
-    for revision in COMPACTIONS.iter().filter_map(|name| meta.get(*name)) {
+    for revision in COMPACTION_KEYS.iter().filter_map(|name| meta.get(*name)) {
         let revision = RevisionKey::parse(revision)?.revision.main;
         // Zero means that no compaction was scheduled.
         if revision > 0 {
@@ -222,9 +222,9 @@ fn compacted(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<i64, Error> {
 }
 
 fn copy_bucket(from: &Reader, name: &[u8], to: &mut dyn Rows, progress: &mut dyn FnMut(usize)) -> Result<(), Error> {
-    let damaged = |_| bbolt::Error::Damaged { page: 0, reason: "a bucket name isn't valid UTF-8" };
-    let bucket = std::str::from_utf8(name).map_err(damaged)?;
-    to.begin(bucket)?;
+    let corrupt = |_| bbolt::Error::Damaged { page: 0, reason: "a bucket name isn't valid UTF-8" };
+    let bucket = std::str::from_utf8(name).map_err(corrupt)?;
+    to.start_bucket(bucket)?;
     if let Some(from) = from.bucket(name)? {
         let mut rows = from.rows();
         while let Some(row) = rows.next()? {
@@ -248,7 +248,7 @@ fn all_rows(from: &Reader, name: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Err
 }
 
 fn put_all(to: &mut dyn Rows, bucket: &str, rows: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), Error> {
-    to.begin(bucket)?;
+    to.start_bucket(bucket)?;
     rows.iter().try_for_each(|(key, value)| to.put(bucket, key, value))
 }
 
@@ -265,18 +265,18 @@ mod tests {
     /// Rows of the bucket `key`.
     type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-    struct List(std::vec::IntoIter<Change>);
+    struct ChangeList(std::vec::IntoIter<Change>);
 
-    impl Changes for List {
+    impl Changes for ChangeList {
         fn next(&mut self) -> Result<Option<Change>, Box<dyn std::error::Error + Send + Sync>> {
             Ok(self.0.next())
         }
     }
 
-    fn list(rows: &Rows, leases: &[(i64, i64)]) -> List {
+    fn list(rows: &Rows, leases: &[(i64, i64)]) -> ChangeList {
         let rows = rows.iter().map(|(key, value)| Change::Row { key: key.clone().into(), value: value.clone().into() });
         let leases = leases.iter().map(|(id, ttl_s)| Change::Lease { id: *id, ttl_s: *ttl_s });
-        List(leases.chain(rows).collect::<Vec<_>>().into_iter())
+        ChangeList(leases.chain(rows).collect::<Vec<_>>().into_iter())
     }
 
     fn rows(mains: RangeInclusive<i64>) -> Rows {
@@ -294,9 +294,9 @@ mod tests {
         Reader::new(writer.finish().unwrap().0).unwrap()
     }
 
-    fn written(snapshot: &Reader, contents: Contents<'_>) -> Result<(Reader, Written), Error> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("db");
+    fn restore(snapshot: &Reader, contents: Contents<'_>) -> Result<(Reader, RestoreStats), Error> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
         let written = write(snapshot, &path, None, contents, &mut |_| {})?;
         let reader = Reader::open(&path).unwrap();
         reader.check().unwrap();
@@ -335,7 +335,7 @@ mod tests {
             let wanted: Rows = all.iter().filter(|row| main(row) <= until).cloned().collect();
             let mut changes = list(&after, &[]);
             let contents = Contents { last_revision: Some(until), changes: Some(&mut changes), ..Contents::default() };
-            let (reader, written) = written(&snapshot(&before, 0, &[]), contents).unwrap();
+            let (reader, written) = restore(&snapshot(&before, 0, &[]), contents).unwrap();
             prop_assert_eq!(key_rows(&reader), wanted.clone());
             prop_assert_eq!((written.rows, written.latest), (wanted.len() as u64, until));
         }
@@ -350,8 +350,8 @@ mod tests {
             bump_revision: Some(100),
             ..Contents::default()
         };
-        let (reader, written) = written(&snapshot(&rows(2..=4), 0, &[]), contents).unwrap();
-        assert_eq!(written, Written { rows: 6, changes: 3, latest: 7, compacted: -1, bumped: Some(107) });
+        let (reader, written) = restore(&snapshot(&rows(2..=4), 0, &[]), contents).unwrap();
+        assert_eq!(written, RestoreStats { rows: 6, changes: 3, latest: 7, compacted: -1, bumped: Some(107) });
         let bumped = Revision::new(107, 0).to_bytes().to_vec();
         assert_eq!(key_rows(&reader).last(), Some(&(bumped.clone(), Vec::new())));
         assert_eq!(all_rows(&reader, "meta").unwrap()[&b"scheduledCompactRev".to_vec()], bumped);
@@ -360,7 +360,7 @@ mod tests {
     #[test]
     fn compacted_target_revision_is_rejected() {
         let snapshot = snapshot(&rows(5..=9), 6, &[]);
-        let until = |revision| written(&snapshot, Contents { last_revision: Some(revision), ..Contents::default() });
+        let until = |revision| restore(&snapshot, Contents { last_revision: Some(revision), ..Contents::default() });
         assert!(matches!(until(5), Err(Error::Compacted { wanted: 5, compacted: 6 })));
         assert_eq!(until(6).unwrap().1.latest, 6);
     }
@@ -369,7 +369,7 @@ mod tests {
     fn changes_overlapping_snapshot_are_rejected() {
         let mut changes = list(&rows(4..=5), &[]);
         let contents = Contents { changes: Some(&mut changes), ..Contents::default() };
-        let error = written(&snapshot(&rows(2..=4), 0, &[]), contents).unwrap_err();
+        let error = restore(&snapshot(&rows(2..=4), 0, &[]), contents).unwrap_err();
         assert!(matches!(error, Error::Database(bbolt::Error::KeyOrder { .. })), "{error}");
     }
 
@@ -378,23 +378,23 @@ mod tests {
         let old = [(3, 30, 7), (5, 50, 9), (8, 80, 2)].map(|(id, ttl, remaining_ttl)| Lease { id, ttl, remaining_ttl });
         let snapshot = snapshot(&rows(2..=4), 0, &old);
         let mut changes = list(&rows(5..=5), &[(9, 90), (5, 55), (4, 40), (3, 30)]);
-        let (reader, _) = written(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
+        let (reader, _) = restore(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
         assert_eq!(leases(&reader), [(3, 30, 7), (4, 40, 0), (5, 55, 0), (8, 80, 2), (9, 90, 0)]);
 
         let lost = |id| Change::LostLease { id, ttl_s: 60 };
         let known = Change::Lease { id: 9, ttl_s: 90 };
-        let mut changes = List(vec![known, lost(9), lost(8), lost(2)].into_iter());
-        let (reader, _) = written(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
+        let mut changes = ChangeList(vec![known, lost(9), lost(8), lost(2)].into_iter());
+        let (reader, _) = restore(&snapshot, Contents { changes: Some(&mut changes), ..Contents::default() }).unwrap();
         assert_eq!(leases(&reader), [(2, 60, 0), (3, 30, 7), (5, 50, 9), (8, 80, 2), (9, 90, 0)]);
 
         let (reader, _) =
-            written(&snapshot, Contents { remaining_ttl_s: Some(86_400), ..Contents::default() }).unwrap();
+            restore(&snapshot, Contents { remaining_ttl_s: Some(86_400), ..Contents::default() }).unwrap();
         assert_eq!(leases(&reader), [(3, 30, 86_400), (5, 50, 86_400), (8, 80, 86_400)]);
     }
 
     #[test]
     fn snapshot_membership_is_kept_without_new_cluster() {
-        let (reader, _) = written(&snapshot(&rows(2..=4), 0, &[]), Contents::default()).unwrap();
+        let (reader, _) = restore(&snapshot(&rows(2..=4), 0, &[]), Contents::default()).unwrap();
         assert_eq!(all_rows(&reader, "members").unwrap().len(), 1);
         assert_eq!(all_rows(&reader, "meta").unwrap().len(), 1);
     }

@@ -10,7 +10,7 @@ pub enum Error {
     #[error("{0}")]
     Members(String),
     #[error("mkdir {}", path.display())]
-    Folder { path: PathBuf, source: io::Error },
+    CreateDir { path: PathBuf, source: io::Error },
     #[error("another restore to {} is running", .0.display())]
     Locked(PathBuf),
     #[error("could not remove {}, left over from an interrupted restore", path.display())]
@@ -28,11 +28,11 @@ pub enum Error {
     #[error("could not write the store")]
     Store(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("could not write the WAL")]
-    Log(#[from] quorate_wal::Error),
+    Wal(#[from] quorate_wal::Error),
     #[error(transparent)]
     Revision(#[from] revision::Error),
     #[error("--bump-revision={amount} is too large: the latest revision is {latest}")]
-    BumpTooFar { amount: u64, latest: i64 },
+    BumpOverflow { amount: u64, latest: i64 },
     #[error("revision {wanted} is compacted: the snapshot's oldest revision is {compacted}")]
     Compacted { wanted: i64, compacted: i64 },
     #[error(

@@ -56,7 +56,7 @@ impl Leases {
         if from.is_none() && self.0.is_empty() {
             return Ok(());
         }
-        to.begin(BUCKET)?;
+        to.start_bucket(BUCKET)?;
         let mut put = |id: &[u8], mut lease: Lease| {
             lease.remaining_ttl = remaining_ttl_s.unwrap_or(lease.remaining_ttl);
             to.put(BUCKET, id, &lease.encode_to_vec())

@@ -13,10 +13,10 @@ use quorate_format::data_dir::{MEMBER, RESTORING};
 use quorate_format::wal::SegmentName;
 
 /// Staging directory for the WAL, inside `--wal-dir`.
-pub(crate) const STAGED_LOG: &str = "restoring";
+pub(crate) const WAL_STAGING_DIR: &str = "restoring";
 /// Marker file in the staging directory that identifies the restored WAL segment. It is ignored once that directory is
 /// renamed to `member`.
-pub(crate) const NOTE: &str = "restored-log";
+pub(crate) const WAL_MARKER: &str = "restored-log";
 /// Exists at the root of many file systems, so it doesn't make a directory non-empty.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
@@ -26,40 +26,40 @@ pub struct Leftovers {
     /// In removal order. The directory with the marker file is last, so that an interrupted cleanup can be resumed.
     paths: Vec<PathBuf>,
     /// The data directory and `--wal-dir`. One may be inside the other.
-    folders: Vec<PathBuf>,
+    dirs: Vec<PathBuf>,
 }
 
 impl Leftovers {
     /// Lists the leftovers without changing anything. There are none if the data directory already has a member.
     pub fn find(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
-        if exists(&data_dir.join(MEMBER)) { Self::default() } else { Self::of_unfinished(data_dir, wal_dir) }
+        if exists(&data_dir.join(MEMBER)) { Self::default() } else { Self::find_unfinished(data_dir, wal_dir) }
     }
 
     /// Like [`find`](Self::find), but ignores an existing member. For cleaning up the caller's own failed restore.
-    pub(crate) fn of_unfinished(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
-        let store = data_dir.join(RESTORING);
-        let log = wal_dir.map(|wal_dir| (segment_in(wal_dir), wal_dir.join(STAGED_LOG)));
+    pub(crate) fn find_unfinished(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
+        let staging_dir = data_dir.join(RESTORING);
+        let wal_paths = wal_dir.map(|wal_dir| (segment_in(wal_dir), wal_dir.join(WAL_STAGING_DIR)));
         let mut paths = Vec::new();
-        if let Some((segment, staged)) = log {
-            if is_noted(&store, &segment) {
+        if let Some((segment, staged)) = wal_paths {
+            if matches_wal_marker(&staging_dir, &segment) {
                 paths.push(segment);
             }
             paths.push(staged);
         }
-        paths.push(store);
+        paths.push(staging_dir);
         paths.retain(|path| exists(path));
-        Self { paths, folders: [Some(data_dir), wal_dir].into_iter().flatten().map(Path::to_owned).collect() }
+        Self { paths, dirs: [Some(data_dir), wal_dir].into_iter().flatten().map(Path::to_owned).collect() }
     }
 
     /// Returns whether a directory is empty apart from these leftovers and `lost+found`.
-    pub fn are_all_in(&self, folder: &Path) -> bool {
-        let is_free = |entry: fs::DirEntry| {
+    pub fn is_otherwise_empty(&self, dir: &Path) -> bool {
+        let is_ignorable = |entry: fs::DirEntry| {
             let path = entry.path();
             entry.file_name() == LOST_AND_FOUND
                 || self.paths.contains(&path)
-                || self.folders.iter().any(|folder| folder.starts_with(&path)) && self.are_all_in(&path)
+                || self.dirs.iter().any(|dir| dir.starts_with(&path)) && self.is_otherwise_empty(&path)
         };
-        fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_free)))
+        fs::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_ignorable)))
     }
 
     /// Removes the leftovers. Stops at the first failure, and returns its path.
@@ -70,8 +70,8 @@ impl Leftovers {
 
 /// Removes a file or directory, and fsyncs its parent.
 fn remove(path: &Path) -> io::Result<()> {
-    let is_folder = fs::symlink_metadata(path)?.is_dir();
-    if is_folder {
+    let is_dir = fs::symlink_metadata(path)?.is_dir();
+    if is_dir {
         fs::remove_dir_all(path)?
     } else {
         fs::remove_file(path)?
@@ -80,27 +80,27 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the path of the only segment of a new WAL.
-pub(crate) fn segment_in(folder: &Path) -> PathBuf {
-    folder.join(SegmentName::default().to_string())
+pub(crate) fn segment_in(dir: &Path) -> PathBuf {
+    dir.join(SegmentName::default().to_string())
 }
 
-/// Writes the marker file for `segment` into the staging directory `store`.
-pub(crate) fn note(store: &Path, segment: &Path) -> io::Result<()> {
-    let mut file = File::create(store.join(NOTE))?;
-    file.write_all(describe(segment)?.as_bytes())?;
+/// Writes the marker file for `segment` into the staging directory `staging_dir`.
+pub(crate) fn write_wal_marker(staging_dir: &Path, segment: &Path) -> io::Result<()> {
+    let mut file = File::create(staging_dir.join(WAL_MARKER))?;
+    file.write_all(fingerprint(segment)?.as_bytes())?;
     file.sync_all()?;
-    sync(store)
+    sync(staging_dir)
 }
 
-fn is_noted(store: &Path, segment: &Path) -> bool {
-    let note = fs::read_to_string(store.join(NOTE));
-    note.is_ok_and(|note| describe(segment).is_ok_and(|found| found == note))
+fn matches_wal_marker(staging_dir: &Path, segment: &Path) -> bool {
+    let marker = fs::read_to_string(staging_dir.join(WAL_MARKER));
+    marker.is_ok_and(|marker| fingerprint(segment).is_ok_and(|found| found == marker))
 }
 
 /// Identifies a segment by size and mtime. Both survive a rename, but any write by a server changes the mtime.
-fn describe(segment: &Path) -> io::Result<String> {
-    let about = fs::metadata(segment)?;
-    Ok(format!("{} {} {}\n", about.len(), about.mtime(), about.mtime_nsec()))
+fn fingerprint(segment: &Path) -> io::Result<String> {
+    let metadata = fs::metadata(segment)?;
+    Ok(format!("{} {} {}\n", metadata.len(), metadata.mtime(), metadata.mtime_nsec()))
 }
 
 pub(crate) fn exists(path: &Path) -> bool {
@@ -111,6 +111,6 @@ pub(crate) fn parent(path: &Path) -> &Path {
     path.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-pub(crate) fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+pub(crate) fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
 }

@@ -6,7 +6,7 @@
 //! - [`Cluster`]: the new members and their ids, validated as etcd does at bootstrap.
 //! - [`database`]: copies the keys, appends the changes and writes the new membership.
 //! - [`store`]: Quorate's own format.
-//! - [`Folders`]: locks the directories against other restores, and cleans up after an interrupted one.
+//! - [`TargetDirs`]: locks the directories against other restores, and cleans up after an interrupted one.
 //! - [`Staging`]: the directory while it is being written. It is renamed into place once complete.
 //! - [`repair`]: copies an existing member to a new data directory, for `etcdutl repair`.
 //!
@@ -15,11 +15,11 @@
 mod cluster;
 pub mod database;
 mod error;
-mod folders;
+mod target_dirs;
 mod initial;
 mod leases;
 mod leftovers;
-mod log;
+mod etcd_wal;
 pub mod peer_url;
 pub mod repair;
 mod staging;
@@ -27,6 +27,6 @@ pub mod store;
 
 pub use cluster::{Cluster, Member};
 pub use error::Error;
-pub use folders::Folders;
+pub use target_dirs::TargetDirs;
 pub use leftovers::Leftovers;
 pub use staging::{Format, Staging};

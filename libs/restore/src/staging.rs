@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use quorate_format::bbolt::Reader;
 use quorate_format::data_dir::{MEMBER, RESTORING};
 
-use crate::database::{self, Contents, Written};
-use crate::leftovers::{self, NOTE, STAGED_LOG, exists, segment_in, sync};
-use crate::{Cluster, Error, Folders, Leftovers, log, store};
+use crate::database::{self, Contents, RestoreStats};
+use crate::leftovers::{self, WAL_MARKER, WAL_STAGING_DIR, exists, segment_in, sync};
+use crate::{Cluster, Error, TargetDirs, Leftovers, etcd_wal, store};
 
 /// Format of a data directory.
 #[derive(Clone, Copy, Debug)]
@@ -21,13 +21,13 @@ pub enum Format {
     /// etcd's format, which either server accepts. Quorate copies the data into a store at its first start.
     Etcd,
     /// Quorate's own format.
-    Quorate(store::Begin),
+    Quorate(store::StoreFactory),
 }
 
 /// A data directory that is being written. Dropping it before [`Staging::publish`] removes its files.
 #[must_use = "a directory that isn't published disappears"]
 pub struct Staging<'a> {
-    folders: &'a Folders,
+    dirs: &'a TargetDirs,
     format: Format,
     /// Temporary name of `member`.
     member: PathBuf,
@@ -36,38 +36,38 @@ pub struct Staging<'a> {
     /// Whether this restore has renamed its staging directory to `member`.
     in_place: bool,
     published: bool,
-    tell_leftover: TellLeftover,
+    on_cleanup_error: CleanupErrorHandler,
 }
 
 /// Called with the path of a file or directory that could not be removed.
-pub type TellLeftover = fn(&Path, &io::Error);
+pub type CleanupErrorHandler = fn(&Path, &io::Error);
 
 /// A step of [`Staging::publish`]. The last one is the commit point. After a crash before it, no server starts, and the
 /// next restore starts over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum PublishStep {
     /// Makes all files durable.
     Sync,
     /// Writes the marker file that ties the WAL to this restore.
-    Note,
+    WriteMarker,
     /// Moves the WAL into `--wal-dir`, if set. This precedes the store: a server that found `member` without a WAL
     /// would start as a new member.
-    Log,
-    Member,
+    RenameWal,
+    RenameMember,
 }
 
-const STEPS: [Step; 4] = [Step::Sync, Step::Note, Step::Log, Step::Member];
+const STEPS: [PublishStep; 4] = [PublishStep::Sync, PublishStep::WriteMarker, PublishStep::RenameWal, PublishStep::RenameMember];
 
 impl<'a> Staging<'a> {
     /// Creates the directories under temporary names.
-    pub fn create(folders: &'a Folders, format: Format, tell_leftover: TellLeftover) -> Result<Self, Error> {
-        let member = folders.data_dir.join(RESTORING);
-        let wal = folders.wal_dir.as_ref().map_or_else(|| member.join("wal"), |wal_dir| wal_dir.join(STAGED_LOG));
+    pub fn create(dirs: &'a TargetDirs, format: Format, on_cleanup_error: CleanupErrorHandler) -> Result<Self, Error> {
+        let member = dirs.data_dir.join(RESTORING);
+        let wal = dirs.wal_dir.as_ref().map_or_else(|| member.join("wal"), |wal_dir| wal_dir.join(WAL_STAGING_DIR));
         let snap = member.join("snap");
-        let staging = Self { folders, format, member, snap, wal, in_place: false, published: false, tell_leftover };
+        let staging = Self { dirs, format, member, snap, wal, in_place: false, published: false, on_cleanup_error };
         for path in [&staging.snap, &staging.wal] {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-            created.map_err(|source| Error::Folder { path: path.clone(), source })?;
+            created.map_err(|source| Error::CreateDir { path: path.clone(), source })?;
         }
         Ok(staging)
     }
@@ -79,11 +79,11 @@ impl<'a> Staging<'a> {
         cluster: &Cluster,
         contents: Contents<'_>,
         progress: &mut dyn FnMut(usize),
-    ) -> Result<Written, Error> {
+    ) -> Result<RestoreStats, Error> {
         match self.format {
             Format::Etcd => database::write(snapshot, &self.snap.join("db"), Some(cluster), contents, progress),
-            Format::Quorate(begin) => {
-                let mut store = begin(&self.member.join("store"))?;
+            Format::Quorate(create_store) => {
+                let mut store = create_store(&self.member.join("store"))?;
                 let written = database::copy(snapshot, &mut *store, Some(cluster), contents, progress)?;
                 store.finish(&cluster.membership())?;
                 Ok(written)
@@ -91,31 +91,31 @@ impl<'a> Staging<'a> {
         }
     }
 
-    pub fn write_log(&self, cluster: &Cluster) -> Result<(), Error> {
+    pub fn write_wal(&self, cluster: &Cluster) -> Result<(), Error> {
         match self.format {
-            Format::Etcd => log::write(&self.wal, &self.snap, cluster),
-            Format::Quorate(_) => store::write_log(&self.wal, cluster),
+            Format::Etcd => etcd_wal::write(&self.wal, &self.snap, cluster),
+            Format::Quorate(_) => store::write_wal(&self.wal, cluster),
         }
     }
 
     /// Fsyncs everything, then renames the WAL and the member directory into place.
     pub fn publish(mut self) -> Result<(), Error> {
-        STEPS.into_iter().try_for_each(|step| self.take(step)).map_err(Error::Publish)?;
+        STEPS.into_iter().try_for_each(|step| self.run_step(step)).map_err(Error::Publish)?;
         self.published = true;
-        self.tidy();
+        self.clean_up();
         Ok(())
     }
 
-    fn take(&mut self, step: Step) -> io::Result<()> {
-        let Folders { data_dir, wal_dir, .. } = self.folders;
+    fn run_step(&mut self, step: PublishStep) -> io::Result<()> {
+        let TargetDirs { data_dir, wal_dir, .. } = self.dirs;
         match (step, wal_dir) {
-            (Step::Sync, _) => {
-                sync_folders(&self.wal)?;
-                sync_folders(&self.member)?;
-                self.folders.sync_names()
+            (PublishStep::Sync, _) => {
+                sync_dirs(&self.wal)?;
+                sync_dirs(&self.member)?;
+                self.dirs.sync_parents()
             }
-            (Step::Note, Some(_)) => leftovers::note(&self.member, &segment_in(&self.wal)),
-            (Step::Log, Some(wal_dir)) => {
+            (PublishStep::WriteMarker, Some(_)) => leftovers::write_wal_marker(&self.member, &segment_in(&self.wal)),
+            (PublishStep::RenameWal, Some(wal_dir)) => {
                 let segment = segment_in(wal_dir);
                 // A rename would silently overwrite an existing segment.
                 if exists(&segment) {
@@ -124,8 +124,8 @@ impl<'a> Staging<'a> {
                 fs::rename(segment_in(&self.wal), segment)?;
                 sync(wal_dir)
             }
-            (Step::Note | Step::Log, None) => Ok(()),
-            (Step::Member, _) => {
+            (PublishStep::WriteMarker | PublishStep::RenameWal, None) => Ok(()),
+            (PublishStep::RenameMember, _) => {
                 fs::rename(&self.member, data_dir.join(MEMBER))?;
                 self.in_place = true;
                 sync(data_dir)
@@ -134,14 +134,14 @@ impl<'a> Staging<'a> {
     }
 
     /// Removes the marker file and the WAL staging directory. Both are harmless if this fails.
-    fn tidy(&self) {
-        if self.folders.wal_dir.is_none() {
+    fn clean_up(&self) {
+        if self.dirs.wal_dir.is_none() {
             return;
         }
-        let note = self.folders.data_dir.join(MEMBER).join(NOTE);
-        for (removed, path) in [(fs::remove_file(&note), &note), (fs::remove_dir(&self.wal), &self.wal)] {
+        let marker = self.dirs.data_dir.join(MEMBER).join(WAL_MARKER);
+        for (removed, path) in [(fs::remove_file(&marker), &marker), (fs::remove_dir(&self.wal), &self.wal)] {
             if let Err(error) = removed {
-                (self.tell_leftover)(path, &error);
+                (self.on_cleanup_error)(path, &error);
             }
         }
     }
@@ -152,29 +152,29 @@ impl Drop for Staging<'_> {
         if self.published {
             return;
         }
-        let Folders { data_dir, wal_dir, .. } = self.folders;
+        let TargetDirs { data_dir, wal_dir, .. } = self.dirs;
         // Undo the rename first, so that a crash during cleanup can't leave a partial `member` directory.
         if self.in_place
             && let Err(error) = fs::rename(data_dir.join(MEMBER), &self.member)
         {
-            (self.tell_leftover)(&data_dir.join(MEMBER), &error);
+            (self.on_cleanup_error)(&data_dir.join(MEMBER), &error);
             return;
         }
-        if let Err((path, error)) = Leftovers::of_unfinished(data_dir, wal_dir.as_deref()).remove() {
-            (self.tell_leftover)(path, &error);
+        if let Err((path, error)) = Leftovers::find_unfinished(data_dir, wal_dir.as_deref()).remove() {
+            (self.on_cleanup_error)(path, &error);
         }
     }
 }
 
 /// Syncs a directory and all directories in it. Their files are durable already.
-fn sync_folders(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn sync_dirs(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            sync_folders(&entry.path())?;
+            sync_dirs(&entry.path())?;
         }
     }
-    sync(folder)
+    sync(dir)
 }
 
 #[cfg(test)]
@@ -186,34 +186,34 @@ mod tests {
     use super::*;
 
     /// Returns (data directory, `--wal-dir`) pairs: the default, a separate volume, and a sibling of `member`.
-    fn layouts(folder: &Path) -> [(PathBuf, Option<PathBuf>); 3] {
-        let data_dir = folder.join("data");
+    fn layouts(dir: &Path) -> [(PathBuf, Option<PathBuf>); 3] {
+        let data_dir = dir.join("data");
         [
             (data_dir.clone(), None),
-            (data_dir.clone(), Some(folder.join("volume"))),
+            (data_dir.clone(), Some(dir.join("volume"))),
             (data_dir.clone(), Some(data_dir.join("log"))),
         ]
     }
 
     /// Writes a whole data directory under its temporary name.
-    fn write(folders: &Folders) -> Staging<'_> {
+    fn write(dirs: &TargetDirs) -> Staging<'_> {
         let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
         rows.put("auth", b"a", b"b").unwrap();
         let snapshot = Reader::new(rows.finish().unwrap().0).unwrap();
         let url = "http://127.0.0.1:2380";
         let cluster = Cluster::from_flags(&format!("a={url}"), "token", url, "a").unwrap();
         let staging =
-            Staging::create(folders, Format::Etcd, |path, error| panic!("{}: {error}", path.display())).unwrap();
+            Staging::create(dirs, Format::Etcd, |path, error| panic!("{}: {error}", path.display())).unwrap();
         staging.write_data(&snapshot, &cluster, Contents::default(), &mut |_| {}).unwrap();
-        staging.write_log(&cluster).unwrap();
+        staging.write_wal(&cluster).unwrap();
         staging
     }
 
     /// Runs a restore through `steps`, then skips its cleanup, as if the process were killed.
-    fn interrupt(data_dir: &Path, wal_dir: Option<&Path>, steps: &[Step]) {
-        let folders = Folders::lock(data_dir, wal_dir).unwrap();
-        let mut staging = write(&folders);
-        steps.iter().for_each(|step| staging.take(*step).unwrap());
+    fn interrupt(data_dir: &Path, wal_dir: Option<&Path>, steps: &[PublishStep]) {
+        let dirs = TargetDirs::lock(data_dir, wal_dir).unwrap();
+        let mut staging = write(&dirs);
+        steps.iter().for_each(|step| staging.run_step(*step).unwrap());
         std::mem::forget(staging);
     }
 
@@ -226,24 +226,24 @@ mod tests {
 
     #[test]
     fn restore_killed_before_last_step_can_be_retried() {
-        for taken in 0..STEPS.len() {
-            let folder = tempfile::tempdir().unwrap();
-            for (data_dir, wal_dir) in layouts(folder.path()) {
+        for completed in 0..STEPS.len() {
+            let dir = tempfile::tempdir().unwrap();
+            for (data_dir, wal_dir) in layouts(dir.path()) {
                 let wal_dir = wal_dir.as_deref();
-                interrupt(&data_dir, wal_dir, &STEPS[..taken]);
+                interrupt(&data_dir, wal_dir, &STEPS[..completed]);
                 // The staging directory keeps a server from starting.
-                assert!(data_dir.join(RESTORING).exists() && !data_dir.join(MEMBER).exists(), "{taken}");
+                assert!(data_dir.join(RESTORING).exists() && !data_dir.join(MEMBER).exists(), "{completed}");
                 let leftovers = Leftovers::find(&data_dir, wal_dir);
-                assert!(leftovers.are_all_in(&data_dir), "{taken}: {leftovers:?}");
-                assert!(wal_dir.is_none_or(|wal_dir| leftovers.are_all_in(wal_dir)), "{taken}: {leftovers:?}");
+                assert!(leftovers.is_otherwise_empty(&data_dir), "{completed}: {leftovers:?}");
+                assert!(wal_dir.is_none_or(|wal_dir| leftovers.is_otherwise_empty(wal_dir)), "{completed}: {leftovers:?}");
 
-                let folders = Folders::lock(&data_dir, wal_dir).unwrap();
-                write(&folders).publish().unwrap();
+                let dirs = TargetDirs::lock(&data_dir, wal_dir).unwrap();
+                write(&dirs).publish().unwrap();
                 assert_complete(&data_dir, wal_dir);
-                assert!(!data_dir.join(MEMBER).join(NOTE).exists());
-                assert!(wal_dir.is_none_or(|wal_dir| !wal_dir.join(STAGED_LOG).exists()));
+                assert!(!data_dir.join(MEMBER).join(WAL_MARKER).exists());
+                assert!(wal_dir.is_none_or(|wal_dir| !wal_dir.join(WAL_STAGING_DIR).exists()));
                 fs::remove_dir_all(&data_dir).unwrap();
-                let _ = fs::remove_dir_all(folder.path().join("volume"));
+                let _ = fs::remove_dir_all(dir.path().join("volume"));
             }
         }
     }
@@ -251,89 +251,89 @@ mod tests {
     #[test]
     fn restore_killed_after_last_step_is_complete() {
         for at in 0..3 {
-            let folder = tempfile::tempdir().unwrap();
-            let (data_dir, wal_dir) = &layouts(folder.path())[at];
+            let dir = tempfile::tempdir().unwrap();
+            let (data_dir, wal_dir) = &layouts(dir.path())[at];
             interrupt(data_dir, wal_dir.as_deref(), &STEPS);
-            assert!(!Leftovers::find(data_dir, wal_dir.as_deref()).are_all_in(data_dir));
-            drop(Folders::lock(data_dir, wal_dir.as_deref()).unwrap());
+            assert!(!Leftovers::find(data_dir, wal_dir.as_deref()).is_otherwise_empty(data_dir));
+            drop(TargetDirs::lock(data_dir, wal_dir.as_deref()).unwrap());
             assert_complete(data_dir, wal_dir.as_deref());
         }
     }
 
     #[test]
     fn interrupted_cleanup_is_resumed() {
-        let folder = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (dir.path().join("data"), dir.path().join("volume"));
         for removed in 0..3 {
             interrupt(&data_dir, Some(&wal_dir), &STEPS[..3]);
-            let order = [segment_in(&wal_dir), wal_dir.join(STAGED_LOG), data_dir.join(RESTORING)];
+            let order = [segment_in(&wal_dir), wal_dir.join(WAL_STAGING_DIR), data_dir.join(RESTORING)];
             for path in &order[..removed] {
                 if path.is_dir() { fs::remove_dir_all(path).unwrap() } else { fs::remove_file(path).unwrap() }
             }
-            drop(Folders::lock(&data_dir, Some(&wal_dir)).unwrap());
+            drop(TargetDirs::lock(&data_dir, Some(&wal_dir)).unwrap());
             assert!(order.iter().all(|path| !path.exists()), "{removed}");
         }
     }
 
     #[test]
     fn cleanup_keeps_wal_of_another_member() {
-        let folder = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (dir.path().join("data"), dir.path().join("volume"));
         let segment = segment_in(&wal_dir);
-        let stays = |data_dir: &Path| {
-            assert!(!Leftovers::find(data_dir, Some(&wal_dir)).are_all_in(&wal_dir));
-            drop(Folders::lock(data_dir, Some(&wal_dir)).unwrap());
+        let assert_wal_kept = |data_dir: &Path| {
+            assert!(!Leftovers::find(data_dir, Some(&wal_dir)).is_otherwise_empty(&wal_dir));
+            drop(TargetDirs::lock(data_dir, Some(&wal_dir)).unwrap());
             assert!(segment.exists());
         };
         // Another member has created its WAL after the restore was killed.
         interrupt(&data_dir, Some(&wal_dir), &STEPS[..2]);
         fs::write(&segment, "log").unwrap();
-        stays(&data_dir);
+        assert_wal_kept(&data_dir);
         fs::remove_file(&segment).unwrap();
 
         // A server has used the restored WAL.
         interrupt(&data_dir, Some(&wal_dir), &STEPS[..3]);
         File::options().write(true).open(&segment).unwrap().set_len(1 << 20).unwrap();
-        stays(&data_dir);
+        assert_wal_kept(&data_dir);
         fs::remove_file(&segment).unwrap();
 
         // The WAL belongs to another data directory.
         interrupt(&data_dir, Some(&wal_dir), &STEPS);
-        stays(&folder.path().join("other"));
+        assert_wal_kept(&dir.path().join("other"));
     }
 
     #[test]
     fn failed_restore_keeps_files_it_did_not_create() {
-        let folder = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
-        let folders = Folders::lock(&data_dir, Some(&wal_dir)).unwrap();
-        let staging = write(&folders);
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (dir.path().join("data"), dir.path().join("volume"));
+        let dirs = TargetDirs::lock(&data_dir, Some(&wal_dir)).unwrap();
+        let staging = write(&dirs);
         fs::create_dir_all(data_dir.join("member/store")).unwrap();
         assert!(matches!(staging.publish(), Err(Error::Publish(_))));
         assert!(data_dir.join("member/store").exists() && !data_dir.join(RESTORING).exists());
         assert_eq!(fs::read_dir(&wal_dir).unwrap().count(), 0);
         fs::remove_dir_all(data_dir.join(MEMBER)).unwrap();
 
-        let staging = write(&folders);
+        let staging = write(&dirs);
         fs::write(segment_in(&wal_dir), "log").unwrap();
         assert!(matches!(staging.publish(), Err(Error::Publish(_))));
         assert_eq!(fs::read(segment_in(&wal_dir)).unwrap(), b"log");
-        drop(folders);
+        drop(dirs);
         assert!(!data_dir.exists() && wal_dir.exists());
     }
 
     #[test]
     fn concurrent_restores_to_same_directory_are_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (folder.path().join("data"), folder.path().join("volume"));
-        let held = Folders::lock(&data_dir, Some(&wal_dir)).unwrap();
-        assert!(matches!(Folders::lock(&data_dir, None), Err(Error::Locked(path)) if path == data_dir));
-        let other = folder.path().join("other");
-        assert!(matches!(Folders::lock(&other, Some(&wal_dir)), Err(Error::Locked(path)) if path == wal_dir));
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, wal_dir) = (dir.path().join("data"), dir.path().join("volume"));
+        let held = TargetDirs::lock(&data_dir, Some(&wal_dir)).unwrap();
+        assert!(matches!(TargetDirs::lock(&data_dir, None), Err(Error::Locked(path)) if path == data_dir));
+        let other = dir.path().join("other");
+        assert!(matches!(TargetDirs::lock(&other, Some(&wal_dir)), Err(Error::Locked(path)) if path == wal_dir));
         assert!(!other.exists());
         drop(held);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         // `--wal-dir` may be the data directory itself.
-        drop(Folders::lock(&data_dir, Some(&data_dir)).unwrap());
+        drop(TargetDirs::lock(&data_dir, Some(&data_dir)).unwrap());
     }
 }

@@ -7,7 +7,7 @@ use quorate_format::position::Position;
 use quorate_wal::{Metadata, Options, Wal};
 
 use crate::database::Rows;
-use crate::log::{COMMIT_TERM, commit_index};
+use crate::etcd_wal::{COMMIT_TERM, commit_index};
 use crate::{Cluster, Error};
 
 /// A store that is being written. Dropping it before [`Store::finish`] leaves it incomplete.
@@ -18,13 +18,13 @@ pub trait Store: Rows {
 
 /// Creates a store in a new directory. The caller supplies it, because most binaries that use this crate don't link
 /// RocksDB.
-pub type Begin = fn(&Path) -> Result<Box<dyn Store>, Error>;
+pub type StoreFactory = fn(&Path) -> Result<Box<dyn Store>, Error>;
 
 /// Writes an empty WAL that starts after the bootstrap entries, which the store has already applied.
-pub(crate) fn write_log(folder: &Path, cluster: &Cluster) -> Result<(), Error> {
+pub(crate) fn write_wal(dir: &Path, cluster: &Cluster) -> Result<(), Error> {
     let owner = Metadata { node_id: cluster.local_id, cluster_id: cluster.id };
     let last = Position::new(COMMIT_TERM, commit_index(cluster));
-    Ok(Wal::write_after(folder, owner, last, &Options::default())?)
+    Ok(Wal::write_after(dir, owner, last, &Options::default())?)
 }
 
 #[cfg(test)]
@@ -35,18 +35,18 @@ mod tests {
 
     use super::*;
     use crate::database::Contents;
-    use crate::{Folders, Format, Staging};
+    use crate::{TargetDirs, Format, Staging};
 
     /// A fake store that creates one empty file per bucket.
-    struct Buckets(std::path::PathBuf);
+    struct FakeStore(std::path::PathBuf);
 
-    fn begin(folder: &Path) -> Result<Box<dyn Store>, Error> {
-        fs::create_dir(folder).unwrap();
-        Ok(Box::new(Buckets(folder.to_owned())))
+    fn begin(dir: &Path) -> Result<Box<dyn Store>, Error> {
+        fs::create_dir(dir).unwrap();
+        Ok(Box::new(FakeStore(dir.to_owned())))
     }
 
-    impl Rows for Buckets {
-        fn begin(&mut self, bucket: &str) -> Result<(), Error> {
+    impl Rows for FakeStore {
+        fn start_bucket(&mut self, bucket: &str) -> Result<(), Error> {
             fs::write(self.0.join(bucket), "").unwrap();
             Ok(())
         }
@@ -57,7 +57,7 @@ mod tests {
         }
     }
 
-    impl Store for Buckets {
+    impl Store for FakeStore {
         fn finish(self: Box<Self>, membership: &[u8]) -> Result<(), Error> {
             fs::write(self.0.join("complete"), membership).unwrap();
             Ok(())
@@ -73,11 +73,11 @@ mod tests {
     fn restore(data_dir: &Path, wal_dir: Option<&Path>, value: &[u8]) -> Result<Cluster, Error> {
         let url = "http://127.0.0.1:2380";
         let cluster = Cluster::from_flags(&format!("a={url}"), "token", url, "a")?;
-        let folders = Folders::lock(data_dir, wal_dir)?;
+        let dirs = TargetDirs::lock(data_dir, wal_dir)?;
         let staging =
-            Staging::create(&folders, Format::Quorate(begin), |path, error| panic!("{}: {error}", path.display()))?;
+            Staging::create(&dirs, Format::Quorate(begin), |path, error| panic!("{}: {error}", path.display()))?;
         staging.write_data(&snapshot(value), &cluster, Contents::default(), &mut |_| {})?;
-        staging.write_log(&cluster)?;
+        staging.write_wal(&cluster)?;
         assert!(!data_dir.join("member").exists());
         staging.publish()?;
         Ok(cluster)
@@ -85,8 +85,8 @@ mod tests {
 
     #[test]
     fn native_restore_writes_store_and_wal_starting_after_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let (data_dir, own) = (folder.path().join("data"), folder.path().join("volume"));
+        let dir = tempfile::tempdir().unwrap();
+        let (data_dir, own) = (dir.path().join("data"), dir.path().join("volume"));
         for wal_dir in [None, Some(own.as_path())] {
             let cluster = restore(&data_dir, wal_dir, b"b").unwrap();
             assert!(data_dir.join("member/store/complete").exists());
@@ -102,9 +102,9 @@ mod tests {
 
     #[test]
     fn failed_store_write_leaves_no_directory() {
-        let folder = tempfile::tempdir().unwrap();
-        let failure = restore(&folder.path().join("data"), None, b"unreadable").unwrap_err();
+        let dir = tempfile::tempdir().unwrap();
+        let failure = restore(&dir.path().join("data"), None, b"unreadable").unwrap_err();
         assert!(matches!(failure, Error::Store(_)), "{failure}");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

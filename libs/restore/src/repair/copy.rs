@@ -10,45 +10,45 @@ use quorate_wal::{Options, Wal};
 use super::original::Entry;
 use super::{Error, Original, STORE, WAL};
 use crate::leftovers::{exists, sync};
-use crate::staging::TellLeftover;
-use crate::{Folders, Leftovers};
+use crate::staging::CleanupErrorHandler;
+use crate::{TargetDirs, Leftovers};
 
 /// A copy of a member in the staging directory, whose presence keeps a server from starting. Dropping it before
 /// [`MemberCopy::publish`] removes it.
 #[must_use = "a copy that isn't published disappears"]
 pub struct MemberCopy<'a> {
     original: &'a Original,
-    folders: Folders,
+    dirs: TargetDirs,
     /// Temporary name of `member`.
     member: PathBuf,
-    tell_leftover: TellLeftover,
+    on_cleanup_error: CleanupErrorHandler,
 }
 
 impl<'a> MemberCopy<'a> {
     /// Validates and locks the new data directory, and cleans up after an interrupted run. Copies nothing yet.
-    pub fn begin(original: &'a Original, data_dir: &Path, tell_leftover: TellLeftover) -> Result<Self, Error> {
+    pub fn create(original: &'a Original, data_dir: &Path, on_cleanup_error: CleanupErrorHandler) -> Result<Self, Error> {
         if original.overlaps(data_dir) {
             return Err(Error::Nested(data_dir.to_owned()));
         }
-        let check_empty = || match exists(data_dir) && !Leftovers::find(data_dir, None).are_all_in(data_dir) {
+        let check_empty = || match exists(data_dir) && !Leftovers::find(data_dir, None).is_otherwise_empty(data_dir) {
             true => Err(Error::NotEmpty(data_dir.to_owned())),
             false => Ok(()),
         };
         check_empty()?;
-        let folders = Folders::lock(data_dir, None)?;
+        let dirs = TargetDirs::lock(data_dir, None)?;
         // Check again under the lock: its previous holder may have created a member.
         check_empty()?;
         check_space(data_dir, original.size_bytes())?;
         let member = data_dir.join(RESTORING);
         DirBuilder::new().mode(0o700).create(&member).map_err(Error::write(&member))?;
-        Ok(Self { original, folders, member, tell_leftover })
+        Ok(Self { original, dirs, member, on_cleanup_error })
     }
 
     /// Copies and syncs all files. Calls `progress` with the size in bytes of each one.
-    pub fn fill(&self, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
-        for Entry { from, to, about } in self.original.entries.iter().skip(1) {
+    pub fn copy_files(&self, progress: &mut dyn FnMut(u64)) -> Result<(), Error> {
+        for Entry { from, to, metadata } in self.original.entries.iter().skip(1) {
             let to = self.member.join(to);
-            let copied = match about.is_dir() {
+            let copied = match metadata.is_dir() {
                 true => DirBuilder::new().mode(0o700).create(&to),
                 false => copy_file(from, &to).map(&mut *progress),
             };
@@ -65,7 +65,7 @@ impl<'a> MemberCopy<'a> {
     /// Fails if there is a gap between the store's applied index and the WAL's first entry. A store with a truncated
     /// `MANIFEST` opens without error, but at an older state. WAL corruption is left to the server, which can continue
     /// without the WAL.
-    pub fn check_continues(&self, applied: Position) -> Result<(), Error> {
+    pub fn check_no_wal_gap(&self, applied: Position) -> Result<(), Error> {
         let (wal, options) = (self.member.join(WAL), Options::default());
         match Wal::owner(&wal, &options).map(|owner| Wal::readable(&wal, owner, applied, &options)) {
             Some(Err(quorate_wal::Error::Purged { first_index: first, .. })) => {
@@ -77,21 +77,21 @@ impl<'a> MemberCopy<'a> {
 
     /// Applies the original's owners and permissions, and renames the copy into place.
     pub fn publish(self) -> Result<(), Error> {
-        for Entry { from: _, to, about } in self.original.entries.iter().rev() {
+        for Entry { from: _, to, metadata } in self.original.entries.iter().rev() {
             let path = self.member.join(to);
-            inherit(&path, about).and_then(|()| sync(&path)).map_err(Error::write(&path))?;
+            copy_ownership(&path, metadata).and_then(|()| sync(&path)).map_err(Error::write(&path))?;
         }
-        for created in &self.folders.created {
-            inherit(created, &self.original.about).map_err(Error::write(created))?;
+        for created in &self.dirs.created {
+            copy_ownership(created, &self.original.metadata).map_err(Error::write(created))?;
         }
-        let data_dir = &self.folders.data_dir;
-        self.folders.sync_names().map_err(Error::write(data_dir))?;
+        let data_dir = &self.dirs.data_dir;
+        self.dirs.sync_parents().map_err(Error::write(data_dir))?;
         let member = data_dir.join(MEMBER);
         fs::rename(&self.member, &member).map_err(Error::write(&member))?;
         sync(data_dir).map_err(Error::write(data_dir)).inspect_err(|_| {
             // A failed run must leave no member.
             if let Err(error) = fs::rename(&member, &self.member) {
-                (self.tell_leftover)(&member, &error);
+                (self.on_cleanup_error)(&member, &error);
             }
         })
     }
@@ -99,8 +99,8 @@ impl<'a> MemberCopy<'a> {
 
 impl Drop for MemberCopy<'_> {
     fn drop(&mut self) {
-        if let Err((path, error)) = Leftovers::of_unfinished(&self.folders.data_dir, None).remove() {
-            (self.tell_leftover)(path, &error);
+        if let Err((path, error)) = Leftovers::find_unfinished(&self.dirs.data_dir, None).remove() {
+            (self.on_cleanup_error)(path, &error);
         }
     }
 }
@@ -125,11 +125,11 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<u64> {
 }
 
 /// Copies owner and mode from the original, because repairs often run as root while the server doesn't.
-fn inherit(path: &Path, original: &Metadata) -> io::Result<()> {
+fn copy_ownership(path: &Path, original: &Metadata) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-    let of_owner = if original.is_dir() { 0o700 } else { 0o600 };
+    let owner_bits = if original.is_dir() { 0o700 } else { 0o600 };
     let owned = chown(path, Some(original.uid()), Some(original.gid()));
-    for changed in [owned, fs::set_permissions(path, Permissions::from_mode(original.mode() | of_owner))] {
+    for changed in [owned, fs::set_permissions(path, Permissions::from_mode(original.mode() | owner_bits))] {
         match changed {
             // Only root can change a file's owner, and not all file systems support owners.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {}

@@ -13,9 +13,9 @@ pub enum Error {
     #[error("could not read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("{} is neither a file nor a directory: move it out of the data directory", .0.display())]
-    Special(PathBuf),
+    SpecialFile(PathBuf),
     #[error("{} is nested too deeply, or is one of too many files: look for symbolic links that lead elsewhere", .0.display())]
-    Endless(PathBuf),
+    TraversalLimit(PathBuf),
     #[error("--output-dir {} and the member's own directories must not be inside each other", .0.display())]
     Nested(PathBuf),
     #[error("--output-dir {} is not an empty directory: name a new one, or move its content away", .0.display())]

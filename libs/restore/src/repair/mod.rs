@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     const SEGMENT: &str = "0000000000000000-0000000000000000.wal";
-    const TABLE: &str = "member/store/rows-1/1.sst";
+    const SST_FILE: &str = "member/store/rows-1/1.sst";
 
     /// Writes files that contain their own names.
     fn write(root: &Path, names: &[&str]) {
@@ -42,18 +42,18 @@ mod tests {
     fn member() -> (tempfile::TempDir, PathBuf, PathBuf) {
         let root = tempfile::tempdir().unwrap();
         let [data, new] = ["data", "new"].map(|name| root.path().join(name));
-        write(&data, &[TABLE, "member/begun", &format!("member/wal/{SEGMENT}")]);
+        write(&data, &[SST_FILE, "member/begun", &format!("member/wal/{SEGMENT}")]);
         (root, data, new)
     }
 
-    fn filled<'a>(original: &'a Original, new: &Path) -> Result<MemberCopy<'a>, Error> {
-        let copy = MemberCopy::begin(original, new, |path, error| panic!("{}: {error}", path.display()))?;
-        copy.fill(&mut |_| {})?;
+    fn staged_copy<'a>(original: &'a Original, new: &Path) -> Result<MemberCopy<'a>, Error> {
+        let copy = MemberCopy::create(original, new, |path, error| panic!("{}: {error}", path.display()))?;
+        copy.copy_files(&mut |_| {})?;
         Ok(copy)
     }
 
     fn copy(data: &Path, wal: Option<&Path>, new: &Path) -> Result<(), Error> {
-        filled(&Original::list(data, wal)?, new)?.publish()
+        staged_copy(&Original::list(data, wal)?, new)?.publish()
     }
 
     fn names(directory: &Path) -> Vec<String> {
@@ -67,23 +67,23 @@ mod tests {
     fn copy_skips_temporary_files_and_is_owner_writable() {
         let (_root, data, new) = member();
         write(&data, &["member/reserve", "member/outgoing-1/1.sst", "member/wal/0.tmp", "member/wal/synced.tmp"]);
-        fs::set_permissions(data.join(TABLE), fs::Permissions::from_mode(0o440)).unwrap();
+        fs::set_permissions(data.join(SST_FILE), fs::Permissions::from_mode(0o440)).unwrap();
         copy(&data, None, &new).unwrap();
         assert_eq!(names(&new), ["member"]);
         assert_eq!(names(&new.join("member")), ["begun", "store", "wal"]);
         assert_eq!(names(&new.join("member/wal")), [SEGMENT, "synced.tmp"]);
-        assert_eq!(new.join(TABLE).metadata().unwrap().mode() & 0o777, 0o640);
+        assert_eq!(new.join(SST_FILE).metadata().unwrap().mode() & 0o777, 0o640);
     }
 
     #[test]
     #[ignore = "needs root"]
     fn copy_preserves_ownership() {
         let (_root, data, new) = member();
-        for path in [data.clone(), data.join(TABLE)] {
+        for path in [data.clone(), data.join(SST_FILE)] {
             chown(path, Some(1234), Some(1234)).unwrap();
         }
         copy(&data, None, &new).unwrap();
-        for name in ["", TABLE] {
+        for name in ["", SST_FILE] {
             assert_eq!(new.join(name).metadata().unwrap().uid(), data.join(name).metadata().unwrap().uid());
         }
     }
@@ -95,11 +95,11 @@ mod tests {
         fs::rename(data.join("member/store"), &elsewhere).unwrap();
         symlink(&elsewhere, data.join("member/store")).unwrap();
         copy(&data, None, &new).unwrap();
-        fs::write(new.join(TABLE), "corrected").unwrap();
-        assert_eq!(fs::read_to_string(data.join(TABLE)).unwrap(), TABLE);
+        fs::write(new.join(SST_FILE), "corrected").unwrap();
+        assert_eq!(fs::read_to_string(data.join(SST_FILE)).unwrap(), SST_FILE);
         assert!(matches!(copy(&data, None, &elsewhere.join("new")), Err(Error::Nested(_))));
         symlink(&elsewhere, elsewhere.join("loop")).unwrap();
-        assert!(matches!(Original::list(&data, None), Err(Error::Endless(_))));
+        assert!(matches!(Original::list(&data, None), Err(Error::TraversalLimit(_))));
     }
 
     #[test]
@@ -126,8 +126,8 @@ mod tests {
         }
         assert_eq!(names(&data), ["member"]);
         write(&new, &["mine"]);
-        for taken in [&new, &new.join("mine")] {
-            assert!(matches!(copy(&data, None, taken), Err(Error::NotEmpty(_))));
+        for occupied in [&new, &new.join("mine")] {
+            assert!(matches!(copy(&data, None, occupied), Err(Error::NotEmpty(_))));
         }
         assert_eq!(names(&new), ["mine"]);
     }
@@ -136,7 +136,7 @@ mod tests {
     fn interrupted_copy_leaves_no_member_and_can_be_retried() {
         let (_root, data, new) = member();
         let original = Original::list(&data, None).unwrap();
-        let unfinished = filled(&original, &new).unwrap();
+        let unfinished = staged_copy(&original, &new).unwrap();
         assert_eq!(names(&new), ["member.restoring"]);
         assert!(matches!(copy(&data, None, &new), Err(Error::Output(crate::Error::Locked(_)))));
         drop(unfinished);
@@ -154,8 +154,8 @@ mod tests {
         fs::create_dir(&wal).unwrap();
         Wal::write_after(&wal, owner, Position::new(1, 10), &Options::default()).unwrap();
         let original = Original::list(&data, Some(&wal)).unwrap();
-        let copy = filled(&original, &new).unwrap();
-        copy.check_continues(Position::new(1, 10)).unwrap();
-        assert!(matches!(copy.check_continues(Position::new(1, 9)), Err(Error::StoreTooOld { applied: 9, first: 11 })));
+        let copy = staged_copy(&original, &new).unwrap();
+        copy.check_no_wal_gap(Position::new(1, 10)).unwrap();
+        assert!(matches!(copy.check_no_wal_gap(Position::new(1, 9)), Err(Error::StoreTooOld { applied: 9, first: 11 })));
     }
 }

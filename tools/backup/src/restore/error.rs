@@ -79,7 +79,7 @@ impl Error {
             return Reason::NoSpace;
         }
         match self {
-            Self::Made(quorate_restore::Error::Members(_) | quorate_restore::Error::BumpTooFar { .. }) => {
+            Self::Made(quorate_restore::Error::Members(_) | quorate_restore::Error::BumpOverflow { .. }) => {
                 Reason::InvalidArguments
             }
             Self::Connect(error) => error.reason(),

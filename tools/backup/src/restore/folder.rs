@@ -6,8 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quorate_format::bbolt::Reader;
-use quorate_restore::database::{Contents, Written};
-use quorate_restore::{Cluster, Folders, Format, Staging};
+use quorate_restore::database::{Contents, RestoreStats};
+use quorate_restore::{Cluster, TargetDirs, Format, Staging};
 
 use super::{Error, Replay, space};
 use crate::changes::Reached;
@@ -56,13 +56,13 @@ pub struct Prepared {
     /// An empty temporary directory on the same file system as the data directory.
     pub spool: PathBuf,
     /// Holds the lock on the data directory until it is dropped or the process exits.
-    folders: Folders,
+    folders: TargetDirs,
 }
 
 /// Result of writing a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Made {
-    pub written: Written,
+    pub written: RestoreStats,
     /// ID of the new cluster.
     pub cluster_id: u64,
     pub database_bytes: u64,
@@ -98,7 +98,7 @@ impl Folder {
         }
         let unusable = |source| Error::Folder { path: data_dir.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
-        let folders = Folders::lock(data_dir, None)?;
+        let folders = TargetDirs::lock(data_dir, None)?;
         // Check again: the previous lock holder may have completed the restore.
         if self.is_taken()? {
             return Ok(None);
@@ -148,7 +148,7 @@ impl Prepared {
         let contents = Contents { last_revision: None, changes, bump_revision, remaining_ttl_s };
         let written = staging.write_data(snapshot, &self.cluster, contents, &mut |_| {})?;
         let reached = replay.map(Replay::finish).transpose().map_err(Error::Missing)?;
-        staging.write_log(&self.cluster)?;
+        staging.write_wal(&self.cluster)?;
         let unusable = |source| Error::Folder { path: self.data_dir.clone(), source };
         // Remove the spool before publishing. Once the member directory exists, later runs skip the restore and would
         // never clean up.

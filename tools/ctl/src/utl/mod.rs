@@ -73,7 +73,7 @@ struct Session {
     write_out: String,
     lock_timeout: Duration,
     /// Creates the RocksDB store of a restored member. `None` in etcdctl, which doesn't link RocksDB.
-    begin_store: Option<store::Begin>,
+    begin_store: Option<store::StoreFactory>,
 }
 
 impl Session {
@@ -85,14 +85,14 @@ impl Session {
 
 /// Runs etcdutl. `args` starts with the binary's name. `begin_store` creates the store of a restored member, and
 /// `repair_store` repairs a corrupt store.
-pub fn run(args: Vec<OsString>, begin_store: store::Begin, repair_store: RepairStore) -> ExitCode {
+pub fn run(args: Vec<OsString>, begin_store: store::StoreFactory, repair_store: RepairStore) -> ExitCode {
     match parse_and_run(args, begin_store, repair_store) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
 }
 
-fn parse_and_run(args: Vec<OsString>, begin_store: store::Begin, repair_store: RepairStore) -> Result<(), Failure> {
+fn parse_and_run(args: Vec<OsString>, begin_store: store::StoreFactory, repair_store: RepairStore) -> Result<(), Failure> {
     let program = command_line::define(Cli::command());
     let line = match Line::read(&program, args.into_iter().skip(1).collect())? {
         Read::Line(line) => line,

@@ -66,13 +66,13 @@ impl Repair {
         source::check_format(data_dir).map_err(failed)?;
         let say = |error: Error| failed(error_chain(&error));
         let original = Original::list(data_dir, wal_dir).map_err(say)?;
-        let copy = MemberCopy::begin(&original, Path::new(&self.output_dir), |path, error| {
+        let copy = MemberCopy::create(&original, Path::new(&self.output_dir), |path, error| {
             let fields = vec![("path", path.display().to_string().into()), ("error", error.to_string().into())];
             warn("failed to remove the files of a failed repair", fields);
         });
         let copy = copy.map_err(say)?;
         let mut progress = Progress::new("copying", original.size_bytes());
-        copy.fill(&mut |bytes| progress.add(bytes as usize)).map_err(say)?;
+        copy.copy_files(&mut |bytes| progress.add(bytes as usize)).map_err(say)?;
         drop(progress);
 
         let store = copy.store();
@@ -81,7 +81,7 @@ impl Repair {
             text.replace(&*store.to_string_lossy(), &data_dir.join(MEMBER).join("store").to_string_lossy())
         };
         let repaired = repair_store(&store).map_err(|reason| self.beyond_repair(of_original(&reason)))?;
-        copy.check_continues(repaired.applied).map_err(|reason| self.beyond_repair(reason))?;
+        copy.check_no_wal_gap(repaired.applied).map_err(|reason| self.beyond_repair(reason))?;
         copy.publish().map_err(say)?;
         output::write(self.report(&repaired, &store, original.has_wal()).as_bytes())
     }

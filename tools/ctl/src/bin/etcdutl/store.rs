@@ -67,7 +67,7 @@ mod tests {
     use quorate_proto::mvccpb::KeyValue;
     use quorate_proto::served::etcdserverpb::RangeRequest;
     use quorate_restore::database::Contents;
-    use quorate_restore::{Cluster, Folders, Format, Staging};
+    use quorate_restore::{Cluster, TargetDirs, Format, Staging};
 
     use super::*;
 
@@ -95,18 +95,18 @@ mod tests {
         Cluster::from_flags(list, "token", "http://127.0.0.1:2380", "a").unwrap()
     }
 
-    fn stage(folders: &Folders) -> Staging<'_> {
+    fn stage(folders: &TargetDirs) -> Staging<'_> {
         Staging::create(folders, Format::Quorate(begin), |path, error| panic!("{}: {error}", path.display())).unwrap()
     }
 
     #[test]
     fn restored_store_has_keys_and_new_membership() {
         let folder = tempfile::tempdir().unwrap();
-        let folders = Folders::lock(folder.path(), None).unwrap();
+        let folders = TargetDirs::lock(folder.path(), None).unwrap();
         let (staging, cluster) = (stage(&folders), cluster());
         let written = staging.write_data(&snapshot(9), &cluster, Contents::default(), &mut |_| {}).unwrap();
         assert_eq!((written.rows, written.latest), (8, 9));
-        staging.write_log(&cluster).unwrap();
+        staging.write_wal(&cluster).unwrap();
         assert!(!folder.path().join("member").exists());
         staging.publish().unwrap();
 
@@ -131,7 +131,7 @@ mod tests {
         let mut rows = RowWriter::create(tempfile::tempfile().unwrap()).unwrap();
         rows.put("key", &Revision::new(2, 0).to_bytes(), b"not a pair").unwrap();
         let snapshot = Reader::new(rows.finish().unwrap().0).unwrap();
-        let folders = Folders::lock(folder.path(), None).unwrap();
+        let folders = TargetDirs::lock(folder.path(), None).unwrap();
         let staging = stage(&folders);
         let failure = staging.write_data(&snapshot, &cluster(), Contents::default(), &mut |_| {}).unwrap_err();
         assert!(matches!(failure, Error::Store(_)), "{failure}");

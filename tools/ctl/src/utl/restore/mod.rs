@@ -13,8 +13,8 @@ use quorate_client::log::{info, warn};
 use quorate_client::output::Json;
 use quorate_format::bbolt::Reader;
 use quorate_format::{error_chain, snapshot_file};
-use quorate_restore::database::{Contents, Written};
-use quorate_restore::{Cluster, Error, Folders, Member, Staging, store};
+use quorate_restore::database::{Contents, RestoreStats};
+use quorate_restore::{Cluster, Error, TargetDirs, Member, Staging, store};
 
 use self::plan::Plan;
 use super::progress::Progress;
@@ -87,7 +87,7 @@ pub(super) struct Restore {
 
 impl Restore {
     /// Restores the snapshot. Without `begin_store`, `--native-format` is refused.
-    pub(super) fn run(self, begin_store: Option<store::Begin>) -> Result<(), Failure> {
+    pub(super) fn run(self, begin_store: Option<store::StoreFactory>) -> Result<(), Failure> {
         let plan = Plan::new(self, begin_store)?;
         source::check_format(&plan.data_dir).map_err(failed)?;
         plan.check_folders().map_err(failed)?;
@@ -100,9 +100,9 @@ impl Restore {
 
 fn perform(plan: &Plan) -> Result<(), Failure> {
     let file = source::open(&plan.snapshot)?;
-    let folders = Folders::lock(&plan.data_dir, plan.own_wal_dir()).map_err(|error| failed(describe(&error)))?;
+    let folders = TargetDirs::lock(&plan.data_dir, plan.own_wal_dir()).map_err(|error| failed(describe(&error)))?;
     let (staging, written) = copy_verified(plan, &folders, file)?;
-    if let Written { latest, bumped: Some(bumped), .. } = written {
+    if let RestoreStats { latest, bumped: Some(bumped), .. } = written {
         let amount = bumped - latest;
         let fields = vec![
             ("latest-revision", Json::from(latest)),
@@ -115,7 +115,7 @@ fn perform(plan: &Plan) -> Result<(), Failure> {
     for member in &plan.cluster.members {
         info("added member", log_fields(member, &plan.cluster));
     }
-    staging.write_log(&plan.cluster).map_err(|error| failed(describe(&error)))?;
+    staging.write_wal(&plan.cluster).map_err(|error| failed(describe(&error)))?;
     staging.publish().map_err(|error| failed(describe(&error)))
 }
 
@@ -140,7 +140,7 @@ fn describe(error: &Error) -> String {
 }
 
 /// Copies the snapshot's database while verifying its checksum in parallel. Removes the copy on a mismatch.
-fn copy_verified<'a>(plan: &Plan, folders: &'a Folders, file: File) -> Result<(Staging<'a>, Written), Failure> {
+fn copy_verified<'a>(plan: &Plan, folders: &'a TargetDirs, file: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
     let say = |error: io::Error| failed(go::error_text(&error));
     if plan.skip_hash_check {
         return copy(plan, folders, file);
@@ -166,7 +166,7 @@ fn copy_verified<'a>(plan: &Plan, folders: &'a Folders, file: File) -> Result<(S
 }
 
 /// Writes the data under a temporary name. Dropping the result removes it.
-fn copy<'a>(plan: &Plan, folders: &'a Folders, snapshot: File) -> Result<(Staging<'a>, Written), Failure> {
+fn copy<'a>(plan: &Plan, folders: &'a TargetDirs, snapshot: File) -> Result<(Staging<'a>, RestoreStats), Failure> {
     let reader = Reader::new(snapshot).map_err(|error| failed(error_chain(&error)))?;
     let staging = Staging::create(folders, plan.format, |path, error| {
         let fields = vec![("path", Json::from(path.display().to_string())), ("error", error.to_string().into())];
@@ -396,12 +396,12 @@ mod tests {
 
     #[test]
     fn native_format_is_opt_in() {
-        let is_native = |flags: &[&str], begin: Option<store::Begin>| {
+        let is_native = |flags: &[&str], begin: Option<store::StoreFactory>| {
             let cli = Cli::try_parse_from([&["restore", "file"], flags].concat()).unwrap();
             let plan = Plan::new(cli.restore, begin).map_err(|failure| failure.exit())?;
             Ok(matches!(plan.format, quorate_restore::Format::Quorate(_)))
         };
-        let begin: Option<store::Begin> = Some(|_| Err(Error::Store("unused".into())));
+        let begin: Option<store::StoreFactory> = Some(|_| Err(Error::Store("unused".into())));
         for flags in
             [&[][..], &["--etcd-format"], &["--etcd-format=false"], &["--etcd-format", "--native-format=false"]]
         {

@@ -26,7 +26,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(flags: Restore, begin_store: Option<store::Begin>) -> Result<Self, Failure> {
+    pub(super) fn new(flags: Restore, begin_store: Option<store::StoreFactory>) -> Result<Self, Failure> {
         let Restore {
             args,
             data_dir,
@@ -79,7 +79,7 @@ impl Plan {
     pub(super) fn check_folders(&self) -> Result<(), String> {
         let Self { data_dir, wal_dir, .. } = self;
         let leftovers = Leftovers::find(data_dir, self.own_wal_dir());
-        let is_taken = |path: &Path| fs::symlink_metadata(path).is_ok() && !leftovers.are_all_in(path);
+        let is_taken = |path: &Path| fs::symlink_metadata(path).is_ok() && !leftovers.is_otherwise_empty(path);
         if is_taken(data_dir) {
             return Err(format!("data-dir {} not empty or could not be read", quoted(data_dir)));
         }
