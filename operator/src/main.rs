@@ -93,7 +93,7 @@ struct Run {
 }
 
 fn main() -> ExitCode {
-    quorate_tls::look_up_without_libraries();
+    quorate_tls::disable_nss_modules();
     let done = match Arguments::parse().command {
         Command::Crds { folder } => crds(folder),
         Command::Reference => {

@@ -25,7 +25,7 @@ const LOG: &str = "quorate_server::main";
 static ALLOCATOR: Profiled<mimalloc::MiMalloc> = Profiled(mimalloc::MiMalloc);
 
 fn main() -> ExitCode {
-    quorate_tls::look_up_without_libraries();
+    quorate_tls::disable_nss_modules();
     refuse_huge_pages();
     memory::return_blocks(MEMTABLE_BLOCK_BYTES);
     // Best effort: a failure only lowers the connection limit.

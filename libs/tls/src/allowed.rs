@@ -2,26 +2,26 @@
 
 use rustls::pki_types::CertificateDer;
 
-use super::certificate::refusal::Reason;
+use super::certificate::rejection::RejectReason;
 use super::peer;
-use super::revoked::Revoked;
+use super::crl::RevokedSerials;
 
 /// Allowlist of certificate names. A certificate must match an entry, unless both lists are empty. The configuration
 /// sets at most one list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Allowed {
+pub struct AllowedNames {
     /// Allowed subject common names.
     pub cns: Vec<String>,
     /// Allowed DNS or IP SANs.
     pub hostnames: Vec<String>,
 }
 
-impl Allowed {
+impl AllowedNames {
     pub fn is_empty(&self) -> bool {
         self.cns.is_empty() && self.hostnames.is_empty()
     }
 
-    fn admits(&self, certificate: &CertificateDer<'_>) -> bool {
+    fn allows(&self, certificate: &CertificateDer<'_>) -> bool {
         self.is_empty()
             || peer::common_name(certificate).is_some_and(|cn| self.cns.contains(&cn))
             || self.hostnames.iter().any(|hostname| peer::is_valid_for(certificate, hostname))
@@ -29,17 +29,17 @@ impl Allowed {
 }
 
 #[derive(Debug)]
-pub struct Checks {
-    pub allowed: Allowed,
-    pub revoked: Revoked,
+pub struct CertPolicy {
+    pub allowed: AllowedNames,
+    pub revoked: RevokedSerials,
 }
 
-impl Checks {
-    pub fn check(&self, end: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), Reason> {
-        match self.revoked.find(std::iter::once(end).chain(chain)) {
-            Some(serial) => Err(Reason::Revoked(serial)),
-            None if self.allowed.admits(end) => Ok(()),
-            None => Err(Reason::NotAllowed),
+impl CertPolicy {
+    pub fn check(&self, leaf: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Result<(), RejectReason> {
+        match self.revoked.find(std::iter::once(leaf).chain(chain)) {
+            Some(serial) => Err(RejectReason::Revoked(serial)),
+            None if self.allowed.allows(leaf) => Ok(()),
+            None => Err(RejectReason::NotAllowed),
         }
     }
 }

@@ -11,28 +11,28 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 pub use tokio_rustls::client::TlsStream;
 
-use super::allowed::Checks;
-use super::authorities::Authorities;
-use super::certificate::refusal::End;
-use super::files::Made;
+use super::allowed::CertPolicy;
+use super::trust_store::TrustStore;
+use super::certificate::rejection::Role;
+use super::reload::Reloading;
 use super::pem::{self, Pem};
 use super::protocol::Protocol;
-use super::revoked::Revoked;
-use super::verifier::Servers;
-use super::{Allowed, Error, handshake};
+use super::crl::RevokedSerials;
+use super::verifier::ServerVerifier;
+use super::{AllowedNames, Error, handshake};
 
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// Client certificate and key, for mTLS.
     pub pair: Option<(PathBuf, PathBuf)>,
     /// CA bundle; `None` for the system trust store.
-    pub authorities: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// Accept any server certificate, like Go's `InsecureSkipVerify`. The connection is encrypted but not
     /// authenticated.
     pub skip_verification: bool,
     /// Overrides the host name for SNI and certificate verification.
     pub server_name: Option<String>,
-    pub allowed: Allowed,
+    pub allowed: AllowedNames,
     pub protocol: Protocol,
 }
 
@@ -45,10 +45,10 @@ pub struct Connector {
 impl Connector {
     pub fn new(settings: Settings) -> Result<Self, Error> {
         let (cert, key) = settings.pair.clone().unzip();
-        let files = [cert, key, settings.authorities.clone()].into_iter().flatten().collect();
+        let files = [cert, key, settings.ca_file.clone()].into_iter().flatten().collect();
         let server_name = settings.server_name.clone();
-        let made = Made::new(files, move || make(&settings))?;
-        Ok(Self { server_name, current: Box::new(move || made.current()) })
+        let config = Reloading::new(files, move || load_config(&settings))?;
+        Ok(Self { server_name, current: Box::new(move || config.current()) })
     }
 
     /// Creates a connector from a fixed configuration, without reloading.
@@ -63,40 +63,40 @@ impl Connector {
             let why = format!("{host:?} can't be the name of a TLS server: use a host name or an IP address");
             io::Error::new(io::ErrorKind::InvalidInput, why)
         })?;
-        handshake::explained(End::Client, TlsConnector::from((self.current)()).connect(name, stream)).await
+        handshake::explain_handshake(Role::Client, TlsConnector::from((self.current)()).connect(name, stream)).await
     }
 }
 
 /// Builds a client configuration from in-memory PEM.
-pub fn config(authorities: Pem<'_>, certificate: Pem<'_>, key: Pem<'_>) -> Result<ClientConfig, Error> {
+pub fn config(ca: Pem<'_>, certificate: Pem<'_>, key: Pem<'_>) -> Result<ClientConfig, Error> {
     let protocol = Protocol::default();
     let pair = certificate.with_key(key, &protocol.provider)?;
-    build(Some(Authorities::of(authorities)?), Allowed::default(), Some(pair), &protocol)
+    build(Some(TrustStore::from_pem(ca)?), AllowedNames::default(), Some(pair), &protocol)
 }
 
-fn make(settings: &Settings) -> Result<ClientConfig, Error> {
-    let Settings { pair, authorities, skip_verification, server_name: _, allowed, protocol } = settings;
+fn load_config(settings: &Settings) -> Result<ClientConfig, Error> {
+    let Settings { pair, ca_file, skip_verification, server_name: _, allowed, protocol } = settings;
     let trusted = match skip_verification {
         true => None,
-        false => Some(Authorities::read(authorities.as_deref())?),
+        false => Some(TrustStore::read(ca_file.as_deref())?),
     };
-    let pair = pair.as_ref().map(|(cert, key)| pem::pair(cert, key, &protocol.provider)).transpose()?;
+    let pair = pair.as_ref().map(|(cert, key)| pem::load_key_pair(cert, key, &protocol.provider)).transpose()?;
     build(trusted, allowed.clone(), pair, protocol)
 }
 
 /// Builds the configuration. Without a trust store, it skips server verification.
 fn build(
-    authorities: Option<Authorities>,
-    allowed: Allowed,
+    trust_store: Option<TrustStore>,
+    allowed: AllowedNames,
     pair: Option<Arc<CertifiedKey>>,
     protocol: &Protocol,
 ) -> Result<ClientConfig, Error> {
-    let checks = Checks { allowed, revoked: Revoked::default() };
+    let checks = CertPolicy { allowed, revoked: RevokedSerials::default() };
     let builder = ClientConfig::builder_with_provider(protocol.provider.clone())
         .with_protocol_versions(&protocol.versions)
         .map_err(Error::Settings)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers { authorities, checks }));
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust_store, checks }));
     let mut config = match pair {
         Some(pair) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
         None => builder.with_no_client_auth(),

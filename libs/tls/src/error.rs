@@ -1,23 +1,23 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::certificate::refusal::Reason;
-use super::pem::Problem;
+use super::certificate::rejection::RejectReason;
+use super::pem::InvalidPem;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read {}", .path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("{}: {problem}", .path.display())]
-    Pem { path: PathBuf, problem: Problem },
+    Pem { path: PathBuf, problem: InvalidPem },
     #[error("tls: private key does not match public key ({} is not the key for the certificate {})", .key.display(), .cert.display())]
-    Pair { cert: PathBuf, key: PathBuf },
+    KeyMismatch { cert: PathBuf, key: PathBuf },
     #[error(
         "cannot load the system CA certificates; install the package ca-certificates, or specify a CA file"
     )]
-    Authorities(#[source] Reason),
+    SystemRoots(#[source] RejectReason),
     #[error("{} is not a certificate revocation list: {reason}", .path.display())]
-    Revocations { path: PathBuf, reason: String },
+    Crl { path: PathBuf, reason: String },
     #[error("unexpected TLS cipher suite {0:?}")]
     CipherSuite(String),
     #[error(

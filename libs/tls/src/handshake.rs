@@ -5,52 +5,52 @@ use std::io;
 
 use rustls::{AlertDescription, Error as TlsError, InvalidMessage, PeerIncompatible};
 
-use super::certificate::refusal::{End, Refusal};
+use super::certificate::rejection::{Role, Rejection};
 
 tokio::task_local! {
     /// Why this task's handshake rejected the peer's certificate. rustls's errors can't carry it.
-    static REFUSAL: Cell<Option<Refusal>>;
+    static REJECTION: Cell<Option<Rejection>>;
 }
 
-/// Saves the rejection for [`explained`], and returns the corresponding rustls error.
-pub fn refuse(refusal: Refusal) -> TlsError {
-    let alert = refusal.alert();
+/// Saves the rejection for [`explain_handshake`], and returns the corresponding rustls error.
+pub fn reject(rejection: Rejection) -> TlsError {
+    let alert = rejection.alert();
     // The task-local is unset if another crate drives the handshake. Its error then lacks the details.
-    let _ = REFUSAL.try_with(|place| place.set(Some(refusal)));
+    let _ = REJECTION.try_with(|slot| slot.set(Some(rejection)));
     alert.into()
 }
 
 /// Runs a handshake and rewrites its error with Go's message and a hint. `own` is the local role.
-pub async fn explained<T>(own: End, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub async fn explain_handshake<T>(own: Role, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let handshake = async {
-        handshake.await.map_err(|error| match REFUSAL.with(Cell::take) {
-            Some(refusal) => io::Error::new(error.kind(), refusal),
-            None => explain(own, error),
+        handshake.await.map_err(|error| match REJECTION.with(Cell::take) {
+            Some(rejection) => io::Error::new(error.kind(), rejection),
+            None => explain_error(own, error),
         })
     };
-    REFUSAL.scope(Cell::new(None), handshake).await
+    REJECTION.scope(Cell::new(None), handshake).await
 }
 
 /// Rewrites a rustls error with Go's message and a hint. Reads need this too: in TLS 1.3, the server rejects a client
 /// certificate only after the client has finished its handshake.
-pub fn explain(own: End, error: io::Error) -> io::Error {
+pub fn explain_error(own: Role, error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<TlsError>());
-    match cause.and_then(|cause| text(own, cause)) {
-        Some(text) => io::Error::new(error.kind(), text),
+    match cause.and_then(|cause| go_message(own, cause)) {
+        Some(message) => io::Error::new(error.kind(), message),
         None => error,
     }
 }
 
-fn text(own: End, error: &TlsError) -> Option<String> {
-    let text = match (error, own) {
-        (TlsError::AlertReceived(alert), _) => return alerted(own, *alert),
+fn go_message(own: Role, error: &TlsError) -> Option<String> {
+    let message = match (error, own) {
+        (TlsError::AlertReceived(alert), _) => return alert_message(own, *alert),
         (TlsError::NoCertificatesPresented, _) => {
             "tls: client didn't provide a certificate (clients must present one signed by a trusted CA)"
         }
-        (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), End::Server) => {
+        (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), Role::Server) => {
             "tls: first record does not look like a TLS handshake (the client speaks plain text; let it connect with https://)"
         }
-        (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), End::Client) => {
+        (TlsError::InvalidMessage(InvalidMessage::InvalidContentType), Role::Client) => {
             "tls: first record does not look like a TLS handshake (the server speaks plain text; connect with http://)"
         }
         (TlsError::PeerIncompatible(PeerIncompatible::NoCipherSuitesInCommon), _) => {
@@ -75,11 +75,11 @@ fn text(own: End, error: &TlsError) -> Option<String> {
         ) => "tls: server selected unsupported protocol version (it must support TLS 1.2 or 1.3)",
         _ => return None,
     };
-    Some(text.to_owned())
+    Some(message.to_owned())
 }
 
 /// Returns Go's message for a fatal alert from the peer.
-fn alerted(own: End, alert: AlertDescription) -> Option<String> {
+fn alert_message(own: Role, alert: AlertDescription) -> Option<String> {
     let name = match alert {
         AlertDescription::HandshakeFailure => "handshake failure",
         AlertDescription::BadCertificate => "bad certificate",
@@ -99,9 +99,9 @@ fn alerted(own: End, alert: AlertDescription) -> Option<String> {
     };
     let is_about_certificate = name.contains("certificate");
     let cause = match own {
-        End::Client if alert == AlertDescription::CertificateRequired => " (the server requires a client certificate)",
-        End::Client if is_about_certificate => " (the server refuses the client's certificate; its log says why)",
-        End::Server if is_about_certificate => {
+        Role::Client if alert == AlertDescription::CertificateRequired => " (the server requires a client certificate)",
+        Role::Client if is_about_certificate => " (the server refuses the client's certificate; its log says why)",
+        Role::Server if is_about_certificate => {
             " (the client refuses this server's certificate; its own message says why)"
         }
         _ => "",
@@ -118,28 +118,28 @@ mod tests {
     use super::*;
     use crate::client::{self, Connector};
     use crate::server::{self, Acceptor};
-    use crate::{Allowed, protocol, self_signed};
+    use crate::{AllowedNames, protocol, self_signed};
 
     type Pair = (PathBuf, PathBuf);
 
     /// Returns two self-signed certificates.
-    fn pairs(folder: &tempfile::TempDir) -> [Pair; 2] {
-        ["a", "b"].map(|name| self_signed::pair(&folder.path().join(name), &["member.test".to_owned()], 1).unwrap())
+    fn pairs(dir: &tempfile::TempDir) -> [Pair; 2] {
+        ["a", "b"].map(|name| self_signed::ensure_key_pair(&dir.path().join(name), &["member.test".to_owned()], 1).unwrap())
     }
 
     fn connector(trusted: &Pair, pair: Option<Pair>) -> Connector {
-        let authorities = Some(trusted.0.clone());
-        Connector::new(client::Settings { authorities, pair, ..client::Settings::default() }).unwrap()
+        let ca_file = Some(trusted.0.clone());
+        Connector::new(client::Settings { ca_file, pair, ..client::Settings::default() }).unwrap()
     }
 
-    fn acceptor(pair: &Pair, authorities: Option<&Pair>) -> Acceptor {
+    fn acceptor(pair: &Pair, ca_file: Option<&Pair>) -> Acceptor {
         let settings = server::Settings {
             cert: pair.0.clone(),
             key: pair.1.clone(),
-            verify_clients: authorities.is_some(),
-            authorities: authorities.map(|(cert, _)| cert.clone()),
-            revocations: None,
-            allowed: Allowed::default(),
+            verify_clients: ca_file.is_some(),
+            ca_file: ca_file.map(|(cert, _)| cert.clone()),
+            crl_file: None,
+            allowed: AllowedNames::default(),
             protocol: protocol::Protocol::default(),
         };
         Acceptor::new(settings).unwrap()
@@ -150,7 +150,7 @@ mod tests {
         let (near, far) = duplex(16 << 10);
         let read = async {
             let mut stream = connector.connect("member.test", near).await?;
-            stream.read_u8().await.map_err(|error| explain(End::Client, error))
+            stream.read_u8().await.map_err(|error| explain_error(Role::Client, error))
         };
         let (read, accepted) = tokio::join!(read, acceptor.accept(far));
         (read.unwrap_err().to_string(), accepted.err().unwrap().to_string())
@@ -158,8 +158,8 @@ mod tests {
 
     #[tokio::test]
     async fn untrusted_server_certificate_is_explained_on_both_sides() {
-        let folder = tempfile::tempdir().unwrap();
-        let [own, other] = pairs(&folder);
+        let dir = tempfile::tempdir().unwrap();
+        let [own, other] = pairs(&dir);
         let (client, server) = errors(&connector(&other, None), &acceptor(&own, None)).await;
         let unknown = "tls: failed to verify certificate: x509: certificate signed by unknown authority";
         assert!(client.starts_with(unknown) && client.contains("b/cert.pem"), "{client}");
@@ -168,8 +168,8 @@ mod tests {
 
     #[tokio::test]
     async fn untrusted_or_missing_client_certificate_is_explained_on_both_sides() {
-        let folder = tempfile::tempdir().unwrap();
-        let [own, other] = pairs(&folder);
+        let dir = tempfile::tempdir().unwrap();
+        let [own, other] = pairs(&dir);
         let (client, server) = errors(&connector(&own, Some(other.clone())), &acceptor(&own, Some(&own))).await;
         assert!(client.starts_with("remote error: tls: unknown certificate authority (the server refuses"), "{client}");
         assert!(server.contains("x509: certificate signed by unknown authority"), "{server}");
@@ -183,17 +183,17 @@ mod tests {
     #[tokio::test]
     async fn plaintext_peer_error_suggests_url_scheme() {
         const TEXT: &str = "tls: first record does not look like a TLS handshake";
-        let folder = tempfile::tempdir().unwrap();
-        let [own, _] = pairs(&folder);
-        let talking = || async {
+        let dir = tempfile::tempdir().unwrap();
+        let [own, _] = pairs(&dir);
+        let plaintext_pipe = || async {
             let (mut near, far): (DuplexStream, DuplexStream) = duplex(16 << 10);
             near.write_all(b"GET /health HTTP/1.1\r\nHost: member.test\r\n\r\n").await.unwrap();
             (near, far)
         };
-        let (_client, far) = talking().await;
+        let (_client, far) = plaintext_pipe().await;
         let refused = acceptor(&own, None).accept(far).await.err().unwrap().to_string();
         assert!(refused.starts_with(TEXT) && refused.contains("https://"), "{refused}");
-        let (_server, far) = talking().await;
+        let (_server, far) = plaintext_pipe().await;
         let refused = connector(&own, None).connect("member.test", far).await.err().unwrap().to_string();
         assert!(refused.starts_with(TEXT) && refused.contains("http://"), "{refused}");
     }

@@ -7,31 +7,31 @@
 //! - [`certificate`]: X.509 verification.
 //! - [`peer`]: the CN and SANs of the peer's certificate.
 //! - [`self_signed`]: auto-TLS certificates.
-//! - [`Authorities`], [`Pem`]: verification and parsing of in-memory certificates.
+//! - [`TrustStore`], [`Pem`]: verification and parsing of in-memory certificates.
 //!
 //! This crate is internal to Quorate's binaries.
 
 mod allowed;
-mod authorities;
+mod trust_store;
 mod certificate;
 pub mod client;
 mod error;
-mod files;
+mod reload;
 mod handshake;
 pub mod net;
 pub mod peer;
 mod pem;
 pub mod protocol;
-mod revoked;
+mod crl;
 pub mod self_signed;
 pub mod server;
 mod verifier;
 
-pub use allowed::Allowed;
-pub use authorities::Authorities;
-pub use certificate::refusal::{End, Reason, Refusal};
+pub use allowed::AllowedNames;
+pub use trust_store::TrustStore;
+pub use certificate::rejection::{Role, RejectReason, Rejection};
 pub use error::Error;
-pub use handshake::{explain, explained};
-pub use net::names::look_up_without_libraries;
+pub use handshake::{explain_error, explain_handshake};
+pub use net::nss::disable_nss_modules;
 pub use net::tcp::lookup;
-pub use pem::{Pem, Problem, private_key};
+pub use pem::{Pem, InvalidPem, private_key};

@@ -15,14 +15,14 @@ use super::{Error, pem};
 
 /// The DNS and IP SANs of a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Names {
+pub struct SubjectAltNames {
     pub dns: Vec<String>,
     pub ips: Vec<IpAddr>,
 }
 
-impl Names {
+impl SubjectAltNames {
     /// Returns no names if the certificate can't be parsed.
-    pub fn of(certificate: &CertificateDer<'_>) -> Self {
+    pub fn from_der(certificate: &CertificateDer<'_>) -> Self {
         parse(certificate).as_ref().map(Self::from).unwrap_or_default()
     }
 
@@ -31,7 +31,7 @@ impl Names {
     }
 }
 
-impl From<&X509Certificate<'_>> for Names {
+impl From<&X509Certificate<'_>> for SubjectAltNames {
     fn from(certificate: &X509Certificate<'_>) -> Self {
         let Ok(Some(names)) = certificate.subject_alternative_name() else { return Self::default() };
         let mut found = Self::default();
@@ -78,11 +78,11 @@ pub(crate) fn last_common_name(subject: &X509Name<'_>) -> Option<String> {
 }
 
 /// Returns the common name of the first certificate in a file.
-pub fn common_name_in(path: &Path) -> Result<Option<String>, Error> {
+pub fn read_common_name(path: &Path) -> Result<Option<String>, Error> {
     Ok(pem::certificates(path)?.first().and_then(common_name))
 }
 
 /// Returns true if the certificate is valid for this host name or IP address.
 pub fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    host::includes(&Names::of(certificate), host)
+    host::matches_san(&SubjectAltNames::from_der(certificate), host)
 }

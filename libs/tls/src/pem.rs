@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 
 use super::Error;
 use super::certificate::parsed::public_key;
-use super::certificate::refusal::Reason;
+use super::certificate::rejection::RejectReason;
 
 /// PEM data, with a name for error messages such as its path.
 #[derive(Debug, Clone, Copy)]
@@ -23,11 +23,11 @@ pub struct Pem<'a> {
 
 /// Errors in PEM input. Most messages start with Go's.
 #[derive(Debug, thiserror::Error)]
-pub enum Problem {
+pub enum InvalidPem {
     #[error("it is saved as UTF-16; save it as ASCII or UTF-8")]
     Utf16,
     #[error("a PEM block is malformed: {0}")]
-    Damaged(String),
+    Malformed(String),
     #[error("tls: failed to find any PEM data in certificate input (it must have a line -----BEGIN CERTIFICATE-----)")]
     Empty,
     #[error(
@@ -55,40 +55,40 @@ pub enum Problem {
     #[error("tls: failed to parse private key: it must be an RSA, ECDSA (P-256, P-384, P-521) or Ed25519 key")]
     Key,
     #[error(transparent)]
-    Certificate(#[from] Reason),
+    Certificate(#[from] RejectReason),
 }
 
 impl Pem<'_> {
-    pub fn failed(&self, problem: Problem) -> Error {
+    pub fn error(&self, problem: InvalidPem) -> Error {
         Error::Pem { path: self.name.to_owned(), problem }
     }
 
     /// Returns all certificates. There is at least one.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
-        let sections = sections(self.text).map_err(|problem| self.failed(problem))?;
+        let sections = sections(self.text).map_err(|problem| self.error(problem))?;
         let found = sections.into_iter().filter(|(kind, _)| *kind == SectionKind::Certificate);
         let found: Vec<_> = found.map(|(_, der)| CertificateDer::from(der)).collect();
         let labels = if found.is_empty() { labels(self.text) } else { return Ok(found) };
-        Err(self.failed(match labels.as_slice() {
-            [] => Problem::Empty,
-            [label] if label.ends_with("PRIVATE KEY") => Problem::KeyForCertificate,
-            _ => Problem::NoCertificate(labels),
+        Err(self.error(match labels.as_slice() {
+            [] => InvalidPem::Empty,
+            [label] if label.ends_with("PRIVATE KEY") => InvalidPem::KeyForCertificate,
+            _ => InvalidPem::NoCertificate(labels),
         }))
     }
 
     /// Returns the first private key.
     pub fn key(&self) -> Result<PrivateKeyDer<'static>, Error> {
-        key(self.text).map_err(|problem| self.failed(problem))
+        key(self.text).map_err(|problem| self.error(problem))
     }
 
     /// Combines a certificate and the intermediates after it with the private key.
     pub fn with_key(&self, key: Pem<'_>, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, Error> {
         let chain = self.certificates()?;
         let private = key.key()?;
-        let public = public_key(&chain[0]).map_err(|reason| self.failed(reason.into()))?;
-        let private = provider.key_provider.load_private_key(private).map_err(|_| key.failed(Problem::Key))?;
+        let public = public_key(&chain[0]).map_err(|reason| self.error(reason.into()))?;
+        let private = provider.key_provider.load_private_key(private).map_err(|_| key.error(InvalidPem::Key))?;
         if private.public_key().is_some_and(|own| *own != *public) {
-            return Err(Error::Pair { cert: self.name.to_owned(), key: key.name.to_owned() });
+            return Err(Error::KeyMismatch { cert: self.name.to_owned(), key: key.name.to_owned() });
         }
         Ok(Arc::new(CertifiedKey::new(chain, private)))
     }
@@ -104,47 +104,47 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
 }
 
 /// Reads a certificate with its chain, and the private key for it.
-pub fn pair(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, Error> {
+pub fn load_key_pair(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, Error> {
     let (chain, private) = (read(cert)?, read(key)?);
     Pem { name: cert, text: &chain }.with_key(Pem { name: key, text: &private }, provider)
 }
 
 /// Returns the first private key in PEM data as DER. PKCS #1, PKCS #8 and SEC 1 are supported.
-pub fn private_key(text: &[u8]) -> Result<Vec<u8>, Problem> {
+pub fn private_key(text: &[u8]) -> Result<Vec<u8>, InvalidPem> {
     Ok(key(text)?.secret_der().to_vec())
 }
 
-fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, Problem> {
+fn key(text: &[u8]) -> Result<PrivateKeyDer<'static>, InvalidPem> {
     let is_encrypted = |line: &[u8]| {
         line.starts_with(b"-----BEGIN ENCRYPTED PRIVATE KEY")
             || line.strip_prefix(b"Proc-Type:").is_some_and(|value| value.trim_ascii().ends_with(b"ENCRYPTED"))
     };
     if lines(text).any(is_encrypted) {
-        return Err(Problem::Encrypted);
+        return Err(InvalidPem::Encrypted);
     }
     let is_key =
         |kind| matches!(kind, SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey);
     let Some((_, der)) = sections(text)?.into_iter().find(|(kind, _)| is_key(*kind)) else {
         let labels = labels(text);
         return Err(match labels.as_slice() {
-            [] => Problem::EmptyKey,
-            [label] if label == "CERTIFICATE" => Problem::CertificateForKey,
-            _ => Problem::NoKey(labels),
+            [] => InvalidPem::EmptyKey,
+            [label] if label == "CERTIFICATE" => InvalidPem::CertificateForKey,
+            _ => InvalidPem::NoKey(labels),
         });
     };
     // As in Go, the key type is detected from the DER, not from the PEM label.
-    PrivateKeyDer::try_from(der).map_err(|_| Problem::Key)
+    PrivateKeyDer::try_from(der).map_err(|_| InvalidPem::Key)
 }
 
 /// Returns all blocks of known kinds.
-pub fn sections(text: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, Problem> {
+pub fn sections(text: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, InvalidPem> {
     if text.starts_with(&[0xff, 0xfe]) || text.starts_with(&[0xfe, 0xff]) {
-        return Err(Problem::Utf16);
+        return Err(InvalidPem::Utf16);
     }
     let text = without_headers(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text));
     let sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(&text).collect::<Result<_, _>>();
     sections.map_err(|error| {
-        Problem::Damaged(match error {
+        InvalidPem::Malformed(match error {
             PemError::MissingSectionEnd { end_marker } => {
                 format!("the line -----END {}----- is missing", String::from_utf8_lossy(&end_marker))
             }
@@ -159,14 +159,14 @@ pub fn sections(text: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, Problem> {
 /// Removes the headers in blocks, such as `Comment: …`, because rustls would decode them as base64.
 fn without_headers(text: &[u8]) -> Vec<u8> {
     let mut is_inside = false;
-    let mut kept = Vec::with_capacity(text.len());
+    let mut stripped = Vec::with_capacity(text.len());
     for line in text.split_inclusive(|byte| *byte == b'\n') {
         is_inside = line.starts_with(b"-----BEGIN ") || (is_inside && !line.starts_with(b"-----END "));
         if !is_inside || !line.contains(&b':') {
-            kept.extend_from_slice(line);
+            stripped.extend_from_slice(line);
         }
     }
-    kept
+    stripped
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -187,7 +187,7 @@ mod tests {
 
     const SEC1: &[u8] = include_bytes!("testdata/sec1.key");
     const PKCS1: &[u8] = include_bytes!("testdata/pkcs1.key");
-    const AUTHORITY: &[u8] = include_bytes!("testdata/authority.crt");
+    const CA_PEM: &[u8] = include_bytes!("testdata/authority.crt");
 
     fn pem(text: &[u8]) -> Pem<'_> {
         Pem { name: Path::new("file"), text }
@@ -212,14 +212,14 @@ mod tests {
     #[test]
     fn preamble_crlf_bom_and_headers_are_tolerated() {
         // The file begins with the output of `openssl x509 -text`.
-        let expected = pem(AUTHORITY).certificates().unwrap();
-        let windows = replaced(AUTHORITY, "\n", "\r\n");
-        let with_mark = [&b"\xef\xbb\xbf"[..], AUTHORITY].concat();
-        let with_header = replaced(AUTHORITY, "BEGIN CERTIFICATE-----\n", "BEGIN CERTIFICATE-----\nComment: own\n\n");
-        for text in [&windows, &with_mark, &with_header] {
+        let expected = pem(CA_PEM).certificates().unwrap();
+        let windows = replaced(CA_PEM, "\n", "\r\n");
+        let with_bom = [&b"\xef\xbb\xbf"[..], CA_PEM].concat();
+        let with_header = replaced(CA_PEM, "BEGIN CERTIFICATE-----\n", "BEGIN CERTIFICATE-----\nComment: own\n\n");
+        for text in [&windows, &with_bom, &with_header] {
             assert_eq!(pem(text).certificates().unwrap(), expected);
         }
-        assert_eq!(pem(&[AUTHORITY, SEC1, AUTHORITY].concat()).certificates().unwrap().len(), 2);
+        assert_eq!(pem(&[CA_PEM, SEC1, CA_PEM].concat()).certificates().unwrap().len(), 2);
     }
 
     #[test]
@@ -239,8 +239,8 @@ mod tests {
         assert!(certificate(PKCS1).contains("PEM inputs may have been switched"));
         assert!(certificate(SEC1).contains("following types: [\"EC PARAMETERS\", \"EC PRIVATE KEY\"]"));
         assert!(key(b"").contains("failed to find any PEM data in key input"));
-        assert!(key(AUTHORITY).contains("found a certificate rather than a key"));
-        let cut = certificate(&AUTHORITY[..AUTHORITY.len() - 30]);
+        assert!(key(CA_PEM).contains("found a certificate rather than a key"));
+        let cut = certificate(&CA_PEM[..CA_PEM.len() - 30]);
         assert!(cut.contains("the line -----END CERTIFICATE----- is missing"), "{cut}");
         assert!(certificate(b"\xff\xfe-\0-\0").contains("UTF-16"));
     }

@@ -30,7 +30,7 @@ impl Default for Protocol {
 }
 
 /// Cipher suites of Go that are not supported, because they have no forward secrecy or use CBC or RC4.
-const WEAK: &[&str] = &[
+const WEAK_SUITES: &[&str] = &[
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -60,36 +60,36 @@ impl Protocol {
         });
         if !suites.is_empty() {
             let provider = aws_lc_rs::default_provider();
-            let chosen = choose(suites, &provider.cipher_suites)?;
+            let chosen = select_suites(suites, &provider.cipher_suites)?;
             protocol.provider = Arc::new(CryptoProvider { cipher_suites: chosen, ..provider });
         }
         Ok(protocol)
     }
 }
 
-fn choose(names: &[String], offered: &[SupportedCipherSuite]) -> Result<Vec<SupportedCipherSuite>, Error> {
+fn select_suites(names: &[String], offered: &[SupportedCipherSuite]) -> Result<Vec<SupportedCipherSuite>, Error> {
     let mut chosen: Vec<SupportedCipherSuite> = Vec::new();
-    let mut left_out = Vec::new();
+    let mut skipped = Vec::new();
     for name in names {
-        match offered.iter().find(|suite| is_named(suite.suite(), name)) {
+        match offered.iter().find(|suite| has_go_name(suite.suite(), name)) {
             Some(suite) => chosen.push(*suite),
-            None if WEAK.contains(&name.as_str()) => left_out.push(name.as_str()),
+            None if WEAK_SUITES.contains(&name.as_str()) => skipped.push(name.as_str()),
             None => return Err(Error::CipherSuite(name.clone())),
         }
     }
-    if !left_out.is_empty() {
-        tracing::warn!(cipher_suites = left_out.join(","), "left out cipher suites that are too weak to be supported");
+    if !skipped.is_empty() {
+        tracing::warn!(cipher_suites = skipped.join(","), "left out cipher suites that are too weak to be supported");
     }
     if chosen.is_empty() {
         return Err(Error::NoCipherSuite(names.join(",")));
     }
     // As in Go, the suites of TLS 1.3 are always enabled.
-    let newest = offered.iter().filter(|suite| suite.tls13().is_some() && !chosen.contains(suite)).copied();
-    Ok(newest.collect::<Vec<_>>().into_iter().chain(chosen).collect())
+    let tls13 = offered.iter().filter(|suite| suite.tls13().is_some() && !chosen.contains(suite)).copied();
+    Ok(tls13.collect::<Vec<_>>().into_iter().chain(chosen).collect())
 }
 
 /// Returns true if this is Go's name for the suite. Go has older names for two suites, without `SHA256` at the end.
-fn is_named(suite: CipherSuite, name: &str) -> bool {
+fn has_go_name(suite: CipherSuite, name: &str) -> bool {
     let Some(known) = suite.as_str() else { return false };
     let known = known.replacen("TLS13_", "TLS_", 1);
     known == name || known.strip_suffix("_SHA256").is_some_and(|short| short.ends_with("POLY1305") && short == name)
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn cipher_suites_use_go_names() {
-        let take = |names: &[&str]| {
+        let with_suites = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
             Protocol::new(Version::V1_2, None, &names)
         };
@@ -112,12 +112,12 @@ mod tests {
             "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
             "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
         ] {
-            assert!(take(&[name]).is_ok(), "{name}");
+            assert!(with_suites(&[name]).is_ok(), "{name}");
         }
-        let one = take(&["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", WEAK[1]]).unwrap();
+        let one = with_suites(&["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", WEAK_SUITES[1]]).unwrap();
         let old = one.provider.cipher_suites.iter().filter(|suite| suite.tls13().is_none()).count();
         assert_eq!((old, one.provider.cipher_suites.len()), (1, 4));
-        assert!(matches!(take(&[WEAK[0]]), Err(Error::NoCipherSuite(_))));
-        assert!(matches!(take(&["TLS_NONE"]), Err(Error::CipherSuite(name)) if name == "TLS_NONE"));
+        assert!(matches!(with_suites(&[WEAK_SUITES[0]]), Err(Error::NoCipherSuite(_))));
+        assert!(matches!(with_suites(&["TLS_NONE"]), Err(Error::CipherSuite(name)) if name == "TLS_NONE"));
     }
 }

@@ -14,35 +14,35 @@ use tokio::sync::Semaphore;
 use tokio_rustls::LazyConfigAcceptor;
 pub use tokio_rustls::server::TlsStream;
 
-use super::allowed::Checks;
-use super::authorities::Authorities;
-use super::certificate::refusal::End;
-use super::files::Made;
+use super::allowed::CertPolicy;
+use super::trust_store::TrustStore;
+use super::certificate::rejection::Role;
+use super::reload::Reloading;
 use super::protocol::Protocol;
-use super::revoked::Revoked;
-use super::verifier::Clients;
-use super::{Allowed, Error, handshake, pem};
+use super::crl::RevokedSerials;
+use super::verifier::ClientVerifier;
+use super::{AllowedNames, Error, handshake, pem};
 
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of handshake signatures computed before other tasks run. Each takes up to 1 ms.
-const SIGNATURES: usize = 8;
+const SIGNING_PERMITS: usize = 8;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Whether to require mTLS, with a client certificate signed by a CA in [`Settings::authorities`].
+    /// Whether to require mTLS, with a client certificate signed by a CA in [`Settings::ca_file`].
     pub verify_clients: bool,
     /// CA bundle; `None` for the system trust store.
-    pub authorities: Option<PathBuf>,
-    pub revocations: Option<PathBuf>,
-    pub allowed: Allowed,
+    pub ca_file: Option<PathBuf>,
+    pub crl_file: Option<PathBuf>,
+    pub allowed: AllowedNames,
     pub protocol: Protocol,
 }
 
 /// TLS acceptor that hot-reloads its certificate files.
 pub struct Acceptor {
-    config: Made<ServerConfig>,
+    config: Reloading<ServerConfig>,
     /// Limits concurrent signing. Thousands of clients may reconnect at once after a network failure, and their
     /// handshakes would otherwise starve Raft heartbeats.
     signing: Semaphore,
@@ -51,37 +51,37 @@ pub struct Acceptor {
 impl Acceptor {
     pub fn new(settings: Settings) -> Result<Self, Error> {
         let files =
-            [Some(&settings.cert), Some(&settings.key), settings.authorities.as_ref(), settings.revocations.as_ref()];
+            [Some(&settings.cert), Some(&settings.key), settings.ca_file.as_ref(), settings.crl_file.as_ref()];
         let files = files.into_iter().flatten().cloned().collect();
-        let config = Made::new(files, move || make(&settings))?;
-        Ok(Self { config, signing: Semaphore::new(SIGNATURES) })
+        let config = Reloading::new(files, move || load_config(&settings))?;
+        Ok(Self { config, signing: Semaphore::new(SIGNING_PERMITS) })
     }
 
-    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<TlsStream<S>, Refused> {
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<TlsStream<S>, HandshakeError> {
         let mut server_name = String::new();
-        let handshake = handshake::explained(End::Server, async {
-            let begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(named)?;
-            begun.client_hello().server_name().unwrap_or_default().clone_into(&mut server_name);
-            let answered = {
+        let handshake = handshake::explain_handshake(Role::Server, async {
+            let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await.map_err(normalize_eof)?;
+            start.client_hello().server_name().unwrap_or_default().clone_into(&mut server_name);
+            let accepting = {
                 // The semaphore is never closed.
                 let _permit = self.signing.acquire().await.ok();
-                let answered = begun.into_stream(self.config.current());
+                let accepting = start.into_stream(self.config.current());
                 // Yield while holding the permit. On a single-threaded runtime the semaphore would otherwise never be
                 // contended, and all pending handshakes would be signed back to back.
                 tokio::task::yield_now().await;
-                answered
+                accepting
             };
-            answered.await
+            accepting.await
         });
-        let done = tokio::time::timeout(HANDSHAKE, handshake).await;
+        let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
         let done = done.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")));
-        done.map_err(|error| Refused { server_name, error })
+        done.map_err(|error| HandshakeError { server_name, error })
     }
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-pub struct Refused {
+pub struct HandshakeError {
     /// The client's SNI. Empty if it dialed an IP address or sent no ClientHello.
     pub server_name: String,
     pub error: io::Error,
@@ -89,21 +89,21 @@ pub struct Refused {
 
 /// Gives an EOF before the ClientHello the same message as an EOF later in the handshake. Log filters match it, because
 /// many health probes connect and close at once.
-fn named(error: io::Error) -> io::Error {
+fn normalize_eof(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => io::Error::new(io::ErrorKind::UnexpectedEof, "tls handshake eof"),
         _ => error,
     }
 }
 
-fn make(settings: &Settings) -> Result<ServerConfig, Error> {
-    let Settings { cert, key, verify_clients, authorities, revocations, allowed, protocol } = settings;
-    let pair = pem::pair(cert, key, &protocol.provider)?;
+fn load_config(settings: &Settings) -> Result<ServerConfig, Error> {
+    let Settings { cert, key, verify_clients, ca_file, crl_file, allowed, protocol } = settings;
+    let pair = pem::load_key_pair(cert, key, &protocol.provider)?;
     let verifier: Arc<dyn ClientCertVerifier> = match verify_clients {
         true => {
-            let revoked = revocations.as_deref().map_or_else(|| Ok(Revoked::default()), Revoked::read)?;
-            let checks = Checks { allowed: allowed.clone(), revoked };
-            Arc::new(Clients { authorities: Authorities::read(authorities.as_deref())?, checks })
+            let revoked = crl_file.as_deref().map_or_else(|| Ok(RevokedSerials::default()), RevokedSerials::read)?;
+            let checks = CertPolicy { allowed: allowed.clone(), revoked };
+            Arc::new(ClientVerifier { trust_store: TrustStore::read(ca_file.as_deref())?, checks })
         }
         false => Arc::new(NoClientAuth),
     };
@@ -127,17 +127,17 @@ mod tests {
     use crate::client::{self, Connector};
     use crate::self_signed;
 
-    fn both_sides(folder: &Path) -> (Connector, Acceptor) {
-        let (cert, key) = self_signed::pair(folder, &["member.test".to_owned()], 1).unwrap();
-        let authorities = Some(cert.clone());
-        let connector = Connector::new(client::Settings { authorities, ..client::Settings::default() }).unwrap();
+    fn both_sides(dir: &Path) -> (Connector, Acceptor) {
+        let (cert, key) = self_signed::ensure_key_pair(dir, &["member.test".to_owned()], 1).unwrap();
+        let ca_file = Some(cert.clone());
+        let connector = Connector::new(client::Settings { ca_file, ..client::Settings::default() }).unwrap();
         let acceptor = Acceptor::new(Settings {
             cert,
             key,
             verify_clients: false,
-            authorities: None,
-            revocations: None,
-            allowed: Allowed::default(),
+            ca_file: None,
+            crl_file: None,
+            allowed: AllowedNames::default(),
             protocol: Protocol::default(),
         });
         (connector, acceptor.unwrap())
@@ -145,9 +145,9 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_waits_for_signing_permit() {
-        let folder = tempfile::tempdir().unwrap();
-        let (connector, acceptor) = both_sides(folder.path());
-        let others = acceptor.signing.acquire_many(SIGNATURES as u32).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (connector, acceptor) = both_sides(dir.path());
+        let others = acceptor.signing.acquire_many(SIGNING_PERMITS as u32).await.unwrap();
         let (near, far) = tokio::io::duplex(16 << 10);
         let handshake = futures::future::join(connector.connect("member.test", near), acceptor.accept(far));
         tokio::pin!(handshake);
@@ -159,8 +159,8 @@ mod tests {
 
     #[tokio::test]
     async fn eof_before_client_hello_reports_tls_handshake_eof() {
-        let folder = tempfile::tempdir().unwrap();
-        let (_, acceptor) = both_sides(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let (_, acceptor) = both_sides(dir.path());
         let (near, far) = tokio::io::duplex(64);
         drop(near);
         assert_eq!(acceptor.accept(far).await.err().unwrap().to_string(), "tls handshake eof");
@@ -168,8 +168,8 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_error_includes_sni() {
-        let folder = tempfile::tempdir().unwrap();
-        let (connector, acceptor) = both_sides(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let (connector, acceptor) = both_sides(dir.path());
         let (near, far) = tokio::io::duplex(16 << 10);
         let (_, accepted) = tokio::join!(connector.connect("other.test", near), acceptor.accept(far));
         assert_eq!(accepted.err().unwrap().server_name, "other.test");
@@ -178,16 +178,16 @@ mod tests {
     /// A single-threaded runtime would otherwise sign all pending handshakes before it handles a heartbeat.
     #[tokio::test]
     async fn handshake_yields_while_holding_signing_permit() {
-        let folder = tempfile::tempdir().unwrap();
-        let (connector, acceptor) = both_sides(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let (connector, acceptor) = both_sides(dir.path());
         let (near, far) = tokio::io::duplex(16 << 10);
         let mut opening = pin!(connector.connect("member.test", near));
         let mut accepting = pin!(acceptor.accept(far));
         // The client sends its ClientHello, and the server signs the response.
         assert!(opening.as_mut().now_or_never().is_none() && accepting.as_mut().now_or_never().is_none());
-        assert_eq!(acceptor.signing.available_permits(), SIGNATURES - 1);
+        assert_eq!(acceptor.signing.available_permits(), SIGNING_PERMITS - 1);
         let (opened, accepted) = futures::future::join(opening, accepting).await;
         assert!(opened.is_ok() && accepted.is_ok());
-        assert_eq!(acceptor.signing.available_permits(), SIGNATURES);
+        assert_eq!(acceptor.signing.available_permits(), SIGNING_PERMITS);
     }
 }

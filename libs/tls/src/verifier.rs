@@ -5,39 +5,39 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error as TlsError, SignatureScheme};
 
-use super::allowed::Checks;
-use super::authorities::Authorities;
+use super::allowed::CertPolicy;
+use super::trust_store::TrustStore;
 use super::certificate::parsed::Certificate;
-use super::certificate::refusal::{End, Refusal};
+use super::certificate::rejection::{Role, Rejection};
 use super::certificate::signature::{ALGORITHMS, verify_tls12, verify_tls13};
 use super::handshake;
 
 #[derive(Debug)]
-pub struct Clients {
-    pub authorities: Authorities,
-    pub checks: Checks,
+pub struct ClientVerifier {
+    pub trust_store: TrustStore,
+    pub checks: CertPolicy,
 }
 
 #[derive(Debug)]
-pub struct Servers {
+pub struct ServerVerifier {
     /// `None` skips chain verification, as auto-TLS needs for its self-signed certificates.
-    pub authorities: Option<Authorities>,
-    pub checks: Checks,
+    pub trust_store: Option<TrustStore>,
+    pub checks: CertPolicy,
 }
 
 fn check(
-    checks: &Checks,
+    checks: &CertPolicy,
     certificate: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],
-    end: End,
-) -> Result<(), Refusal> {
-    let names = || Certificate::parse(certificate).ok().map(|certificate| certificate.names());
-    checks.check(certificate, chain).map_err(|reason| Refusal { end, names: names(), reason, trusted: String::new() })
+    role: Role,
+) -> Result<(), Rejection> {
+    let names = || Certificate::parse(certificate).ok().map(|certificate| certificate.subject_and_issuer());
+    checks.check(certificate, chain).map_err(|reason| Rejection { role, names: names(), reason, ca_source: String::new() })
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.authorities.subjects()
+        self.trust_store.subjects()
     }
 
     fn verify_client_cert(
@@ -46,9 +46,9 @@ impl ClientCertVerifier for Clients {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
-        let verified = self.authorities.verify(certificate, chain, End::Client, None, now);
-        let verified = verified.and_then(|()| check(&self.checks, certificate, chain, End::Client));
-        verified.map(|()| ClientCertVerified::assertion()).map_err(handshake::refuse)
+        let verified = self.trust_store.verify(certificate, chain, Role::Client, None, now);
+        let verified = verified.and_then(|()| check(&self.checks, certificate, chain, Role::Client));
+        verified.map(|()| ClientCertVerified::assertion()).map_err(handshake::reject)
     }
 
     fn verify_tls12_signature(
@@ -74,7 +74,7 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -83,12 +83,12 @@ impl ServerCertVerifier for Servers {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
-        let verified = match &self.authorities {
-            Some(authorities) => authorities.verify(certificate, chain, End::Server, Some(&name.to_str()), now),
+        let verified = match &self.trust_store {
+            Some(trust_store) => trust_store.verify(certificate, chain, Role::Server, Some(&name.to_str()), now),
             None => Ok(()),
         };
-        let verified = verified.and_then(|()| check(&self.checks, certificate, chain, End::Server));
-        verified.map(|()| ServerCertVerified::assertion()).map_err(handshake::refuse)
+        let verified = verified.and_then(|()| check(&self.checks, certificate, chain, Role::Server));
+        verified.map(|()| ServerCertVerified::assertion()).map_err(handshake::reject)
     }
 
     fn verify_tls12_signature(

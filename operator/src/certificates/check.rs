@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::ResourceExt;
-use quorate_tls::End;
+use quorate_tls::Role;
 use rustls::pki_types::UnixTime;
 
 use super::material::{Material, Trust, common_name};
@@ -23,7 +23,7 @@ pub fn leaf(
 ) -> Result<(), String> {
     if kind != Kind::Client {
         for host in hosts(cluster, kind) {
-            verify(material, trusted_by, End::Server, Some(&host), now).map_err(|error| {
+            verify(material, trusted_by, Role::Server, Some(&host), now).map_err(|error| {
                 format!("tls.crt isn't accepted for {host} ({error}); issue it for {}", required(cluster, kind))
             })?;
         }
@@ -31,7 +31,7 @@ pub fn leaf(
     if kind == Kind::Server {
         return Ok(());
     }
-    verify(material, trusted_by, End::Client, None, now).map_err(|error| {
+    verify(material, trusted_by, Role::Client, None, now).map_err(|error| {
         format!("tls.crt isn't accepted from a client ({error}); issue it with the usage client auth")
     })?;
     match (kind, common_name(&material.pair).as_deref()) {
@@ -65,7 +65,7 @@ fn required(cluster: &EtcdCluster, kind: Kind) -> String {
 }
 
 /// Verifies the certificate the way members and clients will.
-fn verify(material: &Material, trust: &Trust, end: End, host: Option<&str>, now: Timestamp) -> Result<(), String> {
+fn verify(material: &Material, trust: &Trust, end: Role, host: Option<&str>, now: Timestamp) -> Result<(), String> {
     let chain = material.pair.chain()?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).unwrap_or_default()));
     let verified = trust.authorities()?.verify(&chain[0], &chain[1..], end, host, now);

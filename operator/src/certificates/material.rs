@@ -6,7 +6,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use quorate_format::hex;
-use quorate_tls::{Authorities, Pem};
+use quorate_tls::{TrustStore, Pem};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
@@ -63,9 +63,9 @@ impl Trust {
     }
 
     /// Builds a trust store from the bundle.
-    pub fn authorities(&self) -> Result<Authorities, String> {
+    pub fn authorities(&self) -> Result<TrustStore, String> {
         let certificates = self.0.iter().map(|der| CertificateDer::from(der.clone())).collect();
-        Authorities::new(certificates, "ca.crt".to_owned()).map_err(|reason| format!("ca.crt: {reason}"))
+        TrustStore::new(certificates, "ca.crt".to_owned()).map_err(|reason| format!("ca.crt: {reason}"))
     }
 
     /// Returns the first eight bytes of each CA's SHA-256, in hexadecimal.
@@ -86,7 +86,7 @@ impl Pair {
         let key = Pem { name: Path::new("tls.key"), text: self.key.as_bytes() };
         match certificate.with_key(key, &default_provider()) {
             Ok(_) => Ok(()),
-            Err(quorate_tls::Error::Pair { .. }) => {
+            Err(quorate_tls::Error::KeyMismatch { .. }) => {
                 Err("tls.key doesn't belong to the certificate in tls.crt".to_owned())
             }
             Err(error) => Err(error.to_string()),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_tls::End;
+use quorate_tls::Role;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -93,8 +93,8 @@ async fn exchange(
     let stream = TcpStream::connect((member.address, port)).await.map_err(Failure::Connect)?;
     let host = ServerName::try_from(member.host.clone()).map_err(|error| Failure::Connect(io::Error::other(error)))?;
     let opening = TlsConnector::from(Arc::new(config)).connect(host, stream);
-    let mut stream = quorate_tls::explained(End::Client, opening).await.map_err(Failure::Refused)?;
-    let refused = |error| Failure::Refused(quorate_tls::explain(End::Client, error));
+    let mut stream = quorate_tls::explain_handshake(Role::Client, opening).await.map_err(Failure::Refused)?;
+    let refused = |error| Failure::Refused(quorate_tls::explain_error(Role::Client, error));
     let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).cloned();
     let request = format!("GET /version HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", member.host);
     let shown = shown.map(CertificateDer::into_owned);

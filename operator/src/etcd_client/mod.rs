@@ -20,7 +20,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_tls::client::Connector;
 use quorate_tls::net::address::{self, Address};
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
 use rustls::ClientConfig;
 use tonic::metadata::AsciiMetadataValue;
@@ -97,7 +97,7 @@ impl Client {
     /// Connects to a member of this cluster, with TLS if `tls` is given.
     pub async fn connect(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         let address = Address::parse(&format!("{}:{}", target.host, target.port), tls.is_some());
-        Self::open(&target.member, address.map(|address| address.at(target.address)), tls).await
+        Self::open(&target.member, address.map(|address| address.with_ip(target.address)), tls).await
     }
 
     /// Connects to a member at one of its listed URLs.
@@ -115,10 +115,10 @@ impl Client {
             Ok(address) => address,
             Err(source) => return Err(Error::Address { member, source }),
         };
-        let is_secured = address.is_secured();
-        let dial = tls.map(|config| Dial::new(Connector::fixed(config))).unwrap_or_default();
+        let is_secured = address.is_tls();
+        let dial = tls.map(|config| Dialer::new(Connector::fixed(config))).unwrap_or_default();
         let endpoint = grpc::endpoint(&address).connect_timeout(QUESTION);
-        match endpoint.connect_with_connector(dial.to(address)).await {
+        match endpoint.connect_with_connector(dial.connector(address)).await {
             Ok(channel) => Ok(Self { member, channel, is_secured, token: None }),
             Err(source) => Err(Error::Connect { member, source }),
         }

@@ -10,7 +10,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::{Config, Raft, SnapshotPolicy};
 use quorate_member::identity::Identity;
 use quorate_store::{Store, Writer};
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
 use tokio::sync::watch;
 
@@ -51,7 +51,7 @@ pub struct Options {
     /// Peer URLs of other members. A new member knows no others until it gets its first entries, and may be removed before that.
     pub first_urls: Vec<String>,
     /// Connector to the other members.
-    pub dial: Dial,
+    pub dial: Dialer,
     pub observer: Arc<dyn Observer>,
     pub rules: Rules,
     /// Whether this member has ever been started with `--force-new-cluster`.

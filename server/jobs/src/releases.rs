@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_consensus as consensus;
 use quorate_member::fetch;
 use quorate_member::version::Version;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -15,7 +15,7 @@ struct Answer {
 
 /// Fetches all members' server versions concurrently, and lists this member's first. An unreachable member yields
 /// `None`.
-pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Version>> {
+pub async fn of_members(raft: &consensus::Handle, dial: &Dialer) -> Vec<Option<Version>> {
     let own_id = raft.identity().member_id;
     let (members, limit) = (raft.status().members, raft.fetch_timeout());
     let others =
@@ -26,7 +26,7 @@ pub async fn of_members(raft: &consensus::Handle, dial: &Dial) -> Vec<Option<Ver
 }
 
 /// Tries a member's peer URLs in order, and returns the first version that it gets.
-async fn of_one(dial: &Dial, peer_urls: &[String], limit: Duration) -> Option<Version> {
+async fn of_one(dial: &Dialer, peer_urls: &[String], limit: Duration) -> Option<Version> {
     for url in peer_urls {
         if let Some(release) = ask(dial, url, limit).await {
             return Some(release);
@@ -35,7 +35,7 @@ async fn of_one(dial: &Dial, peer_urls: &[String], limit: Duration) -> Option<Ve
     None
 }
 
-async fn ask(dial: &Dial, url: &str, limit: Duration) -> Option<Version> {
+async fn ask(dial: &Dialer, url: &str, limit: Duration) -> Option<Version> {
     let response = fetch::get(dial, url, "/version", limit).await?;
     let answer: Answer = serde_json::from_slice(response.body()).ok()?;
     Version::parse(&answer.etcdserver)

@@ -7,7 +7,7 @@ use quorate_member::version::Version;
 use quorate_proto::membershippb;
 use quorate_proto::served::etcdserverpb as pb;
 use quorate_store::Store;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 
 use super::releases;
 
@@ -18,7 +18,7 @@ const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 
 /// Raises the cluster version to what all members support, and lowers it to the target of a downgrade.
-pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial: Dial) {
+pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial: Dialer) {
     let mut changes = raft.changes();
     loop {
         changes.mark_unchanged();
@@ -48,7 +48,7 @@ pub async fn settle_cluster_version(raft: consensus::Handle, store: Store, dial:
 }
 
 /// Completes a downgrade once every member runs the target version. Checks at the given interval; `None` disables it.
-pub async fn end_downgrade(raft: consensus::Handle, store: Store, dial: Dial, every: Option<Duration>) {
+pub async fn end_downgrade(raft: consensus::Handle, store: Store, dial: Dialer, every: Option<Duration>) {
     let Some(every) = every else { return };
     loop {
         tokio::time::sleep(every).await;

@@ -6,16 +6,16 @@ use bytes::Bytes;
 use http::Response;
 use http_body_util::{BodyExt, Limited};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the response from a peer URL, which may be that of a Unix socket. Returns `None` if there is no response within `limit`.
-pub async fn get(dial: &Dial, url: &str, path: &'static str, limit: Duration) -> Option<Response<Bytes>> {
+pub async fn get(dial: &Dialer, url: &str, path: &'static str, limit: Duration) -> Option<Response<Bytes>> {
     tokio::time::timeout(limit, ask(dial, url, path)).await.ok().flatten()
 }
 
-async fn ask(dial: &Dial, url: &str, path: &'static str) -> Option<Response<Bytes>> {
+async fn ask(dial: &Dialer, url: &str, path: &'static str) -> Option<Response<Bytes>> {
     let address = Address::parse(url, false).ok()?;
     let (head, body) = dial.get(&address, path).await.ok()?.into_parts();
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await.ok()?;
@@ -52,9 +52,9 @@ mod tests {
         tokio::spawn(async move { answer(by_socket.accept().await.unwrap().0).await });
         tokio::spawn(async move { answer(by_port.accept().await.unwrap().0).await });
         for url in [socket, format!("http://{port}")] {
-            let answer = get(&Dial::default(), &url, "/members", LIMIT).await.unwrap();
+            let answer = get(&Dialer::default(), &url, "/members", LIMIT).await.unwrap();
             assert_eq!(answer.into_body(), "GET /members HTTP/1.1", "{url}");
         }
-        assert!(get(&Dial::default(), "unix:/nowhere", "/members", LIMIT).await.is_none());
+        assert!(get(&Dialer::default(), "unix:/nowhere", "/members", LIMIT).await.is_none());
     }
 }

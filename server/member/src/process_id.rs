@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use serde::{Deserialize, Serialize};
 
 use crate::fetch;
@@ -26,7 +26,7 @@ impl ProcessId {
     }
 
     /// Fetches the IDs of the processes that serve `peer_urls`.
-    pub async fn at(dial: &Dial, peer_urls: &[String], limit: Duration) -> Vec<Self> {
+    pub async fn at(dial: &Dialer, peer_urls: &[String], limit: Duration) -> Vec<Self> {
         let answers = futures::future::join_all(peer_urls.iter().map(|url| fetch::get(dial, url, PATH, limit))).await;
         answers.into_iter().flatten().filter_map(|answer| serde_json::from_slice(answer.body()).ok()).collect()
     }

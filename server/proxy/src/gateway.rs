@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use quorate_format::secret;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::{Dial, Stream};
+use quorate_tls::net::dial::{Dialer, Stream};
 use quorate_tls::net::{keepalive, listen};
 use rand::RngExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -104,7 +104,7 @@ async fn forward(mut client: TcpStream, from: SocketAddr, gateway: &Members) {
     };
     // Disables Nagle's algorithm, so that forwarded data isn't delayed.
     let _ = client.set_nodelay(true);
-    keepalive::from_client(&client);
+    keepalive::enable_inbound(&client);
     if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut member).await {
         tracing::debug!(client = %from, %error, "a forwarded connection ended with an error");
     }
@@ -120,7 +120,7 @@ struct Members {
 impl Members {
     /// Connects to a member. Returns `None` if all attempts fail.
     async fn connect(&self) -> Option<Stream> {
-        let (begun, dial) = (Instant::now(), Dial::default());
+        let (begun, dial) = (Instant::now(), Dialer::default());
         while let Some(remote) = self.pick(begun) {
             let connected = tokio::time::timeout(CONNECT, open(&dial, &remote.address, false)).await;
             *remote.refused.lock() = (!matches!(connected, Ok(Ok(_)))).then(Instant::now);
@@ -199,8 +199,8 @@ async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Erro
         }
     }
     if let Some(authorities) = &arguments.trusted_ca_file {
-        let dial = Dial::new(Connector::new(Settings {
-            authorities: Some(authorities.clone()),
+        let dial = Dialer::new(Connector::new(Settings {
+            ca_file: Some(authorities.clone()),
             server_name: Some(domain.to_owned()),
             ..Settings::default()
         })?);
@@ -233,7 +233,7 @@ async fn discover(arguments: &Gateway, domain: &str) -> Result<Vec<Remote>, Erro
 }
 
 /// Connects to `HOST:PORT`.
-async fn open(dial: &Dial, address: &str, is_secured: bool) -> io::Result<Stream> {
+async fn open(dial: &Dialer, address: &str, is_secured: bool) -> io::Result<Stream> {
     Ok(dial.connect(&Address::parse(address, is_secured)?).await?)
 }
 

@@ -4,7 +4,7 @@ use quorate_config::url::texts;
 use quorate_config::{Config, Discovery, InitialClusterState, Url};
 use quorate_consensus as consensus;
 use quorate_store::Store;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 
 use super::{Error, InitialCluster, Peers, discovery, join, srv, static_list};
 
@@ -41,7 +41,7 @@ pub fn check_learners(store: &Store, max_learners: usize) -> Result<(), Error> {
 }
 
 /// Determines this member's identity and the initial membership.
-pub async fn begin(config: &Config, dial: &Dial) -> Result<Identified, Error> {
+pub async fn begin(config: &Config, dial: &Dialer) -> Result<Identified, Error> {
     if config.name.contains([',', '=']) {
         return Err(Error::Name(config.name.clone()));
     }

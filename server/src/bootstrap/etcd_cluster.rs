@@ -13,7 +13,7 @@ use quorate_member::data_folder;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_store::Bucket;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ pub struct EtcdCluster {
 }
 
 /// Returns an error if the data directory is etcd's, and another member of its cluster runs etcd. Changes nothing.
-pub async fn refuse_beside_etcd(config: &Config, dial: &Dial) -> Result<(), Error> {
+pub async fn refuse_beside_etcd(config: &Config, dial: &Dialer) -> Result<(), Error> {
     let Some(database) = data_folder::database_to_import(&config.data_dir) else { return Ok(()) };
     // An unreadable WAL or database is reported later, by the import.
     let Some(owner) = Wal::owner(&config.wal_path(), &wal::Options::default()) else { return Ok(()) };
@@ -65,7 +65,7 @@ pub fn members_in(database: &Path) -> Result<Vec<Listed>, bbolt::Error> {
 impl EtcdCluster {
     /// Waits until a quorum of voters runs Quorate or is also waiting to import. Fails as soon as a peer turns out to
     /// run etcd.
-    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
+    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dialer) -> Result<(), Error> {
         let (peers, mut told) = (Peers::new(config, dial), None::<Instant>);
         let mut backoff = RETRY;
         loop {

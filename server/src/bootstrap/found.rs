@@ -4,7 +4,7 @@
 use quorate_config::{Config, InitialClusterState};
 use quorate_consensus as consensus;
 use quorate_format::position::Position;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_wal::{Entry, EntryKind, Wal, receipt};
 
 use super::{Error, Identified, begin};
@@ -19,7 +19,7 @@ pub fn first_entry(identified: &Identified) -> Result<Option<Entry>, Error> {
 
 /// Writes the first entry if the WAL is empty. Release 82d7c89 created the WAL and this entry in separate steps, and
 /// after a crash between them, the member would wait forever.
-pub async fn complete(config: &Config, dial: &Dial, wal: &Wal, identified: &Identified) -> Result<(), Error> {
+pub async fn complete(config: &Config, dial: &Dialer, wal: &Wal, identified: &Identified) -> Result<(), Error> {
     if wal.last().index > 0 || wal.state().is_some() || config.initial_cluster_state == InitialClusterState::Existing {
         return Ok(());
     }

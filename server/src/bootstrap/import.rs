@@ -21,7 +21,7 @@ use quorate_member::data_folder::DataFolder;
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
 use quorate_store::{self as store, Bucket};
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, PUT_ASIDE, Wal};
 
 use super::Error;
@@ -97,7 +97,7 @@ impl<'a> Import<'a> {
         ProcessId::new(self.cluster.identity)
     }
 
-    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dial) -> Result<(), Error> {
+    pub async fn wait_for_quorum(&self, config: &Config, dial: &Dialer) -> Result<(), Error> {
         self.cluster.wait_for_quorum(config, dial).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_backoff::Backoff;
 use quorate_config::url::texts;
 use quorate_config::{Config, Url};
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
 
 use super::peers::{self, Answer, Peers};
@@ -20,7 +20,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_m
 
 /// Finds this member's ID. The list on the command line must have the same members as the running cluster. Their names
 /// don't matter, except this member's own.
-pub async fn join(config: &Config, list: &str, dial: &Dial) -> Result<Identified, Error> {
+pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Identified, Error> {
     let named = static_list::parse(list)?;
     let own_urls =
         named.get(&config.name).ok_or_else(|| static_list::Error::LocalNameMissing(config.name.clone()))?.clone();

@@ -7,7 +7,7 @@ use futures::stream::FuturesUnordered;
 use quorate_config::{Config, Url};
 use quorate_consensus::{CLUSTER_ID_HEADER, Timing, is_quorum};
 use quorate_member::fetch;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use serde::Deserialize;
 
 use super::Error;
@@ -15,7 +15,7 @@ use super::Error;
 /// HTTP client for the peers, used before this member starts Raft.
 #[derive(Clone, Copy)]
 pub struct Peers<'a> {
-    pub dial: &'a Dial,
+    pub dial: &'a Dialer,
     /// Timeout per request.
     pub limit: Duration,
 }
@@ -55,7 +55,7 @@ pub fn parse_urls<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
 }
 
 impl<'a> Peers<'a> {
-    pub fn new(config: &Config, dial: &'a Dial) -> Self {
+    pub fn new(config: &Config, dial: &'a Dialer) -> Self {
         Self { dial, limit: Timing::of(config).fetch }
     }
 

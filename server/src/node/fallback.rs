@@ -16,7 +16,7 @@ use quorate_proxy::grpc;
 use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
 use quorate_tls::client;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -154,7 +154,7 @@ async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
 }
 
 /// Returns a dialer with the client certificate and CA, or the peer dialer if neither is configured.
-fn to_members(config: &Config, to_peers: &Dial) -> Result<Dial, Error> {
+fn to_members(config: &Config, to_peers: &Dialer) -> Result<Dialer, Error> {
     let tls = &config.client_tls;
     if tls.is_empty() && tls.trusted_ca_file.is_none() {
         return Ok(to_peers.clone());
@@ -163,10 +163,10 @@ fn to_members(config: &Config, to_peers: &Dial) -> Result<Dial, Error> {
     let pair = own(&tls.client_cert_file, &tls.cert_file).zip(own(&tls.client_key_file, &tls.key_file));
     let connector = client::Connector::new(client::Settings {
         pair,
-        authorities: tls.trusted_ca_file.clone(),
+        ca_file: tls.trusted_ca_file.clone(),
         ..client::Settings::default()
     });
-    Ok(Dial::new(connector.map_err(security::Error::tls(""))?))
+    Ok(Dialer::new(connector.map_err(security::Error::tls(""))?))
 }
 
 #[cfg(test)]

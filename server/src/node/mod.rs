@@ -35,7 +35,7 @@ use quorate_telemetry as telemetry;
 use quorate_telemetry::metrics::Metrics;
 use quorate_telemetry::traces::Traces;
 use quorate_telemetry::traffic::Totals;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use security::Security;
 use sockets::Sockets;
 use tokio::sync::Semaphore;
@@ -332,7 +332,7 @@ impl Running {
         &self,
         config: &Config,
         folder: &DataFolder,
-        dial: &Dial,
+        dial: &Dialer,
         mut disks: Disks,
         patience: &Patience,
     ) -> CancellationToken {

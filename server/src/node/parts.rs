@@ -12,7 +12,7 @@ use quorate_member::data_folder::DataFolder;
 use quorate_member::full_disk::{Look, Patience};
 use quorate_member::identity::Identity;
 use quorate_store::Store;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 
 use crate::recovery;
 
@@ -20,7 +20,7 @@ pub fn raft_options(
     config: &Config,
     identity: Identity,
     folder: &DataFolder,
-    dial: Dial,
+    dial: Dialer,
     observer: Arc<dyn consensus::Observer>,
 ) -> consensus::Options {
     consensus::Options {
@@ -59,7 +59,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
     config: &Config,
     member: &client::Member,
     folder: &DataFolder,
-    dial: &Dial,
+    dial: &Dialer,
     look: L,
     patience: &Patience,
 ) -> impl Future<Output = ()> + Send + use<L> {

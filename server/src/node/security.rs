@@ -7,9 +7,9 @@ use std::sync::Arc;
 use quorate_api::listener::{Endpoint, Secured};
 use quorate_config::url::texts;
 use quorate_config::{Config, Gate, Tls, TlsVersion, Url};
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::protocol::Protocol;
-use quorate_tls::{Allowed, client, self_signed, server};
+use quorate_tls::{AllowedNames, client, self_signed, server};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -35,7 +35,7 @@ impl Error {
 pub struct Security {
     pub clients: Option<Secured>,
     pub peers: Option<Secured>,
-    pub to_peers: Dial,
+    pub to_peers: Dialer,
 }
 
 impl Security {
@@ -97,7 +97,7 @@ impl Side<'_> {
             }
             (None, None) if self.tls.auto => {
                 let hosts: Vec<String> = self.urls.iter().map(|url| url.host().to_owned()).collect();
-                let pair = self_signed::pair(&self.fixtures, &hosts, years).map_err(Error::tls(self.prefix))?;
+                let pair = self_signed::ensure_key_pair(&self.fixtures, &hosts, years).map_err(Error::tls(self.prefix))?;
                 Ok(Some(pair))
             }
             (None, None) => Ok(None),
@@ -133,8 +133,8 @@ impl Side<'_> {
             cert: cert.clone(),
             key: key.clone(),
             verify_clients: self.tls.requires_client_cert(),
-            authorities: self.tls.trusted_ca_file.clone(),
-            revocations: self.tls.crl_file.clone(),
+            ca_file: self.tls.trusted_ca_file.clone(),
+            crl_file: self.tls.crl_file.clone(),
             allowed: allowed(self.tls),
             protocol: protocol.clone(),
         })
@@ -145,14 +145,14 @@ impl Side<'_> {
 }
 
 /// Returns the dialer for peers. Without `--peer-trusted-ca-file`, it trusts the system CAs, if any.
-fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<Dial, Error> {
+fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<Dialer, Error> {
     let tls = &config.peer_tls;
     let is_generated = tls.auto && tls.cert_file.is_none();
     let own = |own: &Option<PathBuf>, given: &Path| own.clone().unwrap_or_else(|| given.to_owned());
     let is_configured = pair.is_some() || tls.trusted_ca_file.is_some();
     let connector = client::Connector::new(client::Settings {
         pair: pair.map(|(cert, key)| (own(&tls.client_cert_file, &cert), own(&tls.client_key_file, &key))),
-        authorities: tls.trusted_ca_file.clone(),
+        ca_file: tls.trusted_ca_file.clone(),
         skip_verification: is_generated,
         // If the members were found by DNS, their certificates are for the domain. This is etcd's rule.
         server_name: config.discovery_srv.clone().filter(|_| tls.trusted_ca_file.is_none()),
@@ -160,9 +160,9 @@ fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<D
         protocol,
     });
     let dial = match connector {
-        Ok(connector) => Dial::new(connector),
+        Ok(connector) => Dialer::new(connector),
         Err(error) if is_configured => return Err(Error::tls("peer-")(error)),
-        Err(_) => Dial::default(),
+        Err(_) => Dialer::default(),
     };
     let address = local_address(config);
     match address {
@@ -177,7 +177,7 @@ fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<D
         ),
         None => {}
     }
-    Ok(dial.from_address(address))
+    Ok(dial.with_local_address(address))
 }
 
 /// Returns the source address for connections to other members, if the feature gate `SetMemberLocalAddr` is enabled. It
@@ -191,8 +191,8 @@ pub(super) fn local_address(config: &Config) -> Option<IpAddr> {
     addresses.find(|address| !address.is_loopback() && !address.is_unspecified())
 }
 
-fn allowed(tls: &Tls) -> Allowed {
-    Allowed { cns: tls.allowed_cns.clone(), hostnames: tls.allowed_hostnames.clone() }
+fn allowed(tls: &Tls) -> AllowedNames {
+    AllowedNames { cns: tls.allowed_cns.clone(), hostnames: tls.allowed_hostnames.clone() }
 }
 
 #[cfg(test)]

@@ -36,12 +36,12 @@ use quorate_config::{Config, Url};
 use quorate_member::data_folder::DataFolder;
 use quorate_member::process_id::ProcessId;
 use quorate_store as store;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
 pub use running::{Ended, Supervisor};
 pub use start::{Opened, Start};
 
-/// The environment that recovery runs in, apart from the disk ([`DataFolder`]) and the network ([`Dial`]).
+/// The environment that recovery runs in, apart from the disk ([`DataFolder`]) and the network ([`Dialer`]).
 pub trait Host {
     fn wal_options(&self) -> wal::Options;
 
@@ -73,6 +73,6 @@ pub trait Host {
 pub struct Recovery<'a, H> {
     pub config: &'a Config,
     pub folder: &'a DataFolder,
-    pub dial: &'a Dial,
+    pub dial: &'a Dialer,
     pub host: &'a H,
 }

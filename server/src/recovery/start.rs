@@ -238,7 +238,7 @@ mod tests {
     use quorate_member::identity::Identity;
     use quorate_store::apply;
     use quorate_telemetry::metrics::Metrics;
-    use quorate_tls::net::dial::Dial;
+    use quorate_tls::net::dial::Dialer;
     use quorate_wal as wal;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
@@ -264,7 +264,7 @@ mod tests {
             test_config::config(&std::iter::once(data_dir.as_str()).chain(flags.split(' ')).collect::<Vec<_>>());
         let (metrics, patience) = (Arc::new(Metrics::new(false)), Patience::new());
         let host = Host { config: &config, metrics: &metrics, patience: &patience, sockets: None };
-        let recovery = Recovery { config: &config, folder, dial: &Dial::default(), host: &host };
+        let recovery = Recovery { config: &config, folder, dial: &Dialer::default(), host: &host };
         // On the heap, because a test with several starts would overflow its stack.
         tokio::time::timeout(Duration::from_secs(60), Box::pin(work(&recovery))).await.expect("the start ends")
     }

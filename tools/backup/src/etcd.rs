@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -108,15 +108,15 @@ impl Members {
         // As in etcdctl, an address without a scheme uses TLS if a CA or client certificate is set.
         let address = Address::parse(endpoint, self.pair.is_some() || self.authorities.is_some());
         let address = address.map_err(|_| Error::Address { endpoint: secret::address(endpoint) })?;
-        let dial = match address.is_secured() {
+        let dial = match address.is_tls() {
             true => {
                 let (pair, authorities) = (self.pair.clone(), self.authorities.clone());
-                Dial::new(Connector::new(Settings { pair, authorities, ..Settings::default() })?)
+                Dialer::new(Connector::new(Settings { pair, ca_file: authorities, ..Settings::default() })?)
             }
-            false => Dial::default(),
+            false => Dialer::default(),
         };
         let target = grpc::endpoint(&address).connect_timeout(CONNECT_LIMIT);
-        let connected = target.connect_with_connector(dial.to(address)).await;
+        let connected = target.connect_with_connector(dial.connector(address)).await;
         connected.map_err(|source| Error::Connect { endpoint: secret::address(endpoint), source })
     }
 

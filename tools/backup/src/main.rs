@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    quorate_tls::look_up_without_libraries();
+    quorate_tls::disable_nss_modules();
     return_parts();
     quorate_backup::program::main()
 }

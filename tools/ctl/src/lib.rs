@@ -12,4 +12,4 @@ pub mod completion;
 pub mod environment;
 pub mod utl;
 
-pub use quorate_tls::look_up_without_libraries;
+pub use quorate_tls::disable_nss_modules;

@@ -6,7 +6,7 @@ use quorate_plugin::arguments::Arguments;
 use quorate_plugin::{Error, as_root, command};
 
 fn main() -> ExitCode {
-    quorate_ctl::look_up_without_libraries();
+    quorate_ctl::disable_nss_modules();
     if std::env::args_os().next().is_some_and(|name| name == as_root::ETCDCTL) {
         return quorate_ctl::command::run(std::env::args_os().collect());
     }

@@ -5,12 +5,12 @@
 //! - [`parsed`]: parsing and per-certificate checks.
 //! - [`chain`]: chain verification and its errors.
 //! - [`host`]: hostname verification.
-//! - [`refusal`]: rejection reasons, with a hint for each.
+//! - [`rejection`]: rejection reasons, with a hint for each.
 //! - [`signature`]: handshake signatures.
 
 mod aws_lc;
 pub mod chain;
 pub mod host;
 pub mod parsed;
-pub mod refusal;
+pub mod rejection;
 pub mod signature;

@@ -14,12 +14,12 @@ use http::uri::{Authority, InvalidUri, Scheme};
 pub struct Address {
     /// The URL for requests, without a path. For a Unix socket, the host is `localhost`.
     uri: Uri,
-    pub(crate) place: Place,
+    pub(crate) target: DialTarget,
 }
 
 /// The socket address to dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum DialTarget {
     /// `host` is a name or an IP address without brackets.
     Host {
         host: String,
@@ -47,25 +47,25 @@ impl From<Error> for io::Error {
 }
 
 impl Address {
-    /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_secured` selects whether
+    /// Parses `HOST:PORT`, `http://HOST:PORT`, `https://HOST:PORT`, `unix:PATH` or `unixs:PATH`. `is_tls` selects whether
     /// an address without a scheme uses TLS. The default port is that of HTTP.
-    pub fn parse(text: &str, is_secured: bool) -> Result<Self, Error> {
+    pub fn parse(text: &str, is_tls: bool) -> Result<Self, Error> {
         let text = text.trim();
         let is_socket = |scheme: &str| ["unix", "unixs"].iter().any(|socket| scheme.eq_ignore_ascii_case(socket));
         let (scheme, rest) = match text.split_once(':') {
             Some((scheme, path)) if is_socket(scheme) => (scheme, path.strip_prefix("//").unwrap_or(path)),
-            _ => text.split_once("://").unwrap_or((if is_secured { "https" } else { "http" }, text)),
+            _ => text.split_once("://").unwrap_or((if is_tls { "https" } else { "http" }, text)),
         };
         match scheme.to_ascii_lowercase().as_str() {
-            "http" => Self::of_host("http", 80, rest),
-            "https" => Self::of_host("https", 443, rest),
-            "unix" => Self::of_socket("http://localhost", rest),
-            "unixs" => Self::of_socket("https://localhost", rest),
+            "http" => Self::from_host("http", 80, rest),
+            "https" => Self::from_host("https", 443, rest),
+            "unix" => Self::from_socket("http://localhost", rest),
+            "unixs" => Self::from_socket("https://localhost", rest),
             _ => Err(Error::Scheme),
         }
     }
 
-    fn of_host(scheme: &str, default_port: u16, text: &str) -> Result<Self, Error> {
+    fn from_host(scheme: &str, default_port: u16, text: &str) -> Result<Self, Error> {
         // As in etcd, a path is ignored.
         let authority: Authority = text.split(['/', '?', '#']).next().unwrap_or_default().parse()?;
         let given = authority.as_str().rsplit('@').next().and_then(|given| given.strip_prefix(authority.host()));
@@ -79,20 +79,20 @@ impl Address {
             Some(port) => format!("{scheme}://{host}:{port}/"),
             None => format!("{scheme}://{host}/"),
         };
-        let place = Place::Host { host: bare(host).to_owned(), port: port.unwrap_or(default_port) };
-        Ok(Self { uri: uri.parse()?, place })
+        let target = DialTarget::Host { host: strip_brackets(host).to_owned(), port: port.unwrap_or(default_port) };
+        Ok(Self { uri: uri.parse()?, target })
     }
 
-    fn of_socket(uri: &'static str, path: &str) -> Result<Self, Error> {
+    fn from_socket(uri: &'static str, path: &str) -> Result<Self, Error> {
         match path.is_empty() {
             true => Err(Error::Path),
-            false => Ok(Self { uri: Uri::from_static(uri), place: Place::Socket(path.into()) }),
+            false => Ok(Self { uri: Uri::from_static(uri), target: DialTarget::Socket(path.into()) }),
         }
     }
 
     /// Sets the port, unless the parsed address had an explicit one.
-    pub fn or_port(mut self, default: u16) -> Self {
-        if let Place::Host { port, .. } = &mut self.place
+    pub fn with_default_port(mut self, default: u16) -> Self {
+        if let DialTarget::Host { port, .. } = &mut self.target
             && self.uri.port().is_none()
         {
             *port = default;
@@ -101,8 +101,8 @@ impl Address {
     }
 
     /// Dials `ip` instead of resolving the host. The server's certificate must still be valid for the host.
-    pub fn at(mut self, ip: IpAddr) -> Self {
-        if let Place::Host { host, .. } = &mut self.place {
+    pub fn with_ip(mut self, ip: IpAddr) -> Self {
+        if let DialTarget::Host { host, .. } = &mut self.target {
             *host = ip.to_string();
         }
         self
@@ -113,19 +113,19 @@ impl Address {
         &self.uri
     }
 
-    pub fn is_secured(&self) -> bool {
+    pub fn is_tls(&self) -> bool {
         self.uri.scheme() == Some(&Scheme::HTTPS)
     }
 
     pub fn is_socket(&self) -> bool {
-        matches!(self.place, Place::Socket(_))
+        matches!(self.target, DialTarget::Socket(_))
     }
 
     /// Returns the name that the server's certificate must be valid for. As in etcd, a Unix socket uses its file name up to the first colon.
     pub(crate) fn server_name(&self) -> &str {
-        match &self.place {
-            Place::Host { .. } => bare(self.uri.host().unwrap_or_default()),
-            Place::Socket(path) => {
+        match &self.target {
+            DialTarget::Host { .. } => strip_brackets(self.uri.host().unwrap_or_default()),
+            DialTarget::Socket(path) => {
                 let file = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
                 file.split(':').next().unwrap_or(file)
             }
@@ -135,16 +135,16 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.place {
-            Place::Host { .. } => self.uri.fmt(f),
-            Place::Socket(path) if self.is_secured() => write!(f, "unixs://{}", path.display()),
-            Place::Socket(path) => write!(f, "unix://{}", path.display()),
+        match &self.target {
+            DialTarget::Host { .. } => self.uri.fmt(f),
+            DialTarget::Socket(path) if self.is_tls() => write!(f, "unixs://{}", path.display()),
+            DialTarget::Socket(path) => write!(f, "unix://{}", path.display()),
         }
     }
 }
 
 /// Removes the brackets of an IPv6 address.
-fn bare(host: &str) -> &str {
+fn strip_brackets(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
@@ -173,23 +173,23 @@ mod tests {
         ] {
             let address = parse(text);
             assert_eq!(address.to_string(), uri, "{text}");
-            assert_eq!(address.place, Place::Host { host: host.to_owned(), port }, "{text}");
+            assert_eq!(address.target, DialTarget::Host { host: host.to_owned(), port }, "{text}");
             assert_eq!(address.server_name(), host, "{text}");
         }
-        assert!(Address::parse("a:1", true).unwrap().is_secured());
-        assert!(!Address::parse("http://a:1", true).unwrap().is_secured());
+        assert!(Address::parse("a:1", true).unwrap().is_tls());
+        assert!(!Address::parse("http://a:1", true).unwrap().is_tls());
     }
 
     #[test]
     fn unix_socket_uses_tls_only_with_unixs_scheme() {
-        for (text, path, name, is_secured) in [
+        for (text, path, name, is_tls) in [
             ("unix:///run/etcd.sock", "/run/etcd.sock", "etcd.sock", false),
             ("UNIX:etcd.sock", "etcd.sock", "etcd.sock", false),
             ("unixs://localhost:m0", "localhost:m0", "localhost", true),
         ] {
             let address = parse(text);
-            assert_eq!(address.place, Place::Socket(path.into()), "{text}");
-            assert_eq!((address.server_name(), address.is_secured()), (name, is_secured), "{text}");
+            assert_eq!(address.target, DialTarget::Socket(path.into()), "{text}");
+            assert_eq!((address.server_name(), address.is_tls()), (name, is_tls), "{text}");
         }
     }
 
@@ -202,14 +202,14 @@ mod tests {
 
     #[test]
     fn default_port_and_pinned_ip_change_only_dial_target() {
-        let place = |address: Address| match address.place {
-            Place::Host { host, port } => (host, port),
-            Place::Socket(path) => panic!("{path:?}"),
+        let target = |address: Address| match address.target {
+            DialTarget::Host { host, port } => (host, port),
+            DialTarget::Socket(path) => panic!("{path:?}"),
         };
-        assert_eq!(place(parse("http://a").or_port(2379)), ("a".to_owned(), 2379));
-        assert_eq!(place(parse("http://a:80").or_port(2379)), ("a".to_owned(), 80));
-        let moved = parse("https://a:1").at("::1".parse().unwrap());
+        assert_eq!(target(parse("http://a").with_default_port(2379)), ("a".to_owned(), 2379));
+        assert_eq!(target(parse("http://a:80").with_default_port(2379)), ("a".to_owned(), 80));
+        let moved = parse("https://a:1").with_ip("::1".parse().unwrap());
         assert_eq!((moved.to_string().as_str(), moved.server_name()), ("https://a:1/", "a"));
-        assert_eq!(place(moved), ("::1".to_owned(), 1));
+        assert_eq!(target(moved), ("::1".to_owned(), 1));
     }
 }

@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::{TcpStream, UnixStream};
 use tower::Service;
 
-use super::address::{Address, Place};
+use super::address::{Address, DialTarget};
 pub use super::stream::{Io, Stream};
 use super::tcp;
 use crate::client::Connector;
@@ -52,7 +52,7 @@ pub trait Network: Send + Sync {
 /// Settings for outgoing connections. The default can dial only plaintext addresses. Callers apply the timeout, which
 /// includes the TLS handshake.
 #[derive(Clone, Default)]
-pub struct Dial {
+pub struct Dialer {
     tls: Option<Arc<Connector>>,
     /// HTTP proxy for all connections.
     proxy: Option<Address>,
@@ -62,61 +62,61 @@ pub struct Dial {
     network: Option<Arc<dyn Network>>,
 }
 
-impl Dial {
+impl Dialer {
     pub fn new(tls: Connector) -> Self {
         Self { tls: Some(Arc::new(tls)), ..Self::default() }
     }
 
-    pub fn from_address(self, local: Option<IpAddr>) -> Self {
+    pub fn with_local_address(self, local: Option<IpAddr>) -> Self {
         Self { local, ..self }
     }
 
     /// Sets an HTTP proxy. TLS connections use a CONNECT tunnel. Plaintext requests are forwarded and must use absolute
     /// URLs.
-    pub fn through(self, proxy: Option<Address>) -> Self {
+    pub fn with_proxy(self, proxy: Option<Address>) -> Self {
         Self { proxy, ..self }
     }
 
-    pub fn over(self, network: Arc<dyn Network>) -> Self {
+    pub fn with_network(self, network: Arc<dyn Network>) -> Self {
         Self { network: Some(network), ..self }
     }
 
     /// Checks whether anything listens at `address`. Bypasses TLS and the proxy.
-    pub async fn knock(&self, address: &Address) -> io::Result<()> {
-        match (&address.place, &self.network) {
-            (Place::Host { host, port }, Some(network)) => network.connect(host, *port).await.map(drop),
-            (Place::Host { host, port }, None) => TcpStream::connect((host.as_str(), *port)).await.map(drop),
-            (Place::Socket(path), _) => UnixStream::connect(path).await.map(drop),
+    pub async fn probe(&self, address: &Address) -> io::Result<()> {
+        match (&address.target, &self.network) {
+            (DialTarget::Host { host, port }, Some(network)) => network.connect(host, *port).await.map(drop),
+            (DialTarget::Host { host, port }, None) => TcpStream::connect((host.as_str(), *port)).await.map(drop),
+            (DialTarget::Socket(path), _) => UnixStream::connect(path).await.map(drop),
         }
     }
 
     pub async fn connect(&self, address: &Address) -> Result<Stream, Error> {
         let io = match &self.proxy {
-            Some(proxy) if address.is_secured() => self.tunnel(proxy, address).await?,
+            Some(proxy) if address.is_tls() => self.tunnel(proxy, address).await?,
             Some(proxy) => {
-                return Ok(Stream { io: self.reach(proxy).await?, is_proxied: true, has_chosen_http2: false });
+                return Ok(Stream { io: self.connect_plain(proxy).await?, is_proxied: true, negotiated_h2: false });
             }
-            None => self.reach(address).await?,
+            None => self.connect_plain(address).await?,
         };
-        if !address.is_secured() {
-            return Ok(Stream { io, is_proxied: false, has_chosen_http2: false });
+        if !address.is_tls() {
+            return Ok(Stream { io, is_proxied: false, negotiated_h2: false });
         }
         let Some(tls) = &self.tls else {
             let reason = "cannot verify an https address: no CA is configured";
             return Err(Error::Handshake(io::Error::other(reason)));
         };
         let stream = tls.connect(address.server_name(), io).await.map_err(Error::Handshake)?;
-        let has_chosen_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        Ok(Stream { io: Box::new(stream), is_proxied: false, has_chosen_http2 })
+        let negotiated_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        Ok(Stream { io: Box::new(stream), is_proxied: false, negotiated_h2 })
     }
 
-    async fn reach(&self, address: &Address) -> Result<Box<dyn Io>, Error> {
-        let io: Box<dyn Io> = match &address.place {
-            Place::Host { host, port } => match &self.network {
+    async fn connect_plain(&self, address: &Address) -> Result<Box<dyn Io>, Error> {
+        let io: Box<dyn Io> = match &address.target {
+            DialTarget::Host { host, port } => match &self.network {
                 Some(network) => network.connect(host, *port).await.map_err(Error::Connect)?,
                 None => Box::new(tcp::connect(host, *port, self.local).await?),
             },
-            Place::Socket(path) => Box::new(UnixStream::connect(path).await.map_err(Error::Socket)?),
+            DialTarget::Socket(path) => Box::new(UnixStream::connect(path).await.map_err(Error::Socket)?),
         };
         Ok(io)
     }
@@ -125,7 +125,7 @@ impl Dial {
         let (dial, to) = (self.clone(), proxy.clone());
         let to_proxy = tower::service_fn(move |_: Uri| {
             let (dial, to) = (dial.clone(), to.clone());
-            async move { dial.reach(&to).await.map(TokioIo::new) }
+            async move { dial.connect_plain(&to).await.map(TokioIo::new) }
         });
         match Tunnel::new(proxy.uri().clone(), to_proxy).call(target.uri().clone()).await {
             Ok(stream) => Ok(stream.into_inner()),
@@ -141,12 +141,12 @@ impl Dial {
         let mut uri = address.uri().clone().into_parts();
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let uri = Uri::from_parts(uri).map_err(io::Error::other)?;
-        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(self.clone().to(address.clone()));
+        let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(self.clone().connector(address.clone()));
         client.get(uri).await.map_err(io::Error::other)
     }
 
     /// Returns a connector to one address, for hyper's client and for the channels of [`grpc::endpoint`](super::grpc::endpoint). Unlike a request URI, the address may be a Unix socket.
-    pub fn to(
+    pub fn connector(
         self,
         address: Address,
     ) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send + Unpin> + Clone + Send + Sync + 'static
@@ -159,7 +159,7 @@ impl Dial {
 }
 
 /// Connector for hyper's client that dials each request's URI.
-impl Service<Uri> for Dial {
+impl Service<Uri> for Dialer {
     type Response = TokioIo<Stream>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<TokioIo<Stream>>>;
@@ -183,22 +183,22 @@ mod tests {
 
     use super::*;
     use crate::protocol::Protocol;
-    use crate::{Allowed, client, self_signed, server};
+    use crate::{AllowedNames, client, self_signed, server};
 
     #[tokio::test]
     async fn certificate_must_match_host_or_socket_file_name() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let hosts = ["member.test".to_owned(), "member.sock".to_owned()];
-        let (cert, key) = self_signed::pair(folder.path(), &hosts, 1).unwrap();
-        let authorities = Some(cert.clone());
-        let dial = Dial::new(Connector::new(client::Settings { authorities, ..client::Settings::default() }).unwrap());
+        let (cert, key) = self_signed::ensure_key_pair(dir.path(), &hosts, 1).unwrap();
+        let ca_file = Some(cert.clone());
+        let dial = Dialer::new(Connector::new(client::Settings { ca_file, ..client::Settings::default() }).unwrap());
         let acceptor = server::Acceptor::new(server::Settings {
             cert,
             key,
             verify_clients: false,
-            authorities: None,
-            revocations: None,
-            allowed: Allowed::default(),
+            ca_file: None,
+            crl_file: None,
+            allowed: AllowedNames::default(),
             protocol: Protocol::default(),
         })
         .unwrap();
@@ -206,19 +206,19 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let local = listener.local_addr().unwrap();
         for (host, is_valid) in [("member.test", true), ("other.test", false)] {
-            let address = Address::parse(&format!("https://{host}:{}", local.port()), false).unwrap().at(local.ip());
+            let address = Address::parse(&format!("https://{host}:{}", local.port()), false).unwrap().with_ip(local.ip());
             let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
             let (opened, _) = tokio::join!(dial.connect(&address), accept);
             assert_eq!(opened.is_ok(), is_valid, "{host}");
             assert!(is_valid || matches!(opened, Err(Error::Handshake(_))), "{host}");
         }
 
-        let socket = folder.path().join("member.sock");
+        let socket = dir.path().join("member.sock");
         let listener = UnixListener::bind(&socket).unwrap();
         let address = Address::parse(&format!("unixs://{}", socket.display()), false).unwrap();
         let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
         let (opened, accepted) = tokio::join!(dial.connect(&address), accept);
-        assert!(opened.unwrap().has_chosen_http2);
+        assert!(opened.unwrap().negotiated_h2);
         accepted.unwrap();
     }
 
@@ -226,7 +226,7 @@ mod tests {
     async fn dial_error_names_failed_step_and_converts_to_io_cause() {
         let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let address = Address::parse(&refusing.to_string(), false).unwrap();
-        let refused = Dial::default().connect(&address).await.err().unwrap();
+        let refused = Dialer::default().connect(&address).await.err().unwrap();
         assert_eq!(refused.to_string(), "tcp connect error");
         let refused = io::Error::from(refused);
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);

@@ -13,8 +13,8 @@ const BACKLOG: u32 = 4096;
 /// no IPv6, or if the port is in use on an IPv6 address.
 pub fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip().is_unspecified() {
-        let of_both = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
-        if let Ok(bound) = open(of_both, true, reuse_port) {
+        let wildcard = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
+        if let Ok(bound) = open(wildcard, true, reuse_port) {
             return Ok(bound);
         }
     }
@@ -22,9 +22,9 @@ pub fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     open(address, false, reuse_port)
 }
 
-fn open(address: SocketAddr, takes_ipv4_too: bool, reuse_port: bool) -> io::Result<TcpListener> {
+fn open(address: SocketAddr, dual_stack: bool, reuse_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if takes_ipv4_too {
+    if dual_stack {
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
     socket.set_reuseaddr(true)?;
@@ -83,10 +83,10 @@ mod tests {
     /// On a machine with `net.ipv6.bindv6only=1`, a process may also listen on `127.0.0.1:2379` and on `[::]:2379`.
     #[tokio::test]
     async fn ipv6_wildcard_shares_port_with_ipv4_only_with_bindv6only() {
-        let separates = std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|text| text.trim() == "1");
+        let is_v6_only = std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|text| text.trim() == "1");
         let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = first.local_addr().unwrap().port();
-        assert_eq!(bind(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port), false).is_ok(), separates);
+        assert_eq!(bind(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port), false).is_ok(), is_v6_only);
     }
 
     #[tokio::test]

@@ -5,6 +5,6 @@ pub mod dial;
 pub mod grpc;
 pub mod keepalive;
 pub mod listen;
-pub(crate) mod names;
+pub(crate) mod nss;
 pub(crate) mod stream;
 pub(crate) mod tcp;

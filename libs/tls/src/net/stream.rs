@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::certificate::refusal::End;
+use crate::certificate::rejection::Role;
 use crate::handshake;
 
 /// Byte stream that carries a connection.
@@ -21,19 +21,19 @@ pub struct Stream {
     /// Whether the peer is an HTTP proxy, which needs absolute URLs in requests.
     pub(crate) is_proxied: bool,
     /// Whether ALPN selected HTTP/2.
-    pub(crate) has_chosen_http2: bool,
+    pub(crate) negotiated_h2: bool,
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
         let connected = Connected::new().proxy(self.is_proxied);
-        if self.has_chosen_http2 { connected.negotiated_h2() } else { connected }
+        if self.negotiated_h2 { connected.negotiated_h2() } else { connected }
     }
 }
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(cx, buf).map_err(|error| handshake::explain(End::Client, error))
+        Pin::new(&mut self.io).poll_read(cx, buf).map_err(|error| handshake::explain_error(Role::Client, error))
     }
 }
 

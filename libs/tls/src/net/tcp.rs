@@ -12,15 +12,15 @@ use super::dial::Error;
 use super::keepalive;
 
 /// Happy Eyeballs delay before the host's next address is dialed in parallel, as in Go.
-const NEXT: Duration = Duration::from_millis(300);
+const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 
 /// Returns the addresses of a host.
 pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    known(host, port, tokio::net::lookup_host((host, port)).await.map(Iterator::collect))
+    with_localhost_fallback(host, port, tokio::net::lookup_host((host, port)).await.map(Iterator::collect))
 }
 
 /// Falls back to 127.0.0.1 if `localhost` doesn't resolve, as in a container without `/etc/hosts`.
-fn known(host: &str, port: u16, found: io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
+fn with_localhost_fallback(host: &str, port: u16, found: io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
     if found.is_err() && host == "localhost" { Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]) } else { found }
 }
 
@@ -34,21 +34,21 @@ pub async fn connect(host: &str, port: u16, local: Option<IpAddr>) -> Result<Tcp
             let reason = format!("{host} has no address that {local} could connect to");
             Err(Error::Connect(io::Error::other(reason)))
         }
-        _ => first(usable, local).await.map_err(Error::Connect),
+        _ => connect_any(usable, local).await.map_err(Error::Connect),
     }
 }
 
 /// Races staggered connection attempts, so that a blackholed address delays the next one only briefly. Returns the
 /// first connection, or the first error if all fail.
-async fn first(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
+async fn connect_any(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut addresses = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut failure = None;
     loop {
         let next = addresses.next();
-        let patience = if next.is_some() { NEXT } else { Duration::MAX };
+        let delay = if next.is_some() { FALLBACK_DELAY } else { Duration::MAX };
         attempts.extend(next.map(|address| open(address, local)));
-        match timeout(patience, attempts.next()).await {
+        match timeout(delay, attempts.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
             Ok(Some(Err(error))) => failure = failure.or(Some(error)),
             Ok(None) => return Err(failure.unwrap_or_else(|| io::Error::other("the host has no address"))),
@@ -65,7 +65,7 @@ async fn open(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStrea
     let stream = socket.connect(address).await?;
     // Disables Nagle's algorithm: a small request must not wait until the server has acknowledged the previous one.
     stream.set_nodelay(true)?;
-    keepalive::to_server(&stream);
+    keepalive::enable_outbound(&stream);
     Ok(stream)
 }
 
@@ -80,10 +80,10 @@ mod tests {
     fn localhost_resolves_without_dns() {
         let unknown = || Err(io::Error::other("no name server"));
         let loopback = SocketAddr::from(([127, 0, 0, 1], 2380));
-        assert_eq!(known("localhost", 2380, unknown()).unwrap(), [loopback]);
-        assert!(known("m1.example", 2380, unknown()).is_err());
+        assert_eq!(with_localhost_fallback("localhost", 2380, unknown()).unwrap(), [loopback]);
+        assert!(with_localhost_fallback("m1.example", 2380, unknown()).is_err());
         let found = vec![SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], 2380))];
-        assert_eq!(known("localhost", 2380, Ok(found.clone())).unwrap(), found);
+        assert_eq!(with_localhost_fallback("localhost", 2380, Ok(found.clone())).unwrap(), found);
     }
 
     #[tokio::test]
@@ -113,19 +113,19 @@ mod tests {
     async fn connect_skips_unresponsive_and_refusing_addresses() {
         let full = TcpSocket::new_v4().unwrap();
         full.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let silent = full.local_addr().unwrap();
+        let unresponsive = full.local_addr().unwrap();
         let _full = full.listen(0).unwrap();
         // Fill the accept queue, so that the kernel drops further SYNs.
-        let _waiting = TcpStream::connect(silent).await.unwrap();
+        let _waiting = TcpStream::connect(unresponsive).await.unwrap();
         // A bound socket that doesn't listen reserves the port and refuses connections.
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let refusing = closed.local_addr().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serving = listener.local_addr().unwrap();
-        let opened = timeout(Duration::from_secs(30), first(vec![silent, refusing, serving], None)).await.unwrap();
+        let opened = timeout(Duration::from_secs(30), connect_any(vec![unresponsive, refusing, serving], None)).await.unwrap();
         assert_eq!(opened.unwrap().peer_addr().unwrap(), serving);
-        let refused = first(vec![refusing], None).await.unwrap_err();
+        let refused = connect_any(vec![refusing], None).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

@@ -5,9 +5,9 @@
 
 use std::net::IpAddr;
 
-use quorate_tls::peer::Names;
+use quorate_tls::peer::SubjectAltNames;
 
-pub async fn check(names: &Names, remote: IpAddr) -> Result<(), String> {
+pub async fn check(names: &SubjectAltNames, remote: IpAddr) -> Result<(), String> {
     let remote = remote.to_canonical();
     if names.is_empty() || names.ips.iter().any(|ip| ip.to_canonical() == remote) {
         return Ok(());
@@ -52,8 +52,8 @@ fn is_covered(found: &str, name: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn names(dns: &[&str], ips: &[&str]) -> Names {
-        Names {
+    fn names(dns: &[&str], ips: &[&str]) -> SubjectAltNames {
+        SubjectAltNames {
             dns: dns.iter().map(|name| (*name).to_owned()).collect(),
             ips: ips.iter().map(|ip| ip.parse().unwrap()).collect(),
         }

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::Extensions;
-use quorate_tls::peer::Names;
-use quorate_tls::server::{Acceptor, Refused, TlsStream};
+use quorate_tls::peer::SubjectAltNames;
+use quorate_tls::server::{Acceptor, HandshakeError, TlsStream};
 
 use super::names;
 use super::socket::Io;
@@ -45,8 +45,8 @@ impl Secured {
                 }
                 Some((Box::new(stream), extensions))
             }
-            Err(Refused { server_name, error }) => {
-                self.refused(remote, &Shown { server_name, names: Names::default() }, &error);
+            Err(HandshakeError { server_name, error }) => {
+                self.refused(remote, &Shown { server_name, names: SubjectAltNames::default() }, &error);
                 None
             }
         }
@@ -54,7 +54,7 @@ impl Secured {
 
     fn refused(&self, remote: Option<SocketAddr>, shown: &Shown, error: &dyn std::fmt::Display) {
         let remote = remote.map_or_else(|| "@".to_owned(), |remote| remote.to_string());
-        let Shown { server_name, names: Names { dns, ips } } = shown;
+        let Shown { server_name, names: SubjectAltNames { dns, ips } } = shown;
         macro_rules! warn {
             ($message:literal) => {
                 tracing::warn!(
@@ -85,7 +85,7 @@ pub struct CommonName(pub Arc<str>);
 /// SNI server name and client certificate SANs from a handshake.
 struct Shown {
     server_name: String,
-    names: Names,
+    names: SubjectAltNames,
 }
 
 impl Shown {
@@ -93,7 +93,7 @@ impl Shown {
         let (_, session) = stream.get_ref();
         Self {
             server_name: session.server_name().unwrap_or_default().to_owned(),
-            names: session.peer_certificates().and_then(|chain| chain.first()).map(Names::of).unwrap_or_default(),
+            names: session.peer_certificates().and_then(|chain| chain.first()).map(SubjectAltNames::from_der).unwrap_or_default(),
         }
     }
 }

@@ -86,7 +86,7 @@ impl Socket {
                 if let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, "failed to set TCP_NODELAY");
                 }
-                keepalive::from_client(&stream);
+                keepalive::enable_inbound(&stream);
                 Ok((Incoming::Tcp(stream), Some(remote)))
             }
             Self::Unix { socket, .. } => Ok((Incoming::Unix(socket.accept().await?.0), None)),

@@ -21,7 +21,7 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use quorate_backoff::Backoff;
 use quorate_format::position::Position;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 
 use super::rules::{Action, Candidacy, Place, View};
 use crate::handle::{Core, Error};
@@ -191,10 +191,10 @@ impl Core {
 }
 
 /// Returns whether no process listens at a peer URL.
-async fn refuses(dial: &Dial, url: &str, patience: Duration) -> bool {
+async fn refuses(dial: &Dialer, url: &str, patience: Duration) -> bool {
     let Ok(address) = Address::parse(url, false) else { return false };
-    let address = address.or_port(DEFAULT_PEER_PORT);
-    let Ok(Err(error)) = tokio::time::timeout(patience, dial.knock(&address)).await else { return false };
+    let address = address.with_default_port(DEFAULT_PEER_PORT);
+    let Ok(Err(error)) = tokio::time::timeout(patience, dial.probe(&address)).await else { return false };
     match error.kind() {
         ErrorKind::ConnectionRefused => true,
         // A graceful shutdown deletes the Unix socket. After a kill, the file remains and refuses connections.
@@ -218,7 +218,7 @@ mod tests {
         let urls = [format!("unix://{}", socket.display()), format!("http://{}", by_port.local_addr().unwrap())];
         let refuse = async || {
             let patience = Duration::from_secs(10);
-            [refuses(&Dial::default(), &urls[0], patience).await, refuses(&Dial::default(), &urls[1], patience).await]
+            [refuses(&Dialer::default(), &urls[0], patience).await, refuses(&Dialer::default(), &urls[1], patience).await]
         };
         assert_eq!(refuse().await, [false, false]);
         drop((by_socket, by_port));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_member::identity::Identity;
 use quorate_member::process_id::ProcessId;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use tonic::{Code, Status};
 
 use super::reconfigure::{Change, Replacement};
@@ -43,7 +43,7 @@ pub struct Asking {
 
 impl Asking {
     /// `process_id` must be served at the member's peer URLs during the request, because the leader verifies it.
-    pub fn new(process_id: ProcessId, replacement: Replacement, timing: Timing, dial: Dial) -> Self {
+    pub fn new(process_id: ProcessId, replacement: Replacement, timing: Timing, dial: Dialer) -> Self {
         let identity = Identity { cluster_id: process_id.cluster_id, member_id: replacement.former_id };
         let transport = Transport::new(identity, timing, dial, Arc::new(Unobserved));
         Self { transport: transport.with_process_id(process_id), replacement }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::{self, Dial};
+use quorate_tls::net::dial::{self, Dialer};
 
 use super::DEFAULT_PEER_PORT;
 
@@ -74,7 +74,7 @@ pub struct Way {
     /// URLs to use until a membership contains the member.
     pub given: Vec<String>,
     pub addresses: Addresses,
-    pub dial: Dial,
+    pub dial: Dialer,
     /// Connect timeout per URL.
     pub patience: Duration,
 }
@@ -105,7 +105,7 @@ impl Way {
     }
 
     async fn connect_to(&self, url: &str) -> io::Result<dial::Stream> {
-        let address = Address::parse(url, false)?.or_port(DEFAULT_PEER_PORT);
+        let address = Address::parse(url, false)?.with_default_port(DEFAULT_PEER_PORT);
         match tokio::time::timeout(self.patience, self.dial.connect(&address)).await {
             Ok(connected) => Ok(connected?),
             Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out")),
@@ -137,7 +137,7 @@ mod tests {
             target: 1,
             given: vec![former_url.clone()],
             addresses: addresses.clone(),
-            dial: Dial::default(),
+            dial: Dialer::default(),
             patience: Duration::from_secs(10),
         };
         way.connect().await.unwrap();

@@ -24,7 +24,7 @@ use quorate_proto::peer::MemberChange;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_telemetry::traffic::{Meter, Metered};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::{self, Dial};
+use quorate_tls::net::dial::{self, Dialer};
 use quorate_tls::net::grpc;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Uri};
@@ -77,7 +77,7 @@ pub struct Transport {
     cluster_id_mismatches: Arc<Mutex<HashMap<u64, u64>>>,
     sending: Arc<Mutex<Sending>>,
     integrity: Arc<Integrity>,
-    dial: Dial,
+    dial: Dialer,
     observer: Arc<dyn Observer>,
 }
 
@@ -129,7 +129,7 @@ pub enum Traffic {
 }
 
 impl Transport {
-    pub fn new(identity: Identity, timing: Timing, dial: Dial, observer: Arc<dyn Observer>) -> Self {
+    pub fn new(identity: Identity, timing: Timing, dial: Dialer, observer: Arc<dyn Observer>) -> Self {
         Self {
             identity,
             process_id: ProcessId::new(identity),
@@ -166,7 +166,7 @@ impl Transport {
         self.process_id
     }
 
-    pub fn dial(&self) -> &Dial {
+    pub fn dial(&self) -> &Dialer {
         &self.dial
     }
 

@@ -289,7 +289,7 @@ mod tests {
     use quorate_store::backend::Memory;
     use quorate_store::{self as store, Store};
     use quorate_telemetry::capture::{self, Capture};
-    use quorate_tls::net::dial::Dial;
+    use quorate_tls::net::dial::Dialer;
     use quorate_wal::{self as wal, Entry, EntryKind, Wal};
     use tempfile::TempDir;
     use tokio::sync::{mpsc, watch};
@@ -356,7 +356,7 @@ mod tests {
                 max_request_bytes: 1 << 20,
                 snapshot_dir: self.folder.path().to_owned(),
                 first_urls: Vec::new(),
-                dial: Dial::default(),
+                dial: Dialer::default(),
                 observer: Arc::new(Unobserved),
                 rules: Rules { strict: true, max_learners: 1 },
                 was_forced: false,
@@ -368,7 +368,7 @@ mod tests {
     /// Creates a transport with the given RPC timeout.
     fn transport(call: Duration) -> Transport {
         let timing = Timing { call, ..Timing::new(LIMIT, LIMIT) };
-        Transport::new(Identity { cluster_id: 1, member_id: OWN }, timing, Dial::default(), Arc::new(Unobserved))
+        Transport::new(Identity { cluster_id: 1, member_id: OWN }, timing, Dialer::default(), Arc::new(Unobserved))
     }
 
     #[tokio::test]

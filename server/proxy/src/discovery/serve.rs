@@ -14,9 +14,9 @@ use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use quorate_telemetry::traffic::Totals;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::protocol::Protocol;
-use quorate_tls::{Allowed, client, server};
+use quorate_tls::{AllowedNames, client, server};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -118,7 +118,7 @@ fn upstream(arguments: &Serve, own: &Path) -> Result<Upstream, Error> {
     let Serve { endpoints, cert, key, cacert, .. } = arguments;
     if endpoints.is_empty() {
         let own = format!("unix://{}", own.display());
-        return Ok(Upstream::new(&[own], false, Dial::default(), settings)?);
+        return Ok(Upstream::new(&[own], false, Dialer::default(), settings)?);
     }
     let pair = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
@@ -127,14 +127,14 @@ fn upstream(arguments: &Serve, own: &Path) -> Result<Upstream, Error> {
     };
     let is_secured = pair.is_some() || cacert.is_some();
     let names_tls =
-        endpoints.iter().any(|endpoint| Address::parse(endpoint, false).is_ok_and(|address| address.is_secured()));
+        endpoints.iter().any(|endpoint| Address::parse(endpoint, false).is_ok_and(|address| address.is_tls()));
     let dial = match is_secured || names_tls {
-        true => Dial::new(client::Connector::new(client::Settings {
+        true => Dialer::new(client::Connector::new(client::Settings {
             pair,
-            authorities: cacert.clone(),
+            ca_file: cacert.clone(),
             ..client::Settings::default()
         })?),
-        false => Dial::default(),
+        false => Dialer::default(),
     };
     Ok(Upstream::new(endpoints, is_secured, dial, settings)?)
 }
@@ -149,9 +149,9 @@ fn secured(arguments: &Serve) -> Result<Option<Secured>, Error> {
         cert,
         key,
         verify_clients: arguments.trusted_ca_file.is_some(),
-        authorities: arguments.trusted_ca_file.clone(),
-        revocations: None,
-        allowed: Allowed::default(),
+        ca_file: arguments.trusted_ca_file.clone(),
+        crl_file: None,
+        allowed: AllowedNames::default(),
         protocol: Protocol::default(),
     })?;
     Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, check_names: false }))

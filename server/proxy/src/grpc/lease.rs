@@ -235,7 +235,7 @@ mod tests {
 
     use futures::stream;
     use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
-    use quorate_tls::net::dial::Dial;
+    use quorate_tls::net::dial::Dialer;
     use tokio::net::UnixListener;
     use tonic::transport::Server;
 
@@ -320,7 +320,7 @@ mod tests {
             request_bytes: usize::MAX,
         };
         let endpoints: Vec<String> = sockets.iter().map(|socket| format!("unix://{}", socket.display())).collect();
-        let upstream = Upstream::new(&endpoints, false, Dial::default(), settings).unwrap();
+        let upstream = Upstream::new(&endpoints, false, Dialer::default(), settings).unwrap();
         Service::new(upstream, Namespace::default(), CancellationToken::new())
     }
 

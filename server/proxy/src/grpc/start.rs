@@ -11,9 +11,9 @@ use quorate_proto::served::etcdserverpb::kv_server::KvServer;
 use quorate_proto::served::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::served::etcdserverpb::watch_server::WatchServer;
 use quorate_telemetry::traffic::Totals;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::protocol::{Protocol, Version};
-use quorate_tls::{Allowed, client, peer, self_signed, server};
+use quorate_tls::{AllowedNames, client, peer, self_signed, server};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -219,7 +219,7 @@ async fn endpoints(arguments: &GrpcProxy) -> Result<Vec<String>, Error> {
 }
 
 struct ToMembers {
-    dial: Dial,
+    dial: Dialer,
     is_asked_for: bool,
 }
 
@@ -231,22 +231,22 @@ fn connector(arguments: &GrpcProxy) -> Result<ToMembers, Error> {
         _ => return Err(Error::HalfAPair("cert", "key")),
     };
     if let Some((path, _)) = &pair
-        && let Some(name) = peer::common_name_in(path)?.filter(|name| !name.is_empty())
+        && let Some(name) = peer::read_common_name(path)?.filter(|name| !name.is_empty())
     {
         return Err(Error::CommonName { path: path.clone(), name });
     }
     let is_asked_for = pair.is_some() || cacert.is_some() || *insecure_skip_tls_verify;
     let connector = client::Connector::new(client::Settings {
         pair,
-        authorities: cacert.clone(),
+        ca_file: cacert.clone(),
         skip_verification: *insecure_skip_tls_verify,
         ..client::Settings::default()
     });
     match connector {
-        Ok(connector) => Ok(ToMembers { dial: Dial::new(connector), is_asked_for }),
+        Ok(connector) => Ok(ToMembers { dial: Dialer::new(connector), is_asked_for }),
         Err(error) if is_asked_for => Err(error.into()),
         // The system has no CA certificates. Connections without TLS don't need them.
-        Err(_) => Ok(ToMembers { dial: Dial::default(), is_asked_for }),
+        Err(_) => Ok(ToMembers { dial: Dialer::default(), is_asked_for }),
     }
 }
 
@@ -257,7 +257,7 @@ fn secured(arguments: &GrpcProxy) -> Result<Option<Secured>, Error> {
         (Some(cert), Some(key)) => (cert.clone(), key.clone()),
         (None, None) if arguments.auto_tls => {
             let fixtures = arguments.data_dir.join("fixtures").join("proxy");
-            self_signed::pair(&fixtures, &[host.to_owned()], arguments.self_signed_cert_validity)?
+            self_signed::ensure_key_pair(&fixtures, &[host.to_owned()], arguments.self_signed_cert_validity)?
         }
         (None, None) => return Ok(None),
         _ => return Err(Error::HalfAPair("cert-file", "key-file")),
@@ -278,9 +278,9 @@ fn secured(arguments: &GrpcProxy) -> Result<Option<Secured>, Error> {
         cert,
         key,
         verify_clients: arguments.trusted_ca_file.is_some(),
-        authorities: arguments.trusted_ca_file.clone(),
-        revocations: arguments.client_crl_file.clone(),
-        allowed: Allowed::default(),
+        ca_file: arguments.trusted_ca_file.clone(),
+        crl_file: arguments.client_crl_file.clone(),
+        allowed: AllowedNames::default(),
         protocol: Protocol::new(of(min), max.map(of), &arguments.listen_cipher_suites)?,
     })?;
     Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint: Endpoint::Client, check_names: false }))

@@ -17,8 +17,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::{Mutex, RwLock};
 use quorate_format::secret;
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
-use quorate_tls::net::grpc::PING;
+use quorate_tls::net::dial::Dialer;
+use quorate_tls::net::grpc::KEEPALIVE_INTERVAL;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::client::Grpc;
@@ -42,7 +42,7 @@ pub struct Settings {
     pub connect: Duration,
     /// Timeout for opening a stream and for the proxy's own RPCs, so that a hung member can't block them.
     pub answer: Duration,
-    /// Idle time after which the proxy pings a member, at least [`PING`]. `None` means never.
+    /// Idle time after which the proxy pings a member, at least [`KEEPALIVE_INTERVAL`]. `None` means never.
     pub keepalive: Option<Duration>,
     pub keepalive_timeout: Duration,
     pub keepalive_while_idle: bool,
@@ -65,7 +65,7 @@ pub struct Upstream {
 }
 
 struct Shared {
-    dial: Dial,
+    dial: Dialer,
     settings: Settings,
     /// Whether endpoints without a scheme use TLS.
     is_secured: bool,
@@ -80,7 +80,7 @@ struct Member {
 }
 
 impl Upstream {
-    pub fn new(endpoints: &[String], is_secured: bool, dial: Dial, settings: Settings) -> Result<Self, BadEndpoint> {
+    pub fn new(endpoints: &[String], is_secured: bool, dial: Dialer, settings: Settings) -> Result<Self, BadEndpoint> {
         let shared = Shared { dial, settings, is_secured, members: RwLock::default(), turn: AtomicUsize::new(0) };
         let upstream = Self { shared: Arc::new(shared) };
         upstream.set_endpoints(endpoints)?;
@@ -90,7 +90,7 @@ impl Upstream {
     /// Replaces the endpoints. Unchanged ones keep their connections, and RPCs in flight to removed ones continue.
     pub fn set_endpoints(&self, endpoints: &[String]) -> Result<(), BadEndpoint> {
         let parse = |endpoint: &String| match Address::parse(endpoint, self.shared.is_secured) {
-            Ok(address) => Ok(address.or_port(DEFAULT_PORT)),
+            Ok(address) => Ok(address.with_default_port(DEFAULT_PORT)),
             Err(_) => Err(BadEndpoint { endpoint: secret::address(endpoint) }),
         };
         let addresses = endpoints.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
@@ -113,7 +113,7 @@ impl Upstream {
         addresses.map(|address| address.uri().clone()).collect()
     }
 
-    pub fn dial(&self) -> &Dial {
+    pub fn dial(&self) -> &Dialer {
         &self.shared.dial
     }
 
@@ -268,7 +268,7 @@ pub fn client(settings: &Settings) -> http2::Builder<TokioExecutor> {
         // hyper counts late responses to cancelled RPCs over the connection's lifetime, and would close it at the
         // limit.
         .max_local_error_reset_streams(None::<usize>)
-        .keep_alive_interval(keepalive.map(|interval| interval.max(PING)))
+        .keep_alive_interval(keepalive.map(|interval| interval.max(KEEPALIVE_INTERVAL)))
         .keep_alive_timeout(*keepalive_timeout)
         .keep_alive_while_idle(*keepalive_while_idle);
     builder
@@ -299,7 +299,7 @@ mod tests {
     use hyper_util::rt::TokioIo;
     use quorate_api::testing::{DATA, HEADERS, QUICK, WATCH, connect, frames, release, request};
     use quorate_proto::served::etcdserverpb as pb;
-    use quorate_tls::net::dial::Dial;
+    use quorate_tls::net::dial::Dialer;
     use tokio::io::AsyncWriteExt;
     use tokio::net::UnixListener;
     use tonic::{Code, Request};
@@ -329,7 +329,7 @@ mod tests {
         let _member = UnixListener::bind(&socket).unwrap();
         let settings = Settings { answer: Duration::from_millis(100), ..settings() };
         let endpoint = format!("unix://{}", socket.display());
-        let upstream = Upstream::new(&[endpoint], false, Dial::default(), settings).unwrap();
+        let upstream = Upstream::new(&[endpoint], false, Dialer::default(), settings).unwrap();
         let requests = Request::new(futures::stream::iter([pb::LeaseKeepAliveRequest { id: 7 }]));
         let opened = upstream.stream::<_, pb::LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", requests);
         let failed = tokio::time::timeout(LIMIT, opened).await.unwrap().err().unwrap();

@@ -19,7 +19,7 @@ use quorate_server::recovery::{self, Opened, Recovery, Start, Supervisor};
 use quorate_store::Store;
 use quorate_store::backend::Engine as _;
 use quorate_telemetry::metrics::Metrics;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_wal::Wal;
 
 use crate::environment::disk::{MEMBER, ROOT};
@@ -89,7 +89,7 @@ fn failed(error: impl std::error::Error + 'static) -> Ended {
 
 /// Runs a member.
 pub async fn run(host: Host, progress: Rc<RefCell<Progress>>) -> Ended {
-    let dial = Dial::default().over(Arc::new(host.interface.clone()));
+    let dial = Dialer::default().with_network(Arc::new(host.interface.clone()));
     let ran = async {
         let folder = DataFolder::on(host.databases.disk(), Path::new(ROOT)).map_err(failed)?;
         let recovery = Recovery { config: &host.config, folder: &folder, dial: &dial, host: &host };

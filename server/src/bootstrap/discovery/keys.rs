@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::{self as pb, range_request, watch_request};
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::{self, Address};
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
@@ -208,21 +208,21 @@ fn connect(discovery: &DiscoveryKeys) -> Result<Vec<Channel>, Error> {
         Address::parse(endpoint, wants_tls).map_err(failed)
     };
     let addresses = discovery.endpoints.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    let dial = match addresses.iter().any(Address::is_secured) {
-        true => Dial::new(Connector::new(Settings {
+    let dial = match addresses.iter().any(Address::is_tls) {
+        true => Dialer::new(Connector::new(Settings {
             pair,
-            authorities: discovery.cacert.clone(),
+            ca_file: discovery.cacert.clone(),
             skip_verification: discovery.insecure_skip_tls_verify,
             ..Settings::default()
         })?),
-        false => Dial::default(),
+        false => Dialer::default(),
     };
     let channel = |address: Address| {
         grpc::endpoint(&address)
             .connect_timeout(discovery.dial_timeout)
-            .http2_keep_alive_interval(discovery.keepalive_time.max(grpc::PING))
+            .http2_keep_alive_interval(discovery.keepalive_time.max(grpc::KEEPALIVE_INTERVAL))
             .keep_alive_timeout(discovery.keepalive_timeout)
-            .connect_with_connector_lazy(dial.clone().to(address))
+            .connect_with_connector_lazy(dial.clone().connector(address))
     };
     Ok(addresses.into_iter().map(channel).collect())
 }

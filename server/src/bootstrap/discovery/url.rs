@@ -13,7 +13,7 @@ use hyper_util::rt::TokioExecutor;
 use quorate_config::DiscoveryUrl;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 
 use super::Waits;
 use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, Reply, Standing, standing};
@@ -73,7 +73,7 @@ pub async fn join(discovery: &DiscoveryUrl, member_id: u64, own: &str) -> Result
 
 struct Service<'a> {
     url: &'a str,
-    client: Client<Dial, Full<Bytes>>,
+    client: Client<Dialer, Full<Bytes>>,
 }
 
 /// The registrations and the cluster size, as of `index`.
@@ -91,16 +91,16 @@ impl<'a> Service<'a> {
             _ => return Err(Error::HalfAPair),
         };
         let dial = match discovery.url.starts_with("https://") {
-            true => Dial::new(Connector::new(Settings {
+            true => Dialer::new(Connector::new(Settings {
                 pair,
-                authorities: discovery.cacert.clone(),
+                ca_file: discovery.cacert.clone(),
                 skip_verification: discovery.insecure_skip_tls_verify,
                 ..Settings::default()
             })?),
-            false => Dial::default(),
+            false => Dialer::default(),
         };
         let proxy = discovery.proxy.as_ref().and_then(|proxy| Address::parse(proxy, false).ok());
-        let client = Client::builder(TokioExecutor::new()).build(dial.through(proxy));
+        let client = Client::builder(TokioExecutor::new()).build(dial.with_proxy(proxy));
         Ok(Self { url: &discovery.url, client })
     }
 

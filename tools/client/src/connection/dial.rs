@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use quorate_format::secret;
 use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
-use quorate_tls::net::dial::Dial;
+use quorate_tls::net::dial::Dialer;
 use quorate_tls::net::grpc;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -26,7 +26,7 @@ pub struct Endpoint {
     name: String,
     /// The parsed address, or why it is invalid.
     address: Result<Address, String>,
-    dial: Dial,
+    dial: Dialer,
     limit: Duration,
     keepalive_time: Duration,
     keepalive_timeout: Duration,
@@ -37,11 +37,11 @@ impl Endpoint {
     pub fn parse(name: &str, globals: &Globals) -> Result<Self, Error> {
         let wanted = security(globals)?;
         let address = Address::parse(name, wanted.is_some());
-        let is_secured = address.as_ref().is_ok_and(Address::is_secured);
+        let is_secured = address.as_ref().is_ok_and(Address::is_tls);
         // Reads the TLS files even if this endpoint doesn't use them, so that errors in them are always reported.
         let dial = match wanted.or_else(|| is_secured.then(Settings::default)) {
-            Some(settings) => Dial::new(Connector::new(settings).map_err(Error::Tls)?),
-            None => Dial::default(),
+            Some(settings) => Dialer::new(Connector::new(settings).map_err(Error::Tls)?),
+            None => Dialer::default(),
         };
         Ok(Self {
             name: name.to_owned(),
@@ -49,7 +49,7 @@ impl Endpoint {
                 .map_err(|error| format!("invalid endpoint \"{}\": {}", secret::address(name), chain(&error))),
             dial,
             limit: globals.dial_limit(),
-            keepalive_time: globals.keepalive_time.max(grpc::PING),
+            keepalive_time: globals.keepalive_time.max(grpc::KEEPALIVE_INTERVAL),
             keepalive_timeout: globals.keepalive_timeout,
         })
     }
@@ -113,7 +113,7 @@ fn security(globals: &Globals) -> Result<Option<Settings>, Error> {
     let server_name = by_domain.then(|| globals.discovery_srv.clone());
     let settings = Settings {
         pair,
-        authorities,
+        ca_file: authorities,
         skip_verification: globals.insecure_skip_tls_verify,
         server_name,
         ..Settings::default()

@@ -113,7 +113,7 @@ pub(crate) fn user_name(globals: &Globals) -> Option<String> {
     match Credentials::from_flags(globals) {
         Some(Credentials::Password { name, .. }) => Some(name),
         Some(Credentials::Token(token)) => name_in(&token),
-        None => quorate_tls::peer::common_name_in(Path::new(globals.cert.as_deref()?)).ok()?,
+        None => quorate_tls::peer::read_common_name(Path::new(globals.cert.as_deref()?)).ok()?,
     }
 }
 

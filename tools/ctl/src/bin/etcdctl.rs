@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    quorate_ctl::look_up_without_libraries();
+    quorate_ctl::disable_nss_modules();
     quorate_ctl::command::run(std::env::args_os().collect())
 }

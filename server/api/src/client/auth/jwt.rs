@@ -242,7 +242,7 @@ impl Keys<'_> {
 
 /// Returns `pem` if it contains a valid private key. This gives better errors than `jsonwebtoken`, for example for an
 /// encrypted key.
-fn readable(pem: &[u8]) -> Result<&[u8], quorate_tls::Problem> {
+fn readable(pem: &[u8]) -> Result<&[u8], quorate_tls::InvalidPem> {
     quorate_tls::private_key(pem).map(|_| pem)
 }
 

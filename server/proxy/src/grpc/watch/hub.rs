@@ -210,7 +210,7 @@ impl Hub {
             answer_bytes: usize::MAX,
             request_bytes: usize::MAX,
         };
-        let upstream = Upstream::new(&[], false, quorate_tls::net::dial::Dial::default(), settings).unwrap();
+        let upstream = Upstream::new(&[], false, quorate_tls::net::dial::Dialer::default(), settings).unwrap();
         Self::new(upstream, Namespace::default())
     }
 }

@@ -8,38 +8,38 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Error;
 use super::certificate::parsed::Certificate;
-use super::certificate::refusal::{End, Reason, Refusal};
+use super::certificate::rejection::{Role, RejectReason, Rejection};
 use super::certificate::{chain, host};
 use super::pem::{self, Pem};
 
 #[derive(Debug)]
-pub struct Authorities {
+pub struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
     /// The subjects of `certificates`, in the same order.
     subjects: Vec<DistinguishedName>,
     /// Where the CAs came from, such as a file. Errors tell the user to add a missing CA there.
-    place: String,
+    source: String,
 }
 
-impl Authorities {
-    /// Creates a trust store, or fails if `certificates` is empty. `place` names their source in errors.
-    pub fn new(certificates: Vec<CertificateDer<'static>>, place: String) -> Result<Self, Reason> {
+impl TrustStore {
+    /// Creates a trust store, or fails if `certificates` is empty. `source` names their source in errors.
+    pub fn new(certificates: Vec<CertificateDer<'static>>, source: String) -> Result<Self, RejectReason> {
         let subjects = certificates.iter().map(subject).collect::<Result<Vec<_>, _>>()?;
-        Self { certificates, subjects, place }.with_some()
+        Self { certificates, subjects, source }.require_non_empty()
     }
 
-    fn with_some(self) -> Result<Self, Reason> {
-        if self.certificates.is_empty() { Err(Reason::NoRoots) } else { Ok(self) }
+    fn require_non_empty(self) -> Result<Self, RejectReason> {
+        if self.certificates.is_empty() { Err(RejectReason::NoRoots) } else { Ok(self) }
     }
 
-    pub fn of(pem: Pem<'_>) -> Result<Self, Error> {
-        Self::new(pem.certificates()?, pem.name.display().to_string()).map_err(|reason| pem.failed(reason.into()))
+    pub fn from_pem(pem: Pem<'_>) -> Result<Self, Error> {
+        Self::new(pem.certificates()?, pem.name.display().to_string()).map_err(|reason| pem.error(reason.into()))
     }
 
     /// Loads the CAs from a file, or from the system trust store if `path` is `None`.
     pub fn read(path: Option<&Path>) -> Result<Self, Error> {
         if let Some(path) = path {
-            return Self::of(Pem { name: path, text: &pem::read(path)? });
+            return Self::from_pem(Pem { name: path, text: &pem::read(path)? });
         }
         let all = rustls_native_certs::load_native_certs().certs;
         let count = all.len();
@@ -49,8 +49,8 @@ impl Authorities {
         if unusable > 0 {
             tracing::debug!(unusable, "skipped invalid CA certificates in the system trust store");
         }
-        let place = "the system trust store".to_owned();
-        Self { certificates, subjects, place }.with_some().map_err(Error::Authorities)
+        let source = "the system trust store".to_owned();
+        Self { certificates, subjects, source }.require_non_empty().map_err(Error::SystemRoots)
     }
 
     pub fn subjects(&self) -> &[DistinguishedName] {
@@ -63,16 +63,16 @@ impl Authorities {
         &self,
         der: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        end: End,
+        role: Role,
         host: Option<&str>,
         now: UnixTime,
-    ) -> Result<(), Refusal> {
-        let refused = |names, reason| Refusal { end, names, reason, trusted: self.place.clone() };
+    ) -> Result<(), Rejection> {
+        let refused = |names, reason| Rejection { role, names, reason, ca_source: self.source.clone() };
         let certificate = Certificate::parse(der).map_err(|reason| refused(None, reason))?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let verified = self.find_issuer(&certificate, intermediates, end, now);
+        let verified = self.find_issuer(&certificate, intermediates, role, now);
         let verified = verified.and_then(|()| host.map_or(Ok(()), |host| host::check(&certificate.content, host)));
-        verified.map_err(|reason| refused(Some(certificate.names()), reason))
+        verified.map_err(|reason| refused(Some(certificate.subject_and_issuer()), reason))
     }
 
     /// Tries every trusted CA whose subject matches an issuer in the chain. AWS-LC would try only one CA per subject,
@@ -80,40 +80,40 @@ impl Authorities {
     fn find_issuer(
         &self,
         certificate: &Certificate<'_>,
-        shown: &[CertificateDer<'_>],
-        end: End,
+        presented: &[CertificateDer<'_>],
+        role: Role,
         now: i64,
-    ) -> Result<(), Reason> {
+    ) -> Result<(), RejectReason> {
         let is_same = |der: &CertificateDer<'_>| der.as_ref() == certificate.der;
-        certificate.check(end, self.certificates.iter().any(is_same))?;
+        certificate.check(role, self.certificates.iter().any(is_same))?;
         // Unusable intermediates matter only if no chain is found without them.
         let mut unusable = None;
         let mut intermediates = Vec::new();
-        for der in shown {
-            match Certificate::issuer(der, end, false) {
-                Ok(one) => intermediates.push(one),
+        for der in presented {
+            match Certificate::parse_issuer(der, role, false) {
+                Ok(cert) => intermediates.push(cert),
                 Err(reason) => unusable = unusable.or(Some(reason)),
             }
         }
         let issuers: Vec<&[u8]> =
-            iter::once(certificate).chain(&intermediates).map(|one| one.content.issuer().as_raw()).collect();
-        let mut refusal = None;
+            iter::once(certificate).chain(&intermediates).map(|cert| cert.content.issuer().as_raw()).collect();
+        let mut rejection = None;
         for (der, subject) in self.certificates.iter().zip(&self.subjects) {
             if !issuers.contains(&subject.as_ref()) && !is_same(der) {
                 continue;
             }
-            let authority = Certificate::issuer(der, end, true);
-            match authority.and_then(|authority| chain::verify(certificate, &intermediates, &authority, now)) {
+            let ca = Certificate::parse_issuer(der, role, true);
+            match ca.and_then(|ca| chain::verify(certificate, &intermediates, &ca, now)) {
                 Ok(()) => return Ok(()),
-                Err(Reason::UnknownAuthority) => {}
-                Err(reason) => refusal = refusal.or(Some(reason)),
+                Err(RejectReason::UnknownCa) => {}
+                Err(reason) => rejection = rejection.or(Some(reason)),
             }
         }
-        Err(refusal.or(unusable).unwrap_or(Reason::UnknownAuthority))
+        Err(rejection.or(unusable).unwrap_or(RejectReason::UnknownCa))
     }
 }
 
-fn subject(der: &CertificateDer<'_>) -> Result<DistinguishedName, Reason> {
+fn subject(der: &CertificateDer<'_>) -> Result<DistinguishedName, RejectReason> {
     Certificate::parse(der).map(|parsed| parsed.content.subject().as_raw().to_vec().into())
 }
 
@@ -127,8 +127,8 @@ mod tests {
     };
     use rustls::pki_types::{CertificateDer, UnixTime};
 
-    use super::Authorities;
-    use crate::certificate::refusal::{End, Reason};
+    use super::TrustStore;
+    use crate::certificate::rejection::{Role, RejectReason};
     use crate::pem::Pem;
 
     const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
@@ -137,7 +137,7 @@ mod tests {
     type Change = fn(&mut CertificateParams);
 
     /// A certificate with its key, so that it can sign others.
-    struct Made {
+    struct TestCert {
         params: CertificateParams,
         key: KeyPair,
         der: CertificateDer<'static>,
@@ -150,7 +150,7 @@ mod tests {
         params
     }
 
-    fn authority(change: impl FnOnce(&mut CertificateParams)) -> Made {
+    fn root_ca(change: impl FnOnce(&mut CertificateParams)) -> TestCert {
         let params = params("authority", |params| {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.subject_alt_names.clear();
@@ -158,18 +158,18 @@ mod tests {
         });
         let key = KeyPair::generate().unwrap();
         let der = params.self_signed(&key).unwrap().into();
-        Made { params, key, der }
+        TestCert { params, key, der }
     }
 
-    impl Made {
-        fn signs(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
+    impl TestCert {
+        fn issue(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Self {
             let (params, key) = (params(name, change), KeyPair::generate().unwrap());
             let der = params.signed_by(&key, &Issuer::from_params(&self.params, &self.key)).unwrap().into();
             Self { params, key, der }
         }
 
-        fn signs_intermediate(&self, change: impl FnOnce(&mut CertificateParams)) -> Self {
-            self.signs("intermediate", |params| {
+        fn issue_intermediate(&self, change: impl FnOnce(&mut CertificateParams)) -> Self {
+            self.issue("intermediate", |params| {
                 params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
                 params.subject_alt_names.clear();
                 change(params);
@@ -178,20 +178,20 @@ mod tests {
     }
 
     /// Verifies the first certificate, with the others as intermediates.
-    fn verify(trusted: &[&Made], shown: &[&Made], end: End, host: Option<&str>) -> Result<(), Reason> {
-        let ders = |made: &[&Made]| made.iter().map(|made| made.der.clone()).collect::<Vec<_>>();
-        let (authorities, shown) = (Authorities::new(ders(trusted), "ca.crt".to_owned()).unwrap(), ders(shown));
-        authorities.verify(&shown[0], &shown[1..], end, host, NOW).map_err(|refusal| refusal.reason)
+    fn verify(trusted: &[&TestCert], presented: &[&TestCert], role: Role, host: Option<&str>) -> Result<(), RejectReason> {
+        let ders = |cert: &[&TestCert]| cert.iter().map(|cert| cert.der.clone()).collect::<Vec<_>>();
+        let (trust_store, presented) = (TrustStore::new(ders(trusted), "ca.crt".to_owned()).unwrap(), ders(presented));
+        trust_store.verify(&presented[0], &presented[1..], role, host, NOW).map_err(|rejection| rejection.reason)
     }
 
     /// Verifies a server certificate issued by an intermediate CA.
-    fn through(
+    fn verify_via_intermediate(
         intermediate: impl FnOnce(&mut CertificateParams),
         leaf: impl FnOnce(&mut CertificateParams),
-    ) -> Result<(), Reason> {
-        let root = authority(|_| {});
-        let intermediate = root.signs_intermediate(intermediate);
-        verify(&[&root], &[&intermediate.signs("leaf", leaf), &intermediate], End::Server, Some(HOST))
+    ) -> Result<(), RejectReason> {
+        let root = root_ca(|_| {});
+        let intermediate = root.issue_intermediate(intermediate);
+        verify(&[&root], &[&intermediate.issue("leaf", leaf), &intermediate], Role::Server, Some(HOST))
     }
 
     fn critical(oid: &[u64], content: &[u8]) -> CustomExtension {
@@ -207,64 +207,64 @@ mod tests {
 
     #[test]
     fn chain_verifies_with_intermediates_in_any_order() {
-        let root = authority(|_| {});
-        let first = root.signs_intermediate(|_| {});
-        let second = first.signs("second", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
-        let leaf = second.signs("leaf", |_| {});
-        for shown in [[&leaf, &second, &first], [&leaf, &first, &second]] {
-            assert_eq!(verify(&[&root], &shown, End::Server, Some(HOST)), Ok(()));
+        let root = root_ca(|_| {});
+        let first = root.issue_intermediate(|_| {});
+        let second = first.issue("second", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+        let leaf = second.issue("leaf", |_| {});
+        for presented in [[&leaf, &second, &first], [&leaf, &first, &second]] {
+            assert_eq!(verify(&[&root], &presented, Role::Server, Some(HOST)), Ok(()));
         }
-        assert_eq!(verify(&[&root], &[&leaf, &second], End::Server, None), Err(Reason::UnknownAuthority));
+        assert_eq!(verify(&[&root], &[&leaf, &second], Role::Server, None), Err(RejectReason::UnknownCa));
         // A different CA with the same subject.
-        let unfit = verify(&[&authority(|_| {})], &[&leaf, &second, &first], End::Server, None);
-        assert!(matches!(unfit, Err(Reason::UnfitAuthority { .. })), "{unfit:?}");
+        let result = verify(&[&root_ca(|_| {})], &[&leaf, &second, &first], Role::Server, None);
+        assert!(matches!(result, Err(RejectReason::InvalidCa { .. })), "{result:?}");
     }
 
     /// During a CA rotation, the bundle holds the old and the new CA, often with the same subject.
     #[test]
     fn all_cas_with_same_subject_are_tried() {
-        let [old, new, stranger] = [authority(|_| {}), authority(|_| {}), authority(|_| {})];
+        let [old, new, untrusted] = [root_ca(|_| {}), root_ca(|_| {}), root_ca(|_| {})];
         for signer in [&old, &new] {
-            assert_eq!(verify(&[&old, &new], &[&signer.signs("leaf", |_| {})], End::Client, None), Ok(()));
+            assert_eq!(verify(&[&old, &new], &[&signer.issue("leaf", |_| {})], Role::Client, None), Ok(()));
         }
-        let refused = verify(&[&old, &new], &[&stranger.signs("leaf", |_| {})], End::Client, None).unwrap_err();
+        let refused = verify(&[&old, &new], &[&untrusted.issue("leaf", |_| {})], Role::Client, None).unwrap_err();
         assert!(refused.to_string().contains("certificate signed by unknown authority"), "{refused}");
     }
 
     #[test]
     fn ca_renewed_with_same_key_may_change_key_identifier() {
-        let old = authority(|params| params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1]));
-        let leaf = old.signs("leaf", |params| params.use_authority_key_identifier_extension = true);
+        let old = root_ca(|params| params.key_identifier_method = KeyIdMethod::PreSpecified(vec![1]));
+        let leaf = old.issue("leaf", |params| params.use_authority_key_identifier_extension = true);
         let renewed = |key: KeyPair| {
             let mut params = old.params.clone();
             params.key_identifier_method = KeyIdMethod::PreSpecified(vec![2]);
             let der = params.self_signed(&key).unwrap().into();
-            Made { params, key, der }
+            TestCert { params, key, der }
         };
         let own = KeyPair::from_pem(&old.key.serialize_pem()).unwrap();
-        assert_eq!(verify(&[&renewed(own)], &[&leaf], End::Client, None), Ok(()));
-        let other = verify(&[&renewed(KeyPair::generate().unwrap())], &[&leaf], End::Client, None);
-        assert!(matches!(other, Err(Reason::UnfitAuthority { .. })), "{other:?}");
+        assert_eq!(verify(&[&renewed(own)], &[&leaf], Role::Client, None), Ok(()));
+        let other = verify(&[&renewed(KeyPair::generate().unwrap())], &[&leaf], Role::Client, None);
+        assert!(matches!(other, Err(RejectReason::InvalidCa { .. })), "{other:?}");
     }
 
     /// The peer chooses the intermediates. An invalid one must not fail a chain that doesn't need it.
     #[test]
     fn unusable_intermediates_are_skipped() {
-        let root = authority(|_| {});
-        let leaf = root.signs("leaf", |_| {});
-        let old = root.signs_intermediate(|params| params.not_after = date_time_ymd(2020, 1, 1));
-        let broken = Made { der: CertificateDer::from(vec![0x30, 0]), ..root.signs_intermediate(|_| {}) };
-        assert_eq!(verify(&[&root], &[&leaf, &broken, &old], End::Server, Some(HOST)), Ok(()));
-        let below = old.signs("leaf", |_| {});
-        let refused = verify(&[&root], &[&below, &old], End::Server, Some(HOST)).unwrap_err().to_string();
+        let root = root_ca(|_| {});
+        let leaf = root.issue("leaf", |_| {});
+        let old = root.issue_intermediate(|params| params.not_after = date_time_ymd(2020, 1, 1));
+        let broken = TestCert { der: CertificateDer::from(vec![0x30, 0]), ..root.issue_intermediate(|_| {}) };
+        assert_eq!(verify(&[&root], &[&leaf, &broken, &old], Role::Server, Some(HOST)), Ok(()));
+        let below = old.issue("leaf", |_| {});
+        let refused = verify(&[&root], &[&below, &old], Role::Server, Some(HOST)).unwrap_err().to_string();
         assert!(refused.contains("has expired") && refused.contains("intermediate"), "{refused}");
     }
 
     #[test]
     fn critical_policy_is_accepted_and_unknown_critical_extension_rejected() {
-        assert_eq!(through(|_| {}, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
-        let unknown = through(|_| {}, |params| params.custom_extensions = vec![critical(&[1, 2, 3, 4], &[5, 0])]);
-        assert_eq!(unknown, Err(Reason::UnknownExtension("1.2.3.4".to_owned())));
+        assert_eq!(verify_via_intermediate(|_| {}, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
+        let unknown = verify_via_intermediate(|_| {}, |params| params.custom_extensions = vec![critical(&[1, 2, 3, 4], &[5, 0])]);
+        assert_eq!(unknown, Err(RejectReason::UnknownExtension("1.2.3.4".to_owned())));
     }
 
     #[test]
@@ -273,9 +273,9 @@ mod tests {
         let strict = |params: &mut CertificateParams| {
             params.custom_extensions = vec![policy(3), critical(&[2, 5, 29, 36], &[0x30, 3, 0x80, 1, 0])];
         };
-        assert_eq!(through(strict, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
-        assert_eq!(through(strict, |params| params.custom_extensions = vec![policy(4)]), Err(Reason::Policies));
-        assert_eq!(through(strict, |_| {}), Err(Reason::Policies));
+        assert_eq!(verify_via_intermediate(strict, |params| params.custom_extensions = vec![policy(3)]), Ok(()));
+        assert_eq!(verify_via_intermediate(strict, |params| params.custom_extensions = vec![policy(4)]), Err(RejectReason::Policies));
+        assert_eq!(verify_via_intermediate(strict, |_| {}), Err(RejectReason::Policies));
     }
 
     #[test]
@@ -294,7 +294,7 @@ mod tests {
             (&[CodeSigning], &[], false),
         ];
         for (intermediate, leaf, is_valid) in cases {
-            let text = through(with(intermediate), with(leaf)).map_err(|reason| reason.to_string());
+            let text = verify_via_intermediate(with(intermediate), with(leaf)).map_err(|reason| reason.to_string());
             let is_refused = text.as_ref().is_err_and(|text| text.contains("specifies an incompatible key usage"));
             assert_eq!(is_refused, !is_valid, "{intermediate:?} {leaf:?}: {text:?}");
             assert_eq!(text.is_ok(), is_valid, "{intermediate:?} {leaf:?}: {text:?}");
@@ -311,22 +311,22 @@ mod tests {
         };
         let dns = |name: &str| vec![GeneralSubtree::DnsName(name.to_owned())];
         let net = || vec![GeneralSubtree::IpAddress(CidrSubnet::V4([10, 0, 0, 0], [255, 0, 0, 0]))];
-        let refuses = |result: Result<(), Reason>| matches!(result, Err(Reason::Name(_)));
-        assert_eq!(through(names(dns("example.com"), Vec::new()), |_| {}), Ok(()));
-        assert_eq!(through(names(dns(".Example.com"), dns("b.example.com")), |_| {}), Ok(()));
-        assert!(refuses(through(names(dns("ample.com"), Vec::new()), |_| {})));
-        assert!(refuses(through(names(Vec::new(), dns("example.com")), |_| {})));
+        let refuses = |result: Result<(), RejectReason>| matches!(result, Err(RejectReason::NameConstraint(_)));
+        assert_eq!(verify_via_intermediate(names(dns("example.com"), Vec::new()), |_| {}), Ok(()));
+        assert_eq!(verify_via_intermediate(names(dns(".Example.com"), dns("b.example.com")), |_| {}), Ok(()));
+        assert!(refuses(verify_via_intermediate(names(dns("ample.com"), Vec::new()), |_| {})));
+        assert!(refuses(verify_via_intermediate(names(Vec::new(), dns("example.com")), |_| {})));
         let wildcard: Change =
             |params| params.subject_alt_names = vec![SanType::DnsName("*.example.com".try_into().unwrap())];
-        assert!(refuses(through(names(Vec::new(), dns("b.example.com")), wildcard)));
+        assert!(refuses(verify_via_intermediate(names(Vec::new(), dns("b.example.com")), wildcard)));
         // A constraint applies to every SAN of its type, and to no other type.
         let more = |ip: &str| {
             let ip = ip.parse().unwrap();
             move |params: &mut CertificateParams| params.subject_alt_names.push(SanType::IpAddress(ip))
         };
-        assert_eq!(through(names(dns("example.com"), Vec::new()), more("192.0.2.1")), Ok(()));
-        assert_eq!(through(names(net(), Vec::new()), more("10.1.2.3")), Ok(()));
-        assert!(refuses(through(names(net(), Vec::new()), more("192.0.2.1"))));
+        assert_eq!(verify_via_intermediate(names(dns("example.com"), Vec::new()), more("192.0.2.1")), Ok(()));
+        assert_eq!(verify_via_intermediate(names(net(), Vec::new()), more("10.1.2.3")), Ok(()));
+        assert!(refuses(verify_via_intermediate(names(net(), Vec::new()), more("192.0.2.1"))));
     }
 
     #[test]
@@ -341,23 +341,23 @@ mod tests {
             let uri = SanType::URI(uri.try_into().unwrap());
             move |params: &mut CertificateParams| params.subject_alt_names.push(uri)
         };
-        assert_eq!(through(|_| {}, uri("spiffe://other.test/m1")), Ok(()));
-        assert_eq!(through(constrained(content.clone()), uri("spiffe://a.example.com:1/m1")), Ok(()));
+        assert_eq!(verify_via_intermediate(|_| {}, uri("spiffe://other.test/m1")), Ok(()));
+        assert_eq!(verify_via_intermediate(constrained(content.clone()), uri("spiffe://a.example.com:1/m1")), Ok(()));
         for refused in ["spiffe://other.test/m1", "spiffe://10.0.0.1/m1", "urn:uuid:1"] {
-            let result = through(constrained(content.clone()), uri(refused));
-            assert!(matches!(result, Err(Reason::Name(_))), "{refused}: {result:?}");
+            let result = verify_via_intermediate(constrained(content.clone()), uri(refused));
+            assert!(matches!(result, Err(RejectReason::NameConstraint(_))), "{refused}: {result:?}");
         }
         // A constraint that can't be parsed must not permit everything.
         content.truncate(8);
-        assert!(matches!(through(constrained(content), |_| {}), Err(Reason::Malformed(_))));
+        assert!(matches!(verify_via_intermediate(constrained(content), |_| {}), Err(RejectReason::Malformed(_))));
     }
 
     #[test]
     fn ca_key_usage_basic_constraints_and_expiry_are_enforced() {
-        let signed = |change: Change, now_refused: bool| {
-            let root = authority(change);
-            let result = verify(&[&root], &[&root.signs("leaf", |_| {})], End::Server, Some(HOST));
-            assert_eq!(result.is_err(), now_refused, "{result:?}");
+        let signed = |change: Change, expect_error: bool| {
+            let root = root_ca(change);
+            let result = verify(&[&root], &[&root.issue("leaf", |_| {})], Role::Server, Some(HOST));
+            assert_eq!(result.is_err(), expect_error, "{result:?}");
         };
         signed(|params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign], false);
         signed(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), false);
@@ -365,30 +365,30 @@ mod tests {
         signed(|params| params.is_ca = IsCa::ExplicitNoCa, true);
         signed(|params| params.is_ca = IsCa::NoCa, true);
         signed(|params| params.not_after = date_time_ymd(2020, 1, 1), true);
-        let root = authority(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
-        let intermediate = root.signs_intermediate(|_| {});
-        let chain = [&intermediate.signs("leaf", |_| {}), &intermediate];
-        let reason = verify(&[&root], &chain, End::Server, None).unwrap_err();
+        let root = root_ca(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
+        let intermediate = root.issue_intermediate(|_| {});
+        let chain = [&intermediate.issue("leaf", |_| {}), &intermediate];
+        let reason = verify(&[&root], &chain, Role::Server, None).unwrap_err();
         assert!(reason.to_string().contains("too many intermediates for path length constraint"), "{reason}");
     }
 
     #[test]
     fn ca_certificate_is_accepted_as_leaf() {
-        let own = authority(|params| params.subject_alt_names = vec![SanType::DnsName(HOST.try_into().unwrap())]);
+        let own = root_ca(|params| params.subject_alt_names = vec![SanType::DnsName(HOST.try_into().unwrap())]);
         let signed =
-            own.signs_intermediate(|params| params.subject_alt_names.clone_from(&own.params.subject_alt_names));
-        for shown in [&own, &signed] {
-            assert_eq!(verify(&[&own], &[shown], End::Server, Some(HOST)), Ok(()));
-            assert_eq!(verify(&[&own], &[shown], End::Client, None), Ok(()));
+            own.issue_intermediate(|params| params.subject_alt_names.clone_from(&own.params.subject_alt_names));
+        for presented in [&own, &signed] {
+            assert_eq!(verify(&[&own], &[presented], Role::Server, Some(HOST)), Ok(()));
+            assert_eq!(verify(&[&own], &[presented], Role::Client, None), Ok(()));
         }
-        assert_eq!(verify(&[&signed], &[&own], End::Client, None), Err(Reason::UnknownAuthority));
+        assert_eq!(verify(&[&signed], &[&own], Role::Client, None), Err(RejectReason::UnknownCa));
     }
 
     #[test]
     fn validity_and_hostname_errors_match_go() {
         let error = |change: Change, host: &str| {
-            let root = authority(|_| {});
-            verify(&[&root], &[&root.signs("leaf.test", change)], End::Server, Some(host)).unwrap_err().to_string()
+            let root = root_ca(|_| {});
+            verify(&[&root], &[&root.issue("leaf.test", change)], Role::Server, Some(host)).unwrap_err().to_string()
         };
         assert_eq!(
             error(|params| params.not_after = date_time_ymd(2020, 1, 1), HOST),
@@ -422,10 +422,10 @@ mod tests {
                 Pem { name: $name.as_ref(), text: include_bytes!(concat!("testdata/", $name)) }
             };
         }
-        let refused = |authority: Pem<'_>, shown: Pem<'_>| {
-            let shown = shown.certificates().unwrap();
-            let verified = Authorities::of(authority).unwrap().verify(&shown[0], &[], End::Client, None, NOW);
-            verified.map_err(|refusal| refusal.to_string())
+        let refused = |ca: Pem<'_>, presented: Pem<'_>| {
+            let presented = presented.certificates().unwrap();
+            let verified = TrustStore::from_pem(ca).unwrap().verify(&presented[0], &[], Role::Client, None, NOW);
+            verified.map_err(|rejection| rejection.to_string())
         };
         assert_eq!(refused(file!("authority.crt"), file!("version1.crt")), Ok(()));
         assert_eq!(refused(file!("authority-version1.crt"), file!("version1-by-version1.crt")), Ok(()));

@@ -8,7 +8,7 @@ use std::ffi::{CStr, c_char, c_int};
 /// loads one built for another glibc version.
 ///
 /// Call this before spawning threads. It does nothing in a dynamically linked binary.
-pub fn look_up_without_libraries() {
+pub fn disable_nss_modules() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     configure(&[(c"hosts", c"files dns"), (c"passwd", c"files")]);
 }
@@ -37,7 +37,7 @@ mod tests {
         let is_known = || ("localhost", 1).to_socket_addrs().is_ok();
         configure(&[(c"hosts", c"absent [UNAVAIL=return]")]);
         assert!(!is_known());
-        look_up_without_libraries();
+        disable_nss_modules();
         assert!(is_known());
     }
 }

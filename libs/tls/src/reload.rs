@@ -11,49 +11,49 @@ use parking_lot::Mutex;
 use super::Error;
 
 /// Delay before a failed load is retried, if the files haven't changed.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Inode, size and modification time of a file. They show whether it was replaced or rewritten.
-type Stamp = Option<(u64, u64, i64, i64)>;
+type FileStamp = Option<(u64, u64, i64, i64)>;
 
-pub struct Made<T> {
+pub struct Reloading<T> {
     files: Vec<PathBuf>,
-    make: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
-    last: Mutex<Last<T>>,
+    load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
+    last: Mutex<LastLoad<T>>,
 }
 
-struct Last<T> {
+struct LastLoad<T> {
     value: Arc<T>,
     /// Stamps of the files at the last attempt.
-    seen: Vec<Stamp>,
+    last_stamps: Vec<FileStamp>,
     /// Time of the last load, if it failed. `value` is then stale.
-    failed: Option<Instant>,
+    failed_at: Option<Instant>,
 }
 
-impl<T> Made<T> {
+impl<T> Reloading<T> {
     pub fn new(
         files: Vec<PathBuf>,
-        make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
+        load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let seen = stamps(&files);
-        let last = Last { value: Arc::new(make()?), seen, failed: None };
-        Ok(Self { files, make: Box::new(make), last: Mutex::new(last) })
+        let last_stamps = stamps(&files);
+        let last = LastLoad { value: Arc::new(load()?), last_stamps, failed_at: None };
+        Ok(Self { files, load: Box::new(load), last: Mutex::new(last) })
     }
 
     /// Reloads the value if the files changed. If loading fails, returns the last good value.
     pub fn current(&self) -> Arc<T> {
         let now = stamps(&self.files);
         let mut last = self.last.lock();
-        let have_changed = last.seen != now;
+        let have_changed = last.last_stamps != now;
         // Retry a failed load even if the stamps are unchanged: they don't reveal that a file became readable.
-        if have_changed || last.failed.is_some_and(|failed| failed.elapsed() >= AGAIN) {
-            last.seen = now;
-            let made = (self.make)();
-            last.failed = made.is_err().then(Instant::now);
-            match made {
-                Ok(made) => {
+        if have_changed || last.failed_at.is_some_and(|failed| failed.elapsed() >= RETRY_INTERVAL) {
+            last.last_stamps = now;
+            let loaded = (self.load)();
+            last.failed_at = loaded.is_err().then(Instant::now);
+            match loaded {
+                Ok(loaded) => {
                     tracing::info!(files = ?self.files, "loaded changed certificate files");
-                    last.value = Arc::new(made);
+                    last.value = Arc::new(loaded);
                 }
                 Err(error) if have_changed => tracing::warn!(
                     error = &error as &dyn std::error::Error,
@@ -66,7 +66,7 @@ impl<T> Made<T> {
     }
 }
 
-fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
+fn stamps(files: &[PathBuf]) -> Vec<FileStamp> {
     files
         .iter()
         .map(|file| {
@@ -82,9 +82,9 @@ mod tests {
 
     use super::*;
 
-    fn made(path: &std::path::Path) -> Result<Made<u32>, Error> {
+    fn load_number(path: &std::path::Path) -> Result<Reloading<u32>, Error> {
         let own = path.to_owned();
-        Made::new(vec![path.to_owned()], move || {
+        Reloading::new(vec![path.to_owned()], move || {
             let failed = |source| Error::Read { path: own.clone(), source };
             let text = fs::read_to_string(&own).map_err(failed)?;
             text.parse().map_err(|error| failed(std::io::Error::other(error)))
@@ -93,45 +93,45 @@ mod tests {
 
     #[test]
     fn reloads_changed_file_and_keeps_last_value_if_invalid() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
-        assert!(made(&path).is_err());
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        assert!(load_number(&path).is_err());
         fs::write(&path, "1").unwrap();
-        let made = made(&path).unwrap();
-        assert_eq!(*made.current(), 1);
-        for (text, seen) in [("22", 22), ("half", 22), ("", 22), ("333", 333)] {
+        let loaded = load_number(&path).unwrap();
+        assert_eq!(*loaded.current(), 1);
+        for (text, expected) in [("22", 22), ("half", 22), ("", 22), ("333", 333)] {
             fs::write(&path, text).unwrap();
-            assert_eq!((*made.current(), *made.current()), (seen, seen), "{text:?}");
+            assert_eq!((*loaded.current(), *loaded.current()), (expected, expected), "{text:?}");
         }
         // Replace the file by another one with the same size.
-        let new = folder.path().join("new");
+        let new = dir.path().join("new");
         fs::write(&new, "444").unwrap();
         fs::rename(&new, &path).unwrap();
-        assert_eq!(*made.current(), 444);
+        assert_eq!(*loaded.current(), 444);
         fs::remove_file(&path).unwrap();
-        assert_eq!(*made.current(), 444);
+        assert_eq!(*loaded.current(), 444);
     }
 
     /// For example, a new file may belong to another user at first, or the process may have too many files open.
     #[test]
     fn failed_load_is_retried_without_file_change() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
         fs::write(&path, "1").unwrap();
         let is_readable = Arc::new(AtomicBool::new(true));
         let (own, may_read) = (path.clone(), is_readable.clone());
-        let made = Made::new(vec![path.clone()], move || {
+        let loaded = Reloading::new(vec![path.clone()], move || {
             let failed = |source| Error::Read { path: own.clone(), source };
             let refused = || failed(std::io::ErrorKind::PermissionDenied.into());
             may_read.load(Ordering::Relaxed).then_some(()).ok_or_else(refused)?;
             fs::read_to_string(&own).map_err(failed)
         });
-        let made = made.unwrap();
+        let loaded = loaded.unwrap();
         is_readable.store(false, Ordering::Relaxed);
         fs::write(&path, "22").unwrap();
-        assert_eq!((made.current().as_str(), made.current().as_str()), ("1", "1"));
+        assert_eq!((loaded.current().as_str(), loaded.current().as_str()), ("1", "1"));
         is_readable.store(true, Ordering::Relaxed);
-        made.last.lock().failed = Instant::now().checked_sub(AGAIN);
-        assert_eq!(made.current().as_str(), "22");
+        loaded.last.lock().failed_at = Instant::now().checked_sub(RETRY_INTERVAL);
+        assert_eq!(loaded.current().as_str(), "22");
     }
 }

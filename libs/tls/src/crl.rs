@@ -13,13 +13,13 @@ use super::{Error, pem};
 
 /// Serial numbers of revoked certificates.
 #[derive(Debug, Default)]
-pub struct Revoked(BTreeSet<BigUint>);
+pub struct RevokedSerials(BTreeSet<BigUint>);
 
-impl Revoked {
+impl RevokedSerials {
     /// Reads one DER CRL, or any number of PEM CRLs.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = pem::read(path)?;
-        let refuse = |reason: String| Error::Revocations { path: path.to_owned(), reason };
+        let refuse = |reason: String| Error::Crl { path: path.to_owned(), reason };
         let labels = pem::labels(&bytes);
         if let Some(other) = labels.iter().find(|label| *label != "X509 CRL") {
             return Err(refuse(format!("it holds a {other:?}")));
