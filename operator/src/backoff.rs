@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_backoff::Backoff;
 
-const FIRST: Duration = Duration::from_millis(500);
-const LONGEST: Duration = Duration::from_secs(60);
+const INITIAL_DELAY: Duration = Duration::from_millis(500);
+const MAX_DELAY: Duration = Duration::from_secs(60);
 
 /// The backoff of each failing resource, by UID.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub struct Backoffs {
 impl Backoffs {
     /// Counts a failure, and returns the delay before the next attempt.
     pub fn next(&self, uid: &str) -> Duration {
-        self.failures.lock().entry(uid.to_owned()).or_insert(Backoff::new(FIRST, LONGEST)).next_delay()
+        self.failures.lock().entry(uid.to_owned()).or_insert(Backoff::new(INITIAL_DELAY, MAX_DELAY)).next_delay()
     }
 
     /// Returns the number of consecutive failures.

@@ -14,33 +14,33 @@ use crate::crd::member::Leaves;
 use crate::crd::status::{EtcdClusterStatus, Phase};
 use crate::crd::{EtcdCluster, EtcdMember};
 use crate::observe::World;
-use crate::observe::world::Authentication;
-use crate::plan::{Decision, Step, mistake};
+use crate::observe::world::AuthOutcome;
+use crate::plan::{Decision, Step, warnings};
 
 /// Returns the events for a decision. Compares the status before and after it, so that a problem is reported only once.
-pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus) -> Vec<Event> {
+pub fn find_condition(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus) -> Vec<Event> {
     let before = cluster.status.clone().unwrap_or_default();
-    let situation = &decision.situation;
+    let summary = &decision.summary;
     let mut events = Vec::new();
     if let Some(step) = &decision.step {
         let secondary = step.member().map(|member| reference(cluster, member));
-        let is_replaced = matches!(step, Step::Dismiss { why: Leaves::Replaced, .. });
+        let is_replaced = matches!(step, Step::MarkForRemoval { reason: Leaves::Replaced, .. });
         let type_ = if is_replaced { EventType::Warning } else { EventType::Normal };
-        events.push(event(type_, step.kind(), situation.reason.text(), &situation.message, secondary));
+        events.push(event(type_, step.kind(), summary.reason.text(), &summary.message, secondary));
     }
-    let is_new = before.phase != Some(situation.phase);
+    let is_new = before.phase != Some(summary.phase);
     let was_refused = before.conditions.iter().any(|condition| condition.reason == Reason::ObjectRefused.text());
-    let is_refused = situation.reason == Reason::ObjectRefused && !was_refused;
-    let is_bad = matches!(situation.phase, Phase::Degraded | Phase::Unavailable | Phase::Invalid);
-    let type_ = match situation.phase {
+    let is_refused = summary.reason == Reason::ObjectRefused && !was_refused;
+    let is_bad = matches!(summary.phase, Phase::Degraded | Phase::Unavailable | Phase::Invalid);
+    let type_ = match summary.phase {
         _ if is_refused || is_bad && is_new => Some(EventType::Warning),
         Phase::Running if is_new => Some(EventType::Normal),
         _ => None,
     };
-    events.extend(type_.map(|type_| event(type_, situation.reason.text(), "Observe", &situation.message, None)));
-    for told in [condition::TLS_READY, condition::AUTH_READY] {
-        let of = |status: &EtcdClusterStatus| status.conditions.iter().find(|one| one.type_ == told).cloned();
-        if let (Some(before), Some(after)) = (of(&before), of(after))
+    events.extend(type_.map(|type_| event(type_, summary.reason.text(), "Observe", &summary.message, None)));
+    for condition_type in [condition::TLS_READY, condition::AUTH_READY] {
+        let find_condition = |status: &EtcdClusterStatus| status.conditions.iter().find(|one| one.type_ == condition_type).cloned();
+        if let (Some(before), Some(after)) = (find_condition(&before), find_condition(after))
             && (before.reason != after.reason || (after.status == "False" && before.message != after.message))
         {
             let type_ = if after.status == "True" { EventType::Normal } else { EventType::Warning };
@@ -54,12 +54,12 @@ pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus)
         events.push(event(EventType::Warning, "UpdateFailed", "Observe", &note, None));
     }
     for member in &after.members {
-        let Some(obstacle) = &member.message else { continue };
-        let word = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
+        let Some(blocker) = &member.message else { continue };
+        let reason_of = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
         let known = before.members.iter().find(|known| known.name == member.name);
-        let was = known.and_then(|known| known.message.as_deref()).map(word);
-        if was != Some(word(obstacle)) {
-            let note = format!("{} can't run: {obstacle}", member.name);
+        let previous = known.and_then(|known| known.message.as_deref()).map(reason_of);
+        if previous != Some(reason_of(blocker)) {
+            let note = format!("{} can't run: {blocker}", member.name);
             let about = Some(reference(cluster, &member.name));
             events.push(event(EventType::Warning, "MemberCannotRun", "Observe", &note, about));
         }
@@ -68,15 +68,15 @@ pub fn of(cluster: &EtcdCluster, decision: &Decision, after: &EtcdClusterStatus)
 }
 
 /// Returns a warning event for each newly detected likely misconfiguration.
-pub fn of_mistakes(world: &World, decision: &Decision) -> Vec<Event> {
-    let found = mistake::find(world, decision).into_iter();
+pub fn for_warnings(world: &World, decision: &Decision) -> Vec<Event> {
+    let found = warnings::find(world, decision).into_iter();
     found.map(|(reason, note)| event(EventType::Warning, reason, "Observe", &note, None)).collect()
 }
 
 /// Returns an event that describes changes of users and roles.
-pub fn of_auth(auth: &Authentication) -> Option<Event> {
-    let note = auth.done.join("; ");
-    (!auth.done.is_empty()).then(|| event(EventType::Normal, "AuthChanged", "Auth", &note, None))
+pub fn for_auth(auth: &AuthOutcome) -> Option<Event> {
+    let note = auth.changes.join("; ");
+    (!auth.changes.is_empty()).then(|| event(EventType::Normal, "AuthChanged", "Auth", &note, None))
 }
 
 pub fn event(type_: EventType, reason: &str, action: &str, note: &str, secondary: Option<ObjectReference>) -> Event {
@@ -96,10 +96,10 @@ fn reference(cluster: &EtcdCluster, member: &str) -> ObjectReference {
 }
 
 /// Window in which identical events are aggregated into one series. Matches kube's `Recorder`.
-const REPEATED: Duration = Duration::from_secs(360);
+const AGGREGATION_WINDOW: Duration = Duration::from_secs(360);
 
 /// Publishes events on a best-effort basis: errors are only logged.
-pub struct Events {
+pub struct EventPublisher {
     client: Client,
     reporter: Reporter,
     /// One recorder per message, with the time of its last use. A shared recorder would aggregate events with different
@@ -107,7 +107,7 @@ pub struct Events {
     recorders: Mutex<HashMap<String, (Recorder, Instant)>>,
 }
 
-impl Events {
+impl EventPublisher {
     pub fn new(client: Client, instance: &str) -> Self {
         let reporter = Reporter { controller: "quorate-operator".to_owned(), instance: Some(instance.to_owned()) };
         Self { client, reporter, recorders: Mutex::default() }
@@ -116,7 +116,7 @@ impl Events {
     fn recorder(&self, note: &str) -> Recorder {
         let now = Instant::now();
         let mut recorders = self.recorders.lock();
-        recorders.retain(|_, (_, last)| now.duration_since(*last) < REPEATED);
+        recorders.retain(|_, (_, last)| now.duration_since(*last) < AGGREGATION_WINDOW);
         let new = || (Recorder::new(self.client.clone(), self.reporter.clone()), now);
         let (recorder, last) = recorders.entry(note.to_owned()).or_insert_with(new);
         *last = now;
@@ -124,10 +124,10 @@ impl Events {
     }
 
     pub async fn publish(&self, cluster: &EtcdCluster, events: Vec<Event>) {
-        self.publish_about(&cluster.object_ref(&()), events).await;
+        self.publish_for(&cluster.object_ref(&()), events).await;
     }
 
-    pub async fn publish_about(&self, object: &ObjectReference, events: Vec<Event>) {
+    pub async fn publish_for(&self, object: &ObjectReference, events: Vec<Event>) {
         for event in events {
             let recorder = self.recorder(event.note.as_deref().unwrap_or_default());
             if let Err(error) = recorder.publish(&event, object).await {
@@ -141,17 +141,17 @@ impl Events {
 mod tests {
     use super::*;
     use crate::crd::status::MemberStatus;
-    use crate::plan::Situation;
+    use crate::plan::Summary;
 
-    fn cluster(phase: Phase, obstacle: Option<&str>) -> EtcdCluster {
+    fn cluster(phase: Phase, blocker: Option<&str>) -> EtcdCluster {
         let mut cluster = EtcdCluster::new("a", serde_json::from_value(serde_json::json!({})).unwrap());
-        cluster.status = Some(status(phase, obstacle));
+        cluster.status = Some(status(phase, blocker));
         cluster
     }
 
-    fn status(phase: Phase, obstacle: Option<&str>) -> EtcdClusterStatus {
+    fn status(phase: Phase, blocker: Option<&str>) -> EtcdClusterStatus {
         let member =
-            MemberStatus { name: "a-1".to_owned(), message: obstacle.map(str::to_owned), ..MemberStatus::default() };
+            MemberStatus { name: "a-1".to_owned(), message: blocker.map(str::to_owned), ..MemberStatus::default() };
         EtcdClusterStatus { phase: Some(phase), members: vec![member], ..EtcdClusterStatus::default() }
     }
 
@@ -161,49 +161,49 @@ mod tests {
 
     #[test]
     fn each_step_emits_event_and_unchanged_state_emits_none() {
-        let lost = || Situation::new(Phase::Unavailable, Reason::QuorumLost, "no quorum");
+        let lost = || Summary::new(Phase::Unavailable, Reason::QuorumLost, "no quorum");
         let after = status(Phase::Unavailable, None);
-        let told = of(&cluster(Phase::Running, None), &lost().waiting(), &after);
-        assert_eq!((reasons(&told), told[0].type_), (vec!["QuorumLost"], EventType::Warning));
-        assert!(of(&cluster(Phase::Unavailable, None), &lost().waiting(), &after).is_empty());
-        let promote = lost().with(Step::Promote { member: "a-1".to_owned(), id: 1 });
-        let told = of(&cluster(Phase::Unavailable, None), &promote, &after);
-        assert_eq!(reasons(&told), ["Promote"]);
-        assert_eq!(told[0].secondary.as_ref().unwrap().name.as_deref(), Some("a-1"));
+        let events = find_condition(&cluster(Phase::Running, None), &lost().waiting(), &after);
+        assert_eq!((reasons(&events), events[0].type_), (vec!["QuorumLost"], EventType::Warning));
+        assert!(find_condition(&cluster(Phase::Unavailable, None), &lost().waiting(), &after).is_empty());
+        let promote = lost().with_step(Step::PromoteLearner { member: "a-1".to_owned(), id: 1 });
+        let events = find_condition(&cluster(Phase::Unavailable, None), &promote, &after);
+        assert_eq!(reasons(&events), ["Promote"]);
+        assert_eq!(events[0].secondary.as_ref().unwrap().name.as_deref(), Some("a-1"));
     }
 
     #[test]
     fn rejected_object_emits_event_once() {
-        let rolling = || Situation::new(Phase::Changing, Reason::ObjectRefused, "refused").waiting();
+        let rolling = || Summary::new(Phase::Changing, Reason::ObjectRefused, "refused").waiting();
         let after = status(Phase::Changing, None);
-        let told = of(&cluster(Phase::Changing, None), &rolling(), &after);
-        assert_eq!((reasons(&told), told[0].type_), (vec!["ObjectRefused"], EventType::Warning));
+        let events = find_condition(&cluster(Phase::Changing, None), &rolling(), &after);
+        assert_eq!((reasons(&events), events[0].type_), (vec!["ObjectRefused"], EventType::Warning));
         let mut before = cluster(Phase::Changing, None);
         let condition = serde_json::json!({"type": "Progressing", "status": "True", "reason": "ObjectRefused", "message": "",
             "lastTransitionTime": "2026-11-28T05:00:00Z"});
         before.status.as_mut().unwrap().conditions = vec![serde_json::from_value(condition).unwrap()];
-        assert!(of(&before, &rolling(), &after).is_empty());
+        assert!(find_condition(&before, &rolling(), &after).is_empty());
     }
 
     #[test]
     fn failed_update_emits_event_once() {
-        let calm = || Situation::new(Phase::Running, Reason::AsWanted, "fine").waiting();
+        let healthy = || Summary::new(Phase::Running, Reason::AsWanted, "fine").waiting();
         let update =
             serde_json::json!({"id": "a", "phase": "Failed", "message": "a-1 doesn't serve", "defaultImage": "i"});
         let mut failed = status(Phase::Running, None);
         failed.update = serde_json::from_value(update).unwrap();
         let mut before = cluster(Phase::Running, None);
-        assert_eq!(reasons(&of(&before, &calm(), &failed)), ["UpdateFailed"]);
+        assert_eq!(reasons(&find_condition(&before, &healthy(), &failed)), ["UpdateFailed"]);
         before.status = Some(failed.clone());
-        assert!(of(&before, &calm(), &failed).is_empty());
+        assert!(find_condition(&before, &healthy(), &failed).is_empty());
     }
 
     #[test]
     fn pod_failure_emits_event_once() {
-        let calm = || Situation::new(Phase::Running, Reason::AsWanted, "fine").waiting();
+        let healthy = || Summary::new(Phase::Running, Reason::AsWanted, "fine").waiting();
         let stuck = status(Phase::Running, Some("ErrImagePull: no such image"));
-        assert_eq!(reasons(&of(&cluster(Phase::Running, None), &calm(), &stuck)), ["MemberCannotRun"]);
+        assert_eq!(reasons(&find_condition(&cluster(Phase::Running, None), &healthy(), &stuck)), ["MemberCannotRun"]);
         let before = cluster(Phase::Running, Some("ErrImagePull: other words"));
-        assert!(of(&before, &calm(), &stuck).is_empty());
+        assert!(find_condition(&before, &healthy(), &stuck).is_empty());
     }
 }

@@ -1,6 +1,6 @@
 //! The Kubernetes operator, which reconciles etcd clusters with their `EtcdCluster` resources.
 //!
-//! - [`run`]: the process. It serves probes ([`serve`]) and [`metrics`], wins the Lease ([`lead`]), and then runs the
+//! - [`run`]: the process. It serves probes ([`serve`]) and [`metrics`], wins the Lease ([`leader_election`]), and then runs the
 //!   controllers ([`watch`]). [`log`] sets up logging.
 //! - [`mod@reconcile`]: one reconcile. [`observe`] reads the current state, [`plan`] decides the next step, [`act`]
 //!   executes it, and [`status`] and [`events`] report it. [`backoff`] delays retries.
@@ -22,7 +22,7 @@ pub mod digest;
 pub mod etcd_client;
 pub mod events;
 pub mod kubernetes;
-pub mod lead;
+pub mod leader_election;
 pub mod log;
 pub mod metrics;
 pub mod observe;

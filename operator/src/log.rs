@@ -35,7 +35,7 @@ impl Level {
 }
 
 /// Installs the global tracing subscriber. Panics if called twice.
-pub fn start(level: Level, format: Format) {
+pub fn init(level: Level, format: Format) {
     let filter = EnvFilter::new(level.directives());
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Lines(std::io::stderr()));
     match format {

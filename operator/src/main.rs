@@ -23,7 +23,7 @@ enum Command {
     Crds {
         /// Writes one file per CRD to this directory instead.
         #[arg(long = "dir", alias = "folder", value_name = "DIR")]
-        folder: Option<PathBuf>,
+        dir: Option<PathBuf>,
     },
     /// Prints the CRD field reference as Markdown.
     Reference,
@@ -95,7 +95,7 @@ struct Run {
 fn main() -> ExitCode {
     quorate_tls::disable_nss_modules();
     let done = match Arguments::parse().command {
-        Command::Crds { folder } => crds(folder),
+        Command::Crds { dir } => crds(dir),
         Command::Reference => {
             print!("{}", crd::reference::markdown());
             Ok(())
@@ -109,17 +109,17 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("quorate-operator: {}", act::sentence(error.as_ref()));
+            eprintln!("quorate-operator: {}", act::format_error(error.as_ref()));
             ExitCode::FAILURE
         }
     }
 }
 
-fn crds(folder: Option<PathBuf>) -> Result<(), Box<dyn std::error::Error>> {
-    for (file, definition) in crd::definitions() {
-        let text = crd::yaml(&definition)?;
-        match &folder {
-            Some(folder) => std::fs::write(folder.join(file), text)?,
+fn crds(dir: Option<PathBuf>) -> Result<(), Box<dyn std::error::Error>> {
+    for (file, resource) in crd::definitions() {
+        let text = crd::yaml(&resource)?;
+        match &dir {
+            Some(dir) => std::fs::write(dir.join(file), text)?,
             None => print!("---\n{text}"),
         }
     }
@@ -127,7 +127,7 @@ fn crds(folder: Option<PathBuf>) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn run(arguments: Run) -> Result<(), Box<dyn std::error::Error>> {
-    log::start(arguments.log_level, arguments.log_format);
+    log::init(arguments.log_level, arguments.log_format);
     let host = || std::fs::read_to_string("/proc/sys/kernel/hostname").map(|name| name.trim().to_owned());
     let identity = arguments.identity.map_or_else(host, Ok)?;
     let mirror = arguments.registry.as_deref();
@@ -137,7 +137,7 @@ fn run(arguments: Run) -> Result<(), Box<dyn std::error::Error>> {
             image: mirrored(arguments.image, mirror),
             worker_image: mirrored(arguments.worker_image, mirror),
             platform: Platform {
-                assigns_ids: arguments.platform_assigns_ids.given(),
+                assigns_ids: arguments.platform_assigns_ids.explicit(),
                 pull_secrets: arguments.pull_secrets,
                 proxy: proxy(arguments.https_proxy, arguments.http_proxy, arguments.no_proxy),
             },

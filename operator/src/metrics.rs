@@ -19,8 +19,8 @@ use crate::crd::maintenance::UpdatePhase;
 use crate::crd::rehearsal::RehearsalPhase;
 use crate::crd::schedule::{EtcdBackupSchedule, EtcdBackupScheduleStatus};
 use crate::crd::status::EtcdClusterStatus;
-use crate::kubernetes::api_client::Requests;
-use crate::observe::follower::Recorded;
+use crate::kubernetes::api_client::RequestCounters;
+use crate::observe::follower::RecorderReport;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Outcome {
@@ -34,7 +34,7 @@ struct StepOutcome {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Cluster {
+struct ClusterLabels {
     namespace: String,
     cluster: String,
 }
@@ -45,28 +45,28 @@ pub struct Metrics {
     reconciles: Family<Outcome, Counter>,
     duration: Histogram,
     steps: Family<StepOutcome, Counter>,
-    api_requests: Requests,
-    leads: Gauge,
+    api_requests: RequestCounters,
+    is_leader: Gauge,
     ready: Gauge,
     undecodable: Gauge,
-    clusters: Clusters,
-    backups: Family<Ended, Counter>,
-    schedules: Schedules,
+    clusters: ClusterGauges,
+    backups: Family<BackupLabels, Counter>,
+    schedules: ScheduleGauges,
 }
 
 /// Name, help and values of a gauge.
-type Described<'a, L> = (&'static str, &'static str, &'a Family<L, Gauge>);
+type GaugeSpec<'a, L> = (&'static str, &'static str, &'a Family<L, Gauge>);
 
-/// Removes the series of all resources not in `uids`. `shown` maps each UID to its labels.
+/// Removes the series of all resources not in `uids`. `exported` maps each UID to its labels.
 fn retain<L: Clone + Eq + Hash>(
-    gauges: &[Described<'_, L>],
-    shown: &Mutex<HashMap<String, L>>,
+    gauges: &[GaugeSpec<'_, L>],
+    exported: &Mutex<HashMap<String, L>>,
     uids: &HashSet<String>,
 ) {
-    let mut shown = shown.lock();
-    let gone: Vec<L> = shown.extract_if(|uid, _| !uids.contains(uid)).map(|(_, labels)| labels).collect();
+    let mut exported = exported.lock();
+    let gone: Vec<L> = exported.extract_if(|uid, _| !uids.contains(uid)).map(|(_, labels)| labels).collect();
     // A resource recreated under the same name has the same labels, so its series must stay.
-    for labels in gone.iter().filter(|labels| !shown.values().any(|other| other == *labels)) {
+    for labels in gone.iter().filter(|labels| !exported.values().any(|other| other == *labels)) {
         for (_, _, gauge) in gauges {
             gauge.remove(labels);
         }
@@ -75,18 +75,18 @@ fn retain<L: Clone + Eq + Hash>(
 
 /// Gauges of an EtcdCluster.
 #[derive(Default)]
-struct Clusters {
-    ready: Family<Cluster, Gauge>,
-    wanted: Family<Cluster, Gauge>,
-    available: Family<Cluster, Gauge>,
-    update_waits: Family<Cluster, Gauge>,
-    update_failed: Family<Cluster, Gauge>,
+struct ClusterGauges {
+    ready: Family<ClusterLabels, Gauge>,
+    wanted: Family<ClusterLabels, Gauge>,
+    available: Family<ClusterLabels, Gauge>,
+    update_waits: Family<ClusterLabels, Gauge>,
+    update_failed: Family<ClusterLabels, Gauge>,
     /// Labels of the exported series, by cluster UID.
-    shown: Mutex<HashMap<String, Cluster>>,
+    exported: Mutex<HashMap<String, ClusterLabels>>,
 }
 
-impl Clusters {
-    fn all(&self) -> [Described<'_, Cluster>; 5] {
+impl ClusterGauges {
+    fn all(&self) -> [GaugeSpec<'_, ClusterLabels>; 5] {
         [
             ("cluster_ready_members", "Ready voting members", &self.ready),
             ("cluster_wanted_members", "Desired voting members", &self.wanted),
@@ -99,14 +99,14 @@ impl Clusters {
 
 /// Labels of the counter of finished backups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Ended {
+struct BackupLabels {
     namespace: String,
     cluster: String,
     result: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Schedule {
+struct ScheduleLabels {
     namespace: String,
     cluster: String,
     schedule: String,
@@ -114,22 +114,22 @@ struct Schedule {
 
 /// Gauges of an EtcdBackupSchedule.
 #[derive(Default)]
-struct Schedules {
-    last_success: Family<Schedule, Gauge>,
-    last_revision: Family<Schedule, Gauge>,
-    last_duration: Family<Schedule, Gauge>,
-    failures: Family<Schedule, Gauge>,
-    kept: Family<Schedule, Gauge>,
-    recorded: Family<Schedule, Gauge>,
-    gap: Family<Schedule, Gauge>,
-    rehearsed: Family<Schedule, Gauge>,
-    rehearsal_failed: Family<Schedule, Gauge>,
+struct ScheduleGauges {
+    last_success: Family<ScheduleLabels, Gauge>,
+    last_revision: Family<ScheduleLabels, Gauge>,
+    last_duration: Family<ScheduleLabels, Gauge>,
+    failures: Family<ScheduleLabels, Gauge>,
+    retained: Family<ScheduleLabels, Gauge>,
+    recorded: Family<ScheduleLabels, Gauge>,
+    gap: Family<ScheduleLabels, Gauge>,
+    drill_passed: Family<ScheduleLabels, Gauge>,
+    drill_failed: Family<ScheduleLabels, Gauge>,
     /// Labels of the exported series, by schedule UID.
-    shown: Mutex<HashMap<String, Schedule>>,
+    exported: Mutex<HashMap<String, ScheduleLabels>>,
 }
 
-impl Schedules {
-    fn all(&self) -> [Described<'_, Schedule>; 9] {
+impl ScheduleGauges {
+    fn all(&self) -> [GaugeSpec<'_, ScheduleLabels>; 9] {
         [
             (
                 "backup_last_success_timestamp_seconds",
@@ -139,15 +139,15 @@ impl Schedules {
             ("backup_last_revision", "The newest revision in the last successful backup", &self.last_revision),
             ("backup_last_duration_seconds", "Duration of the last successful backup", &self.last_duration),
             ("backup_consecutive_failures", "Backups that failed since the last successful one", &self.failures),
-            ("backups_kept", "Backups in the store", &self.kept),
+            ("backups_kept", "Backups in the store", &self.retained),
             ("backup_recorded_timestamp_seconds", "Time up to which changes are recorded in the store", &self.recorded),
             ("backup_gap", "1 if changes were not recorded and no backup has them yet, else 0", &self.gap),
             (
                 "backup_rehearsal_passed_timestamp_seconds",
                 "Time at which the last successful restore drill finished",
-                &self.rehearsed,
+                &self.drill_passed,
             ),
-            ("backup_rehearsal_failed", "1 if the last restore drill failed, else 0", &self.rehearsal_failed),
+            ("backup_rehearsal_failed", "1 if the last restore drill failed, else 0", &self.drill_failed),
         ]
     }
 }
@@ -160,12 +160,12 @@ impl Default for Metrics {
             duration: Histogram::new([0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]),
             steps: Family::default(),
             api_requests: Family::default(),
-            leads: Gauge::default(),
+            is_leader: Gauge::default(),
             ready: Gauge::default(),
             undecodable: Gauge::default(),
-            clusters: Clusters::default(),
+            clusters: ClusterGauges::default(),
             backups: Family::default(),
-            schedules: Schedules::default(),
+            schedules: ScheduleGauges::default(),
         };
         let mut registry = Registry::with_prefix("quorate_operator");
         registry.register("reconciles", "Reconciles of clusters, by result: ok or error", metrics.reconciles.clone());
@@ -179,7 +179,7 @@ impl Default for Metrics {
         for (name, help, family) in metrics.clusters.all() {
             registry.register(name, help, family.clone());
         }
-        registry.register("leads", "1 if this replica is the leader, else 0", metrics.leads.clone());
+        registry.register("leads", "1 if this replica is the leader, else 0", metrics.is_leader.clone());
         registry.register(
             "ready",
             "1 if this replica's watches work or it waits for the Lease, else 0",
@@ -196,35 +196,35 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    pub fn reconciled(&self, is_ok: bool, took: Duration) {
-        self.reconciles.get_or_create(&Outcome { result: word(is_ok) }).inc();
+    pub fn record_reconcile(&self, is_ok: bool, took: Duration) {
+        self.reconciles.get_or_create(&Outcome { result: result_label(is_ok) }).inc();
         self.duration.observe(took.as_secs_f64());
     }
 
-    pub fn stepped(&self, kind: &'static str, is_ok: bool) {
-        self.steps.get_or_create(&StepOutcome { kind, result: word(is_ok) }).inc();
+    pub fn record_step(&self, kind: &'static str, is_ok: bool) {
+        self.steps.get_or_create(&StepOutcome { kind, result: result_label(is_ok) }).inc();
     }
 
-    pub fn api_requests(&self) -> Requests {
+    pub fn api_requests(&self) -> RequestCounters {
         self.api_requests.clone()
     }
 
-    pub fn leads(&self, leads: bool) {
-        self.leads.set(i64::from(leads));
+    pub fn set_leader(&self, is_leader: bool) {
+        self.is_leader.set(i64::from(is_leader));
     }
 
-    pub fn is_ready(&self, is_ready: bool) {
+    pub fn set_ready(&self, is_ready: bool) {
         self.ready.set(i64::from(is_ready));
     }
 
-    pub fn undecodable(&self, objects: usize) {
+    pub fn set_undecodable(&self, objects: usize) {
         self.undecodable.set(i64::try_from(objects).unwrap_or(i64::MAX));
     }
 
-    pub fn observed(&self, cluster: &EtcdCluster, status: &EtcdClusterStatus) {
-        let labels = Cluster { namespace: cluster.namespace().unwrap_or_default(), cluster: cluster.name_any() };
+    pub fn record_cluster(&self, cluster: &EtcdCluster, status: &EtcdClusterStatus) {
+        let labels = ClusterLabels { namespace: cluster.namespace().unwrap_or_default(), cluster: cluster.name_any() };
         let gauges = &self.clusters;
-        gauges.shown.lock().insert(cluster.uid().unwrap_or_default(), labels.clone());
+        gauges.exported.lock().insert(cluster.uid().unwrap_or_default(), labels.clone());
         let is_available = status.conditions.iter().any(|one| one.type_ == "Available" && one.status == "True");
         gauges.ready.get_or_create(&labels).set(status.ready_replicas.into());
         gauges.wanted.get_or_create(&labels).set(cluster.spec.replicas.into());
@@ -235,7 +235,7 @@ impl Metrics {
     }
 
     /// Counts a backup when it enters a terminal phase.
-    pub fn backup_seen(&self, backup: &EtcdBackup, status: &EtcdBackupStatus, before: Option<Phase>) {
+    pub fn record_backup(&self, backup: &EtcdBackup, status: &EtcdBackupStatus, before: Option<Phase>) {
         let result = match status.phase {
             Some(Phase::Completed) => "ok",
             Some(Phase::Failed) => "error",
@@ -243,39 +243,39 @@ impl Metrics {
         };
         if status.phase != before {
             let cluster = backup.spec.cluster_name.clone();
-            let ended = Ended { namespace: backup.namespace().unwrap_or_default(), cluster, result };
-            self.backups.get_or_create(&ended).inc();
+            let labels = BackupLabels { namespace: backup.namespace().unwrap_or_default(), cluster, result };
+            self.backups.get_or_create(&labels).inc();
         }
     }
 
-    pub fn schedule_seen(
+    pub fn record_schedule(
         &self,
         schedule: &EtcdBackupSchedule,
         status: &EtcdBackupScheduleStatus,
-        recorded: Option<&Recorded>,
+        recorded: Option<&RecorderReport>,
     ) {
-        let labels = Schedule {
+        let labels = ScheduleLabels {
             namespace: schedule.namespace().unwrap_or_default(),
             cluster: schedule.spec.cluster_name.clone(),
             schedule: schedule.name_any(),
         };
         let gauges = &self.schedules;
-        gauges.shown.lock().insert(schedule.uid().unwrap_or_default(), labels.clone());
+        gauges.exported.lock().insert(schedule.uid().unwrap_or_default(), labels.clone());
         if let Some(success) = &status.last_success {
             gauges.last_success.get_or_create(&labels).set(success.finished.0.as_second());
             gauges.last_revision.get_or_create(&labels).set(success.revision);
             gauges.last_duration.get_or_create(&labels).set(success.duration_seconds);
         }
         gauges.failures.get_or_create(&labels).set(status.consecutive_failures.into());
-        gauges.kept.get_or_create(&labels).set(status.backups);
+        gauges.retained.get_or_create(&labels).set(status.backups);
         if let Some(recorder) = &status.recorder {
             gauges.gap.get_or_create(&labels).set(i64::from(recorder.gap.is_some()));
         }
-        if let Some(rehearsal) = &status.rehearsal {
-            let has_failed = rehearsal.phase == RehearsalPhase::Failed;
-            gauges.rehearsal_failed.get_or_create(&labels).set(i64::from(has_failed));
-            if let Some(passed) = &rehearsal.last_passed {
-                gauges.rehearsed.get_or_create(&labels).set(passed.0.as_second());
+        if let Some(drill) = &status.rehearsal {
+            let has_failed = drill.phase == RehearsalPhase::Failed;
+            gauges.drill_failed.get_or_create(&labels).set(i64::from(has_failed));
+            if let Some(passed) = &drill.last_passed {
+                gauges.drill_passed.get_or_create(&labels).set(passed.0.as_second());
             }
         }
         if let Some(time) = recorded.and_then(|recorded| recorded.recorded_to.as_ref()?.time) {
@@ -285,23 +285,23 @@ impl Metrics {
 
     /// Removes the gauges of all schedules not in `uids`.
     pub fn retain_schedules(&self, uids: &HashSet<String>) {
-        retain(&self.schedules.all(), &self.schedules.shown, uids);
+        retain(&self.schedules.all(), &self.schedules.exported, uids);
     }
 
     /// Removes the gauges of all clusters not in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
-        retain(&self.clusters.all(), &self.clusters.shown, uids);
+        retain(&self.clusters.all(), &self.clusters.exported, uids);
     }
 
     /// Returns the metrics in the OpenMetrics text format.
-    pub fn text(&self) -> Result<String, std::fmt::Error> {
+    pub fn encode(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry.lock())?;
         Ok(text)
     }
 }
 
-fn word(is_ok: bool) -> &'static str {
+fn result_label(is_ok: bool) -> &'static str {
     if is_ok { "ok" } else { "error" }
 }
 
@@ -317,22 +317,22 @@ mod tests {
         for uid in ["old", "new"] {
             let mut cluster = EtcdCluster::new("a", serde_json::from_value(json!({})).unwrap());
             cluster.metadata.uid = Some(uid.to_owned());
-            metrics.observed(&cluster, &EtcdClusterStatus::default());
+            metrics.record_cluster(&cluster, &EtcdClusterStatus::default());
         }
-        let shown = |kept: &str| {
-            metrics.retain(&HashSet::from([kept.to_owned()]));
-            metrics.text().unwrap().contains("cluster=\"a\"")
+        let exported = |retained: &str| {
+            metrics.retain(&HashSet::from([retained.to_owned()]));
+            metrics.encode().unwrap().contains("cluster=\"a\"")
         };
-        assert!(shown("new") && !shown("another"));
+        assert!(exported("new") && !exported("another"));
     }
 
     #[test]
     fn every_metric_in_alerts_and_dashboards_exists() {
         let metrics = Metrics::default();
         let cluster = EtcdCluster::new("a", serde_json::from_value(json!({})).unwrap());
-        metrics.reconciled(true, Duration::ZERO);
-        metrics.stepped("Intend", true);
-        metrics.observed(&cluster, &EtcdClusterStatus::default());
+        metrics.record_reconcile(true, Duration::ZERO);
+        metrics.record_step("Intend", true);
+        metrics.record_cluster(&cluster, &EtcdClusterStatus::default());
         let time = "2026-11-28T05:00:00Z";
         let schedule = json!({"clusterName": "a", "schedule": "0 0 * * *", "store": {"s3": {"bucket": "c"}}});
         let schedule = EtcdBackupSchedule::new("s", serde_json::from_value(schedule).unwrap());
@@ -341,13 +341,13 @@ mod tests {
             "recorder": {"phase": "Recording"}, "rehearsal": {"phase": "Passed", "due": time, "backup": "b", "started": time},
         });
         let recorded = serde_json::from_value(json!({"recordedTo": {"revision": 1, "time": time}})).unwrap();
-        metrics.schedule_seen(&schedule, &serde_json::from_value(status).unwrap(), Some(&recorded));
-        let text = metrics.text().unwrap();
+        metrics.record_schedule(&schedule, &serde_json::from_value(status).unwrap(), Some(&recorded));
+        let text = metrics.encode().unwrap();
         let read = |file: &str| std::fs::read_to_string(format!("../charts/quorate-operator/{file}")).unwrap();
         let (rules, dashboard) = (&read("templates/rules.yaml"), &read("files/dashboards/clusters.json"));
         assert!(serde_json::from_str::<serde_json::Value>(dashboard).is_ok());
-        let is_between = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
-        let words = [rules, dashboard].into_iter().flat_map(|text| text.split(is_between));
+        let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
+        let words = [rules, dashboard].into_iter().flat_map(|text| text.split(is_separator));
         let named: HashSet<&str> = words.filter(|word| word.starts_with("quorate_operator_")).collect();
         assert!(named.len() >= 12, "{named:?}");
         for name in named {

@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 
 use crate::kubernetes::api_client::Clients;
 use crate::metrics::Metrics;
-use crate::serve::{self, Health, State};
-use crate::{lead, watch};
+use crate::serve::{self, Health, Readiness};
+use crate::{leader_election, watch};
 
 /// Delays between attempts to reach the API server.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
@@ -36,9 +36,9 @@ pub enum Error {
     #[error("failed to wait for signals")]
     Signal(#[source] std::io::Error),
     #[error(transparent)]
-    Lead(#[from] lead::Error),
+    Lead(#[from] leader_election::Error),
     #[error("the watches of Kubernetes objects have ended unexpectedly")]
-    Ended,
+    WatchesStopped,
 }
 
 /// Runs until a signal arrives or a component stops. The future is boxed so that the binary crate doesn't compile it
@@ -60,12 +60,12 @@ pub fn run(settings: Settings) -> LocalBoxFuture<'static, Result<(), Error>> {
         };
         tokio::select! {
             served = serving => served.map_err(|source| Error::Listen { address, source }),
-            acted = lead_and_act(clients, settings, metrics, health, stop) => acted,
+            result = run_as_leader(clients, settings, metrics, health, stop) => result,
         }
     })
 }
 
-async fn lead_and_act(
+async fn run_as_leader(
     clients: Clients,
     settings: Settings,
     metrics: Arc<Metrics>,
@@ -74,22 +74,22 @@ async fn lead_and_act(
 ) -> Result<(), Error> {
     tokio::pin!(stop);
     let Some(namespace) = settings.lease_namespace else {
-        metrics.leads(true);
-        return act(clients, settings.watch, metrics, health, stop).await;
+        metrics.set_leader(true);
+        return run_controllers(clients, settings.watch, metrics, health, stop).await;
     };
-    let lease = lead::lease(settings.watch.namespace.as_deref());
+    let lease = leader_election::lease_name(settings.watch.namespace.as_deref());
     // A standby replica counts as ready.
-    let waits = || health.set(State::Ready);
-    let acquired = lead::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity, waits);
+    let on_standby = || health.set(Readiness::Ready);
+    let acquired = leader_election::acquire(clients.requests.clone(), &namespace, &lease, &settings.watch.identity, on_standby);
     let mut leadership = tokio::select! {
         acquired = acquired => acquired?,
         () = &mut stop => return Ok(()),
     };
     tracing::info!(identity = settings.watch.identity, namespace, lease, "acquired the Lease; this replica is now the leader");
-    health.set(State::Starting);
-    metrics.leads(true);
+    health.set(Readiness::Starting);
+    metrics.set_leader(true);
     tokio::select! {
-        acted = act(clients, settings.watch, metrics, health, stop) => acted?,
+        result = run_controllers(clients, settings.watch, metrics, health, stop) => result?,
         // Leadership is lost, so in-flight reconciles are abandoned.
         lost = leadership.lost() => return Err(lost.into()),
     }
@@ -101,7 +101,7 @@ async fn lead_and_act(
 }
 
 /// Reconciles until `stop` resolves, then drains in-flight reconciles.
-async fn act(
+async fn run_controllers(
     clients: Clients,
     mut settings: watch::Settings,
     metrics: Arc<Metrics>,
@@ -115,13 +115,13 @@ async fn act(
             () = &mut stop => return Ok(()),
         };
     }
-    let (tell, told) = oneshot::channel::<()>();
-    let stopped = async { drop(told.await) };
+    let (stop_tx, stop_rx) = oneshot::channel::<()>();
+    let stopped = async { drop(stop_rx.await) };
     let watching = watch::run(clients, settings, metrics, health, stopped);
     tokio::pin!(watching);
     tokio::select! {
-        () = &mut watching => return Err(Error::Ended),
-        () = &mut stop => drop(tell),
+        () = &mut watching => return Err(Error::WatchesStopped),
+        () = &mut stop => drop(stop_tx),
     }
     watching.await;
     Ok(())

@@ -16,12 +16,12 @@ use crate::metrics::Metrics;
 /// Health of this process.
 #[derive(Clone)]
 pub struct Health {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<Readiness>>,
     metrics: Arc<Metrics>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum Readiness {
     Starting,
     /// This replica is reconciling, or is a standby.
     Ready,
@@ -31,11 +31,11 @@ pub enum State {
 
 impl Health {
     pub fn new(metrics: Arc<Metrics>) -> Self {
-        Self { state: Arc::new(Mutex::new(State::Starting)), metrics }
+        Self { state: Arc::new(Mutex::new(Readiness::Starting)), metrics }
     }
 
-    pub fn set(&self, state: State) {
-        self.metrics.is_ready(state == State::Ready);
+    pub fn set(&self, state: Readiness) {
+        self.metrics.set_ready(state == Readiness::Ready);
         *self.state.lock() = state;
     }
 }
@@ -47,23 +47,23 @@ pub async fn serve(address: SocketAddr, health: Health, metrics: Arc<Metrics>) -
     let router = Router::new()
         .route("/livez", get(|| async { "ok" }))
         .route("/readyz", get(ready).with_state(health))
-        .route("/metrics", get(text).with_state(metrics));
+        .route("/metrics", get(scrape).with_state(metrics));
     axum::serve(listener, router).await
 }
 
 async fn ready(Shared(health): Shared<Health>) -> (StatusCode, String) {
     let why = match &*health.state.lock() {
-        State::Ready => return (StatusCode::OK, "ok".to_owned()),
-        State::Starting => "reading the existing objects".to_owned(),
-        State::WatchesFail(kinds) => format!("the watches of {} fail; the log says why", kinds.join(", ")),
+        Readiness::Ready => return (StatusCode::OK, "ok".to_owned()),
+        Readiness::Starting => "reading the existing objects".to_owned(),
+        Readiness::WatchesFail(kinds) => format!("the watches of {} fail; the log says why", kinds.join(", ")),
     };
     (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}"))
 }
 
-async fn text(Shared(metrics): Shared<Arc<Metrics>>) -> impl IntoResponse {
-    const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    match metrics.text() {
-        Ok(text) => (StatusCode::OK, [(header::CONTENT_TYPE, KIND)], text),
+async fn scrape(Shared(metrics): Shared<Arc<Metrics>>) -> impl IntoResponse {
+    const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    match metrics.encode() {
+        Ok(text) => (StatusCode::OK, [(header::CONTENT_TYPE, OPENMETRICS)], text),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, [(header::CONTENT_TYPE, "text/plain")], error.to_string()),
     }
 }

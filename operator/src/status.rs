@@ -10,10 +10,10 @@ use crate::crd::status::{EtcdClusterStatus, MemberStatus, Phase, RecoveryStatus,
 use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, label};
 use crate::desired::name;
-use crate::observe::{Etcd, Member, View, World, pod};
+use crate::observe::{EtcdState, Member, ClusterView, World, pod};
 use crate::plan::membership::{self, quorum_rules};
 use crate::plan::readiness::{self, Readiness};
-use crate::plan::recovery::{migrate, recover, restore, revive};
+use crate::plan::recovery::{migrate, quorum_loss, restore, from_pvcs};
 use crate::plan::rollout::{update, version};
 use crate::plan::storage::volume;
 use crate::plan::{self, Decision};
@@ -21,44 +21,44 @@ use crate::quorum_size::quorum_size;
 
 /// Returns the status after a decision. Timestamps change only with their condition or step, so that a converged
 /// cluster causes no status writes.
-pub fn of(world: &World, decision: &Decision) -> EtcdClusterStatus {
+pub fn compute(world: &World, decision: &Decision) -> EtcdClusterStatus {
     let cluster = &world.cluster;
     let before = cluster.status.clone().unwrap_or_default();
     let view = match &world.etcd {
-        Etcd::Seen(view) => Some(view),
-        Etcd::NoMembers | Etcd::Silent(_) => None,
+        EtcdState::Available(view) => Some(view),
+        EtcdState::NoMembers | EtcdState::Unavailable(_) => None,
     };
-    let ready = view.map_or(0, |view| world.own_voters(view).filter(|row| view.is_ready(row.id)).count());
+    let ready = view.map_or(0, |view| world.local_voters(view).filter(|entry| view.is_ready(entry.id)).count());
     let name = cluster.name_any();
     let namespace = cluster.namespace().unwrap_or_default();
     let tls = cluster.spec.tls.client.mode;
     EtcdClusterStatus {
         observed_generation: cluster.metadata.generation,
-        phase: Some(decision.situation.phase),
-        message: Some(decision.situation.message.clone()),
-        ready: Some(format!("{ready}/{}", world.wanted())),
+        phase: Some(decision.summary.phase),
+        message: Some(decision.summary.message.clone()),
+        ready: Some(format!("{ready}/{}", world.desired_replicas())),
         replicas: count(world.members.iter().filter(|member| member.pod.is_some()).count()),
         ready_replicas: count(ready),
         replicas_before_hibernation: (cluster.spec.replicas == 0).then(|| before_hibernation(&before)).flatten(),
         voters: view.map_or(before.voters, |view| count(view.voters().count())),
         selector: Some(format!("{}={name}", label::CLUSTER)),
         cluster_id: view
-            .filter(|_| before.cluster_id.is_none() || restore::has_taken_over(world))
+            .filter(|_| before.cluster_id.is_none() || restore::is_committed(world))
             .map(|view| view.cluster_id)
-            .or_else(|| revive::cluster_id(world))
+            .or_else(|| from_pvcs::cluster_id(world))
             .map(|id| format!("{id:x}"))
             .or_else(|| before.cluster_id.clone()),
         restored: restored(world)
             .or_else(|| world.restore.as_ref()?.restored.clone())
             .or_else(|| before.restored.clone()),
         migration: migrate::status(world),
-        leader: view.and_then(|view| view.row(view.leader())).map(|row| row.name.clone()),
+        leader: view.and_then(|view| view.entry(view.leader())).map(|entry| entry.name.clone()),
         version: view.and_then(oldest_version).or_else(|| before.version.clone()),
         image: Some(version::choose(world).image),
         database_size: view
-            .and_then(|view| view.answers.values().map(|answer| answer.database_bytes).max())
+            .and_then(|view| view.statuses.values().map(|endpoint| endpoint.database_bytes).max())
             .map(rounded),
-        volume_size: volume::size(world).map(|size| size.0),
+        volume_size: volume::min_size(world).map(|size| size.0),
         client_endpoint: Some(format!(
             "{}://{}.{namespace}.svc:{}",
             name::scheme(tls),
@@ -66,7 +66,7 @@ pub fn of(world: &World, decision: &Decision) -> EtcdClusterStatus {
             name::CLIENT_PORT
         )),
         client_secret: (tls != Mode::Disabled).then(|| name::client_secret(&name)),
-        members: world.members.iter().map(|member| of_member(member, view, decision, &before, world.now)).collect(),
+        members: world.members.iter().map(|member| member_status(member, view, decision, &before, world.now)).collect(),
         certificates: world.certificates.list.clone(),
         maintenance: maintenance(decision, &before, world.now),
         update: update::status(world, decision),
@@ -86,10 +86,10 @@ fn count(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
 
-fn oldest_version(view: &View) -> Option<String> {
+fn oldest_version(view: &ClusterView) -> Option<String> {
     let numbers =
         |version: &str| version.split('.').map(|part| part.parse::<u64>().unwrap_or_default()).collect::<Vec<_>>();
-    view.answers.values().map(|answer| answer.version.clone()).min_by_key(|version| numbers(version))
+    view.statuses.values().map(|endpoint| endpoint.version.clone()).min_by_key(|version| numbers(version))
 }
 
 /// Rounds a size down to a multiple of a sixteenth of its power of two, and of 16 MiB at least. Otherwise every write to the database would
@@ -102,20 +102,20 @@ fn rounded(bytes: i64) -> String {
     if rounded == 0 { "<16Mi".to_owned() } else { format!("{rounded}Mi") }
 }
 
-fn of_member(
+fn member_status(
     member: &Member,
-    view: Option<&View>,
+    view: Option<&ClusterView>,
     decision: &Decision,
     before: &EtcdClusterStatus,
     now: Timestamp,
 ) -> MemberStatus {
-    let row = view.and_then(|view| member.row(&view.rows));
-    let answer = row.and_then(|row| view?.answers.get(&row.id));
-    let role = row.and_then(|row| {
+    let entry = view.and_then(|view| member.entry(&view.entries));
+    let endpoint = entry.and_then(|entry| view?.statuses.get(&entry.id));
+    let role = entry.and_then(|entry| {
         let view = view?;
-        Some(match row {
-            row if row.is_learner => Role::Learner,
-            row if view.leader() == row.id => Role::Leader,
+        Some(match entry {
+            entry if entry.is_learner => Role::Learner,
+            entry if view.leader() == entry.id => Role::Leader,
             _ => Role::Follower,
         })
     });
@@ -123,13 +123,13 @@ fn of_member(
         name: member.name(),
         id: member.object.spec.id.clone(),
         role,
-        ready: row.is_some_and(|row| view.is_some_and(|view| view.is_ready(row.id))),
-        version: answer.map(|answer| answer.version.clone()),
-        database_size: answer.map(|answer| rounded(answer.database_bytes)),
+        ready: entry.is_some_and(|entry| view.is_some_and(|view| view.is_ready(entry.id))),
+        version: endpoint.map(|endpoint| endpoint.version.clone()),
+        database_size: endpoint.map(|endpoint| rounded(endpoint.database_bytes)),
         defragmented: defragmented(&member.name(), decision, before, now),
-        lag: row.and_then(|row| lag(view?, row.id)),
+        lag: entry.and_then(|entry| lag(view?, entry.id)),
         node: member.pod.as_ref().and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
-        message: member.obstacle(now),
+        message: member.blocked_reason(now),
     }
 }
 
@@ -147,7 +147,7 @@ fn maintenance(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) 
     let mut status = before.maintenance.clone().unwrap_or_default();
     match &decision.step {
         Some(plan::Step::RaiseQuota { bytes }) => status.quota_backend_bytes = Some(*bytes),
-        Some(plan::Step::GrowVolume { .. }) => status.volumes_grown = Some(Time(now)),
+        Some(plan::Step::ExpandPvc { .. }) => status.volumes_grown = Some(Time(now)),
         Some(plan::Step::Compact { revision }) => status.compacted_revision = Some(*revision),
         _ => {}
     }
@@ -156,14 +156,14 @@ fn maintenance(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) 
 
 /// Returns the report of the init container that restored the first member's data.
 fn restored(world: &World) -> Option<RestoredStatus> {
-    let said = world.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetched)?;
-    let report: serde_json::Value = said.lines().rev().find_map(|line| serde_json::from_str(line).ok())?;
+    let output = world.members.iter().filter_map(|member| member.pod.as_ref()).find_map(pod::fetch_message)?;
+    let report: serde_json::Value = output.lines().rev().find_map(|line| serde_json::from_str(line).ok())?;
     serde_json::from_value(report.get("restored")?.clone()).ok()
 }
 
 /// Increments the recovery counter before the survivor serves again, so that the consent can't be reused.
 fn recovery(world: &World, before: Option<&RecoveryStatus>) -> Option<RecoveryStatus> {
-    match (recover::survivor(world), before) {
+    match (quorum_loss::survivor(world), before) {
         (Some(survivor), before) if before.is_none_or(|before| before.is_done) => Some(RecoveryStatus {
             number: before.map_or(0, |before| before.number) + 1,
             survivor: survivor.name(),
@@ -175,88 +175,88 @@ fn recovery(world: &World, before: Option<&RecoveryStatus>) -> Option<RecoverySt
     }
 }
 
-fn lag(view: &View, id: u64) -> Option<i64> {
-    let applied = |id: u64| view.answers.get(&id).map(|answer| answer.applied);
-    let behind = applied(view.leader())?.saturating_sub(applied(id)?);
-    let rounded = if behind < 1000 { 0 } else { 10u64.pow(behind.ilog10()) };
+fn lag(view: &ClusterView, id: u64) -> Option<i64> {
+    let applied = |id: u64| view.statuses.get(&id).map(|endpoint| endpoint.applied);
+    let entries = applied(view.leader())?.saturating_sub(applied(id)?);
+    let rounded = if entries < 1000 { 0 } else { 10u64.pow(entries.ilog10()) };
     i64::try_from(rounded).ok()
 }
 
 fn step(decision: &Decision, before: &EtcdClusterStatus, now: Timestamp) -> Option<Step> {
     let next = decision.step.as_ref()?;
     let kind = next.kind().to_owned();
-    let reason = decision.situation.message.clone();
+    let reason = decision.summary.message.clone();
     let member = next.member().map(str::to_owned);
     let same = before.step.as_ref().filter(|step| step.kind == kind && step.member == member && step.reason == reason);
     Some(Step { since: same.map_or(Time(now), |step| step.since.clone()), kind, member, reason })
 }
 
-fn conditions(world: &World, decision: &Decision, view: Option<&View>, before: &EtcdClusterStatus) -> Vec<Condition> {
-    let situation = &decision.situation;
+fn conditions(world: &World, decision: &Decision, view: Option<&ClusterView>, before: &EtcdClusterStatus) -> Vec<Condition> {
+    let summary = &decision.summary;
     let (ready, voters) = view.map_or((0, 0), |view| (view.ready_voters().len(), view.voters().count()));
     // Clients are sent only to pods that Kubernetes considers ready, and to a restored cluster only when its first member has joined.
-    let taking = world.members.iter().filter(|member| !restore::is_provisional(member));
-    let has_endpoint = taking.filter_map(|member| member.pod.as_ref()).any(pod::is_ready);
-    let has_quorum = |view: &View| quorum_rules::can_change(view) || !membership::out_of_reach(world, view).is_empty();
-    let has_quorum = view.map_or_else(|| quorum_rules::is_cut_off(world), has_quorum);
-    let serves = has_quorum && has_endpoint && !migrate::is_under_way(&world.cluster);
-    let own = view.map_or(0, |view| world.own_voters(view).filter(|row| view.is_ready(row.id)).count());
-    let lacks_members = world.wanted() > 0 && own < world.wanted();
-    let alarm = matches!(situation.reason, Reason::NoSpace | Reason::Corrupt | Reason::VolumesLeaving);
-    let spare = ready > quorum_size(voters);
-    let changing = matches!(situation.phase, Phase::Forming | Phase::Changing);
-    let spare_reason = match (spare, voters) {
+    let serving = world.members.iter().filter(|member| !restore::is_provisional(member));
+    let has_endpoint = serving.filter_map(|member| member.pod.as_ref()).any(pod::is_ready);
+    let has_quorum = |view: &ClusterView| quorum_rules::can_reconfigure(view) || !membership::unreachable_voters(world, view).is_empty();
+    let has_quorum = view.map_or_else(|| quorum_rules::is_operator_partitioned(world), has_quorum);
+    let serves = has_quorum && has_endpoint && !migrate::is_in_progress(&world.cluster);
+    let own = view.map_or(0, |view| world.local_voters(view).filter(|entry| view.is_ready(entry.id)).count());
+    let lacks_members = world.desired_replicas() > 0 && own < world.desired_replicas();
+    let alarm = matches!(summary.reason, Reason::NoSpace | Reason::Corrupt | Reason::VolumesLeaving);
+    let tolerates_failure = ready > quorum_size(voters);
+    let changing = matches!(summary.phase, Phase::Forming | Phase::Changing);
+    let spare_reason = match (tolerates_failure, voters) {
         (true, _) => Reason::AsWanted,
         (false, 1) => Reason::SingleMember,
         (false, _) => Reason::NoSpareMember,
     };
-    let serving_reason = match situation.reason {
+    let serving_reason = match summary.reason {
         _ if serves => Reason::AsWanted,
         Reason::AsWanted => Reason::MembersMissing,
         reason => reason,
     };
     let degraded_reason = match (lacks_members, alarm) {
         (true, _) => Reason::MembersMissing,
-        (false, true) => situation.reason,
+        (false, true) => summary.reason,
         (false, false) => Reason::AsWanted,
     };
-    let message = situation.message.as_str();
-    let (tls, tls_reason, tls_message) = of_certificates(world);
-    let auth = of_auth(world, before);
-    let auth = auth.as_ref().map(|(holds, reason, message)| (condition::AUTH_READY, *holds, *reason, message.as_str()));
+    let message = summary.message.as_str();
+    let (tls, tls_reason, tls_message) = tls_condition(world);
+    let auth = auth_condition(world, before);
+    let auth = auth.as_ref().map(|(is_true, reason, message)| (condition::AUTH_READY, *is_true, *reason, message.as_str()));
     let mut conditions: Vec<Condition> = [
         (condition::AVAILABLE, serves, serving_reason, message),
-        (condition::PROGRESSING, changing, situation.reason, message),
+        (condition::PROGRESSING, changing, summary.reason, message),
         (condition::DEGRADED, lacks_members || alarm, degraded_reason, message),
-        (condition::QUORUM_HEALTHY, spare, spare_reason, message),
+        (condition::QUORUM_HEALTHY, tolerates_failure, spare_reason, message),
         (condition::TLS_READY, tls, tls_reason, &tls_message),
     ]
     .into_iter()
     .chain(auth)
-    .map(|(type_, holds, reason, message)| {
-        let what = (if holds { "True" } else { "False" }, reason.text(), message);
+    .map(|(type_, is_true, reason, message)| {
+        let what = (if is_true { "True" } else { "False" }, reason.text(), message);
         readiness::condition(&before.conditions, type_, what, world.cluster.metadata.generation, world.now)
     })
     .collect();
     // The condition stays as it was if this reconcile didn't check users and roles.
-    let is_told = conditions.iter().any(|condition| condition.type_ == condition::AUTH_READY);
-    let kept = before.conditions.iter().filter(|condition| !is_told && condition.type_ == condition::AUTH_READY);
+    let has_auth_condition = conditions.iter().any(|condition| condition.type_ == condition::AUTH_READY);
+    let kept = before.conditions.iter().filter(|condition| !has_auth_condition && condition.type_ == condition::AUTH_READY);
     conditions.extend(kept.cloned());
-    let readiness = of_readiness(world, decision, &conditions, &before.conditions);
+    let readiness = readiness_conditions(world, decision, &conditions, &before.conditions);
     conditions.extend(readiness);
     conditions
 }
 
 /// Returns the `Ready` and `Stalled` conditions. `others` are the cluster's other conditions.
-fn of_readiness(world: &World, decision: &Decision, others: &[Condition], before: &[Condition]) -> Vec<Condition> {
+fn readiness_conditions(world: &World, decision: &Decision, others: &[Condition], before: &[Condition]) -> Vec<Condition> {
     let is_needed = |condition: &&Condition| {
         matches!(condition.type_.as_str(), condition::AVAILABLE | condition::TLS_READY | condition::AUTH_READY)
     };
     let lacking = others.iter().filter(is_needed).find(|condition| condition.status != "True");
-    let situation = &decision.situation;
+    let summary = &decision.summary;
     let why = match lacking {
-        Some(lacking) if situation.phase == Phase::Running => (lacking.reason.as_str(), lacking.message.as_str()),
-        _ => (situation.reason.text(), situation.message.as_str()),
+        Some(lacking) if summary.phase == Phase::Running => (lacking.reason.as_str(), lacking.message.as_str()),
+        _ => (summary.reason.text(), summary.message.as_str()),
     };
     let readiness = readiness_of(world, decision, lacking.is_none());
     readiness::conditions(before, readiness, why, world.cluster.metadata.generation, world.now)
@@ -264,8 +264,8 @@ fn of_readiness(world: &World, decision: &Decision, others: &[Condition], before
 
 /// Returns the cluster's progress towards its spec. `is_usable` is true if clients can use it.
 fn readiness_of(world: &World, decision: &Decision, is_usable: bool) -> Readiness {
-    let has_stopped = |member: &Member| member.pod.as_ref().is_none_or(|pod| pod::is_out_of_reach(pod, world.now));
-    let is_ready = match (decision.situation.phase, decision.situation.reason) {
+    let has_stopped = |member: &Member| member.pod.as_ref().is_none_or(|pod| pod::is_on_dead_node(pod, world.now));
+    let is_ready = match (decision.summary.phase, decision.summary.reason) {
         (Phase::Running, _) => is_usable,
         (Phase::Hibernated, Reason::Hibernated) => world.members.iter().all(has_stopped),
         (Phase::Paused, _) => would_be_ready(world, is_usable),
@@ -282,13 +282,13 @@ fn would_be_ready(world: &World, is_usable: bool) -> bool {
     let mut world = world.clone();
     world.cluster.spec.paused = false;
     // A pending update of the operator's defaults isn't a spec change, so ignore it.
-    world.fleet.at_once = 0;
+    world.fleet.max_concurrent = 0;
     let decision = plan::next(&world);
     readiness_of(&world, &decision, is_usable) == Readiness::Ready
 }
 
 /// Returns the `AuthReady` condition, or `None` if it is unchanged.
-fn of_auth(world: &World, before: &EtcdClusterStatus) -> Option<(bool, Reason, String)> {
+fn auth_condition(world: &World, before: &EtcdClusterStatus) -> Option<(bool, Reason, String)> {
     if let Some(auth) = &world.auth {
         return Some((auth.is_ready, auth.reason, auth.message.clone()));
     }
@@ -298,12 +298,12 @@ fn of_auth(world: &World, before: &EtcdClusterStatus) -> Option<(bool, Reason, S
     waits.then(|| (false, Reason::AuthPending, "users and roles are checked as soon as a quorum responds".to_owned()))
 }
 
-fn of_certificates(world: &World) -> (bool, Reason, String) {
+fn tls_condition(world: &World) -> (bool, Reason, String) {
     let certificates = &world.certificates;
-    if let Some(trouble) = &certificates.trouble {
-        return (false, Reason::CertificatesPending, trouble.clone());
+    if let Some(problem) = &certificates.user_error {
+        return (false, Reason::CertificatesPending, problem.clone());
     }
-    if let Some((what, _)) = &certificates.exchange {
+    if let Some((what, _)) = &certificates.rotation {
         return (true, Reason::CertificatesChanging, what.clone());
     }
     match certificates.list.iter().map(|one| &one.not_after).min() {
@@ -313,7 +313,7 @@ fn of_certificates(world: &World) -> (bool, Reason, String) {
 }
 
 /// Returns the status of a cluster that can't be observed yet. `message` says what it waits for.
-pub fn of_wait(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timestamp) -> EtcdClusterStatus {
+pub fn waiting(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timestamp) -> EtcdClusterStatus {
     let (before, generation) = (cluster.status.clone().unwrap_or_default(), cluster.metadata.generation);
     EtcdClusterStatus {
         observed_generation: generation,
@@ -332,24 +332,24 @@ pub fn of_wait(cluster: &EtcdCluster, reason: Reason, message: &str, now: Timest
 
 /// Returns the previous status with an error in it. If `unknown` is true, the error has lasted so long that the conditions count as
 /// unknown.
-pub fn of_failure(cluster: &EtcdCluster, words: &str, unknown: bool, now: Timestamp) -> EtcdClusterStatus {
+pub fn with_error(cluster: &EtcdCluster, message: &str, unknown: bool, now: Timestamp) -> EtcdClusterStatus {
     let mut status = cluster.status.clone().unwrap_or_default();
     // A cluster that was ready for an earlier generation isn't ready for this one.
-    let is_judged = status.observed_generation == cluster.metadata.generation
+    let is_current = status.observed_generation == cluster.metadata.generation
         && status.conditions.iter().any(|condition| condition.type_ == condition::READY);
-    let is_ready = if unknown { Some("Unknown") } else { (!is_judged).then_some("False") };
+    let is_ready = if unknown { Some("Unknown") } else { (!is_current).then_some("False") };
     if is_ready.is_some() {
         status.conditions.retain(|condition| condition.type_ != condition::STALLED);
     }
     status.observed_generation = cluster.metadata.generation;
-    status.message = Some(words.to_owned());
+    status.message = Some(message.to_owned());
     status.phase = status.phase.or(Some(Phase::Forming));
     let known: Vec<String> = status.conditions.iter().map(|condition| condition.type_.clone()).collect();
     let others = |type_: &String| unknown && type_ != condition::PROGRESSING && type_ != condition::READY;
     let failed = known.into_iter().filter(others).map(|type_| (type_, "Unknown"));
-    let ready = is_ready.map(|holds| (condition::READY.to_owned(), holds));
-    for (type_, holds) in failed.chain(ready).chain([(condition::PROGRESSING.to_owned(), "False")]) {
-        let what = (holds, Reason::Failing.text(), words);
+    let ready = is_ready.map(|is_true| (condition::READY.to_owned(), is_true));
+    for (type_, is_true) in failed.chain(ready).chain([(condition::PROGRESSING.to_owned(), "False")]) {
+        let what = (is_true, Reason::Failing.text(), message);
         let condition = readiness::condition(&status.conditions, &type_, what, cluster.metadata.generation, now);
         match status.conditions.iter_mut().find(|found| found.type_ == condition.type_) {
             Some(found) => *found = condition,
@@ -365,105 +365,105 @@ mod tests {
     use crate::crd::auth::AuthStatus;
     use crate::crd::maintenance::Auto;
     use crate::observe::Alarm;
-    use crate::observe::world::Authentication;
+    use crate::observe::world::AuthOutcome;
     use crate::plan::fixture::Sim;
 
-    fn holds(status: &EtcdClusterStatus, type_: &str) -> bool {
+    fn is_true(status: &EtcdClusterStatus, type_: &str) -> bool {
         status.conditions.iter().find(|condition| condition.type_ == type_).unwrap().status == "True"
     }
 
     fn status(sim: &Sim) -> EtcdClusterStatus {
         let world = sim.world();
-        of(&world, &plan::next(&world))
+        compute(&world, &plan::next(&world))
     }
 
     #[test]
     fn status_of_converged_cluster_is_stable() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         let first = status(&sim);
         sim.cluster.status = Some(first.clone());
-        sim.breathe();
-        sim.breathe();
+        sim.tick();
+        sim.tick();
         assert_eq!(status(&sim), first);
         assert_eq!((first.ready.as_deref(), first.phase), (Some("3/3"), Some(Phase::Running)));
-        assert!(holds(&first, condition::AVAILABLE) && holds(&first, condition::QUORUM_HEALTHY));
-        assert!(!holds(&first, condition::DEGRADED) && !holds(&first, condition::PROGRESSING));
+        assert!(is_true(&first, condition::AVAILABLE) && is_true(&first, condition::QUORUM_HEALTHY));
+        assert!(!is_true(&first, condition::DEGRADED) && !is_true(&first, condition::PROGRESSING));
         assert_eq!(first.members.iter().filter(|member| member.role == Some(Role::Leader)).count(), 1);
     }
 
     #[test]
     fn conditions_become_unknown_after_persistent_errors() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         sim.cluster.status = Some(status(&sim));
-        let hiccup = of_failure(&sim.cluster, "no response", false, sim.now);
-        assert!(holds(&hiccup, condition::AVAILABLE) && !holds(&hiccup, condition::PROGRESSING));
-        let outage = of_failure(&sim.cluster, "no response", true, sim.now);
-        let of = |type_: &str| outage.conditions.iter().find(|condition| condition.type_ == type_).unwrap();
+        let transient = with_error(&sim.cluster, "no response", false, sim.now);
+        assert!(is_true(&transient, condition::AVAILABLE) && !is_true(&transient, condition::PROGRESSING));
+        let outage = with_error(&sim.cluster, "no response", true, sim.now);
+        let find_condition = |type_: &str| outage.conditions.iter().find(|condition| condition.type_ == type_).unwrap();
         for type_ in [condition::AVAILABLE, condition::DEGRADED, condition::QUORUM_HEALTHY, condition::TLS_READY] {
-            assert_eq!((of(type_).status.as_str(), of(type_).reason.as_str()), ("Unknown", "Failing"), "{type_}");
+            assert_eq!((find_condition(type_).status.as_str(), find_condition(type_).reason.as_str()), ("Unknown", "Failing"), "{type_}");
         }
-        assert_eq!(of(condition::PROGRESSING).status, "False");
+        assert_eq!(find_condition(condition::PROGRESSING).status, "False");
         sim.cluster.status = Some(outage.clone());
-        assert_eq!(of_failure(&sim.cluster, "no response", true, sim.now + jiff::SignedDuration::from_secs(9)), outage);
+        assert_eq!(with_error(&sim.cluster, "no response", true, sim.now + jiff::SignedDuration::from_secs(9)), outage);
     }
 
     #[test]
     fn member_failure_degrades_and_quorum_loss_clears_available() {
-        let mut sim = Sim::settled(3);
-        let away = sim.follower();
-        sim.down.push(away);
+        let mut sim = Sim::converged(3);
+        let down = sim.follower();
+        sim.down.push(down);
         let one = status(&sim);
         assert!(
-            holds(&one, condition::AVAILABLE)
-                && holds(&one, condition::DEGRADED)
-                && !holds(&one, condition::QUORUM_HEALTHY)
+            is_true(&one, condition::AVAILABLE)
+                && is_true(&one, condition::DEGRADED)
+                && !is_true(&one, condition::QUORUM_HEALTHY)
         );
-        assert!(one.message.unwrap().contains(&sim.name_of(away)));
-        sim.down = sim.rows.iter().map(|row| row.id).collect();
+        assert!(one.message.unwrap().contains(&sim.name_of(down)));
+        sim.down = sim.entries.iter().map(|entry| entry.id).collect();
         let all = status(&sim);
-        assert!(!holds(&all, condition::AVAILABLE));
+        assert!(!is_true(&all, condition::AVAILABLE));
         assert!(all.cluster_id.is_some(), "once it is known, it stays");
     }
 
     /// The operator is partitioned from the leader, but clients are not.
     #[test]
     fn paused_cluster_stays_available_when_operator_cannot_reach_leader() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         sim.now += jiff::SignedDuration::from_secs(60);
         sim.cluster.spec.paused = true;
         let mut world = sim.world();
-        let Etcd::Seen(view) = &mut world.etcd else { panic!("no quorum responds") };
-        view.answers.remove(&sim.leader);
-        let paused = of(&world, &plan::next(&world));
-        assert!(paused.phase == Some(Phase::Paused) && holds(&paused, condition::AVAILABLE), "{paused:?}");
+        let EtcdState::Available(view) = &mut world.etcd else { panic!("no quorum responds") };
+        view.statuses.remove(&sim.leader);
+        let paused = compute(&world, &plan::next(&world));
+        assert!(paused.phase == Some(Phase::Paused) && is_true(&paused, condition::AVAILABLE), "{paused:?}");
     }
 
     #[test]
     fn most_severe_alarm_is_reported_with_remedy() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         sim.cluster.spec.maintenance.auto = Auto::Disabled;
         let member = sim.follower();
-        for (alarm, reason, cure) in [
-            (Alarm::FullDisk, "NoSpace", "spec.storage.size"),
+        for (alarm, reason, remedy) in [
+            (Alarm::DiskFull, "NoSpace", "spec.storage.size"),
             (Alarm::NoSpace, "NoSpace", "quotaBackendBytes"),
             (Alarm::Corrupt, "Corrupt", "PersistentVolume to Retain"),
         ] {
             sim.alarms.insert((member, alarm));
             let status = status(&sim);
-            assert!(holds(&status, condition::AVAILABLE) && holds(&status, condition::DEGRADED));
+            assert!(is_true(&status, condition::AVAILABLE) && is_true(&status, condition::DEGRADED));
             let degraded = status.conditions.iter().find(|condition| condition.type_ == condition::DEGRADED).unwrap();
             assert_eq!(degraded.reason, reason);
             let message = status.message.unwrap();
-            assert!(message.contains(cure) && message.contains(&sim.name_of(member)), "{message}");
+            assert!(message.contains(remedy) && message.contains(&sim.name_of(member)), "{message}");
         }
     }
 
     #[test]
     fn volume_size_reports_smallest_pvc_capacity() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         assert_eq!(status(&sim).volume_size.as_deref(), Some("8Gi"));
-        for (claim, size) in sim.volumes.values_mut().zip(["100Gi", "6Gi", "8Gi"]) {
-            claim.status = Some(serde_json::from_value(serde_json::json!({"capacity": {"storage": size}})).unwrap());
+        for (pvc, size) in sim.pvcs.values_mut().zip(["100Gi", "6Gi", "8Gi"]) {
+            pvc.status = Some(serde_json::from_value(serde_json::json!({"capacity": {"storage": size}})).unwrap());
         }
         assert_eq!(status(&sim).volume_size.as_deref(), Some("6Gi"));
     }
@@ -489,18 +489,18 @@ mod tests {
             let found = status.conditions.iter().find(|condition| condition.type_ == condition::AUTH_READY);
             found.map(|condition| (condition.status.clone(), condition.reason.clone()))
         };
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         assert_eq!(auth(&status(&sim)), None, "authentication is disabled");
         sim.cluster.spec.auth.enabled = true;
         let waits = Some(("False".to_owned(), "AuthPending".to_owned()));
         assert_eq!(auth(&status(&sim)), waits);
         let mut world = sim.world();
         let known = AuthStatus { enabled: true, ..AuthStatus::default() };
-        world.auth = Some(Authentication::new(known.clone(), Reason::AuthAsDeclared, "as declared".to_owned()));
-        let told = of(&world, &plan::next(&world));
+        world.auth = Some(AuthOutcome::new(known.clone(), Reason::AuthAsDeclared, "as declared".to_owned()));
+        let checked = compute(&world, &plan::next(&world));
         let ready = Some(("True".to_owned(), "AuthAsDeclared".to_owned()));
-        assert_eq!((auth(&told), told.auth.as_ref()), (ready.clone(), Some(&known)));
-        sim.cluster.status = Some(told);
+        assert_eq!((auth(&checked), checked.auth.as_ref()), (ready.clone(), Some(&known)));
+        sim.cluster.status = Some(checked);
         let kept = status(&sim);
         assert_eq!((auth(&kept), kept.auth), (ready, Some(known)), "unchanged without a check");
         sim.cluster.metadata.generation = Some(7);

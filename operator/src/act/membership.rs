@@ -6,13 +6,13 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use quorate_format::etcd_error::EtcdError;
 use serde_json::{Value, json};
 
-use super::objects::{delete, gone, larger};
+use super::objects::{delete, ignore_gone, resize_patch};
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::{EtcdMember, label};
 use crate::desired::name;
 use crate::etcd_client;
-use crate::observe::View;
-use crate::observe::members::ask::Asked;
+use crate::observe::ClusterView;
+use crate::observe::members::probe::Connections;
 use crate::plan::Step;
 
 #[derive(Debug, thiserror::Error)]
@@ -38,52 +38,52 @@ impl From<etcd_client::Error> for Error {
 
 /// Executes a step. Even after an error it may have taken effect, because the response can be lost, so the next
 /// reconcile always observes the state again.
-pub async fn perform(
+pub async fn execute(
     step: &Step,
     namespace: &str,
     client: &Client,
-    view: Option<&View>,
-    asked: &Asked,
+    view: Option<&ClusterView>,
+    connections: &Connections,
 ) -> Result<(), Error> {
     let members: Api<EtcdMember> = Api::namespaced(client.clone(), namespace);
-    let record = async |name: &str, spec: Value| {
+    let patch_spec = async |name: &str, spec: Value| {
         let patch = Patch::Merge(json!({"spec": spec}));
         members.patch(name, &PatchParams::default(), &patch).await.map(drop)
     };
     match step {
-        Step::Intend(member) => drop(members.create(&PostParams::default(), member).await?),
-        Step::Record { member, id, initial_cluster } => {
-            record(member, json!({"id": format!("{id:x}"), "initialCluster": initial_cluster})).await?;
+        Step::CreateMember(member) => drop(members.create(&PostParams::default(), member).await?),
+        Step::RecordMemberId { member, id, initial_cluster } => {
+            patch_spec(member, json!({"id": format!("{id:x}"), "initialCluster": initial_cluster})).await?;
         }
-        Step::Elect { member } => record(member, json!({"begins": Begins::Recovering})).await?,
-        Step::Disarm { member } => record(member, json!({"begins": Begins::Joined})).await?,
-        Step::Dismiss { member, why } => record(member, json!({"leaves": why})).await?,
+        Step::SelectSurvivor { member } => patch_spec(member, json!({"begins": Begins::Recovering})).await?,
+        Step::MarkJoined { member } => patch_spec(member, json!({"begins": Begins::Joined})).await?,
+        Step::MarkForRemoval { member, reason } => patch_spec(member, json!({"leaves": reason})).await?,
         Step::Retire { member, restore } => retire(&members, member, Some(restore)).await?,
         Step::Reinstate { member } => retire(&members, member, None).await?,
-        Step::Readdress { member, peer_url } => record(member, json!({"peerUrl": peer_url})).await?,
-        Step::Update { id, peer_url, .. } => leader(view, asked)?.update(*id, peer_url).await?,
-        Step::Announce { peer_url, .. } => leader(view, asked)?.add_learner(peer_url).await?,
-        Step::Promote { id, .. } => leader(view, asked)?.promote(*id).await?,
-        Step::Remove { id, .. } => leader(view, asked)?.remove(*id).await?,
+        Step::RecordPeerUrl { member, peer_url } => patch_spec(member, json!({"peerUrl": peer_url})).await?,
+        Step::UpdatePeerUrl { id, peer_url, .. } => leader_client(view, connections)?.update(*id, peer_url).await?,
+        Step::AddLearner { peer_url, .. } => leader_client(view, connections)?.add_learner(peer_url).await?,
+        Step::PromoteLearner { id, .. } => leader_client(view, connections)?.promote(*id).await?,
+        Step::RemoveMember { id, .. } => leader_client(view, connections)?.remove(*id).await?,
         // `reconcile::migration` does this step, because it calls the mirror and not a member.
         Step::CutOver => {}
         // The new quota or defaults are already in the status, from which the pods are built.
         Step::RaiseQuota { .. } | Step::AdoptDefaults => {}
-        Step::Defragment { id, .. } => client_of(*id, asked)?.defragment().await?,
-        Step::Compact { revision } => leader(view, asked)?.compact(*revision).await?,
-        Step::ClearAlarm { id } => leader(view, asked)?.clear_alarm(*id).await?,
-        Step::HandOver { to, .. } => leader(view, asked)?.hand_over(*to).await?,
+        Step::Defragment { id, .. } => client_of(*id, connections)?.defragment().await?,
+        Step::Compact { revision } => leader_client(view, connections)?.compact(*revision).await?,
+        Step::DisarmAlarm { id } => leader_client(view, connections)?.disarm_nospace(*id).await?,
+        Step::TransferLeadership { to, .. } => leader_client(view, connections)?.move_leader(*to).await?,
         Step::DeletePod { pod, uid } => {
             delete::<Pod>(client, namespace, pod, uid).await?;
         }
-        Step::DeleteVolume { volume, uid } => {
-            delete::<PersistentVolumeClaim>(client, namespace, volume, uid).await?;
+        Step::DeletePvc { pvc, uid } => {
+            delete::<PersistentVolumeClaim>(client, namespace, pvc, uid).await?;
         }
-        Step::GrowVolume { volume, size } => {
+        Step::ExpandPvc { pvc, size } => {
             let volumes: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-            volumes.patch(volume, &PatchParams::default(), &Patch::Merge(larger(size))).await?;
+            volumes.patch(pvc, &PatchParams::default(), &Patch::Merge(resize_patch(size))).await?;
         }
-        Step::Forget { member } => forget(&members, member, namespace, client).await?,
+        Step::DeleteMember { member } => delete_member(&members, member, namespace, client).await?,
     }
     Ok(())
 }
@@ -98,21 +98,21 @@ async fn retire(members: &Api<EtcdMember>, member: &str, restore: Option<&String
 
 /// Deletes the EtcdMember. First removes the annotation that marks its PVC as holding the cluster's data, because the
 /// PVC may be retained.
-async fn forget(members: &Api<EtcdMember>, member: &str, namespace: &str, client: &Client) -> kube::Result<()> {
+async fn delete_member(members: &Api<EtcdMember>, member: &str, namespace: &str, client: &Client) -> kube::Result<()> {
     let volumes: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let patch = Patch::Merge(json!({"metadata": {"annotations": {label::DATA_OF: null}}}));
-    gone(volumes.patch_metadata(&name::volume(member), &PatchParams::default(), &patch).await)?;
-    gone(members.delete(member, &DeleteParams::default()).await)
+    ignore_gone(volumes.patch_metadata(&name::pvc(member), &PatchParams::default(), &patch).await)?;
+    ignore_gone(members.delete(member, &DeleteParams::default()).await)
 }
 
-fn client_of(id: u64, asked: &Asked) -> Result<&etcd_client::Client, Error> {
-    asked.clients.iter().find(|(found, _)| *found == id).map(|(_, client)| client).ok_or(Error::Unreachable)
+fn client_of(id: u64, connections: &Connections) -> Result<&etcd_client::Client, Error> {
+    connections.clients.iter().find(|(found, _)| *found == id).map(|(_, client)| client).ok_or(Error::Unreachable)
 }
 
 /// Returns a client for the leader or, if the leader is unreachable, for a member that forwards the request.
-pub fn leader<'a>(view: Option<&View>, asked: &'a Asked) -> Result<&'a etcd_client::Client, Error> {
-    let leader = view.map(View::leader).unwrap_or_default();
-    let is_voter = |id: u64| view.and_then(|view| view.row(id)).is_some_and(|row| !row.is_learner);
-    let usefulness = |(id, _): &&(u64, etcd_client::Client)| (*id == leader, is_voter(*id));
-    asked.clients.iter().max_by_key(usefulness).map(|(_, client)| client).ok_or(Error::Unreachable)
+pub fn leader_client<'a>(view: Option<&ClusterView>, connections: &'a Connections) -> Result<&'a etcd_client::Client, Error> {
+    let leader = view.map(ClusterView::leader).unwrap_or_default();
+    let is_voter = |id: u64| view.and_then(|view| view.entry(id)).is_some_and(|entry| !entry.is_learner);
+    let preference = |(id, _): &&(u64, etcd_client::Client)| (*id == leader, is_voter(*id));
+    connections.clients.iter().max_by_key(preference).map(|(_, client)| client).ok_or(Error::Unreachable)
 }

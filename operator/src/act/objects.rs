@@ -6,11 +6,11 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
-use super::refusal::{Refusals, is_refusal};
+use super::refusal::{Refusals, is_rejection};
 use crate::crd::label::{self, FIELD_MANAGER};
 use crate::digest;
 use crate::kubernetes::api_error;
-pub use crate::kubernetes::apply::{Objects, apply};
+pub use crate::kubernetes::apply::{NamespacedObject, apply};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -19,113 +19,113 @@ pub enum Error {
     #[error(
         "{kind} {name} exists, but this EtcdCluster doesn't own it and needs that name; choose another name for one of them"
     )]
-    Foreign { kind: String, name: String },
+    ForeignOwner { kind: String, name: String },
 }
 
 /// Checks with a dry run whether the API server would admit the object. A name conflict or an exceeded quota isn't an
 /// error, because the object to be replaced still exists.
-pub async fn would_take<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
+pub async fn dry_run_create<K: NamespacedObject>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let field_manager = Some(FIELD_MANAGER.to_owned());
     match api.create(&PostParams { dry_run: true, field_manager }, object).await {
         Err(error) if api_error::is_inconclusive(&error) => Ok(()),
-        tried => refusal_of(tried),
+        result => check_dry_run(result),
     }
 }
 
 /// Checks with a dry run whether the API server would admit the PVC expansion.
-pub async fn would_grow(client: &Client, namespace: &str, volume: &str, size: &Quantity) -> kube::Result<()> {
+pub async fn dry_run_expand(client: &Client, namespace: &str, volume: &str, size: &Quantity) -> kube::Result<()> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let dry = PatchParams { dry_run: true, ..PatchParams::default() };
-    refusal_of(api.patch(volume, &dry, &Patch::Merge(larger(size))).await)
+    check_dry_run(api.patch(volume, &dry, &Patch::Merge(resize_patch(size))).await)
 }
 
 /// Ignores the API errors of a dry run that don't prove that the object would be rejected.
-fn refusal_of<T>(tried: kube::Result<T>) -> kube::Result<()> {
-    match tried {
-        Err(error) if is_refusal(&error) => Err(error),
+fn check_dry_run<T>(result: kube::Result<T>) -> kube::Result<()> {
+    match result {
+        Err(error) if is_rejection(&error) => Err(error),
         Err(kube::Error::Api(_)) | Ok(_) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
 /// Returns a patch that changes the size of a PVC.
-pub fn larger(size: &Quantity) -> Value {
+pub fn resize_patch(size: &Quantity) -> Value {
     json!({"spec": {"resources": {"requests": {"storage": size}}}})
 }
 
 /// Creates an object unless one with its name exists. An existing object isn't changed.
-pub async fn ensure<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
+pub async fn ensure<K: NamespacedObject>(client: &Client, namespace: &str, object: &K) -> kube::Result<()> {
     create(&Api::namespaced(client.clone(), namespace), object).await.map(drop)
 }
 
 /// Like [`ensure`], but fails if the existing object has another owner.
-pub async fn ensure_own<K: Objects>(client: &Client, namespace: &str, object: &K) -> Result<(), Error> {
+pub async fn ensure_owned<K: NamespacedObject>(client: &Client, namespace: &str, object: &K) -> Result<(), Error> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     if create(&api, object).await? {
         return Ok(());
     }
     let found = api.get_opt(&object.name_any()).await?;
-    refuse_foreign(found.filter(|found| found.meta().deletion_timestamp.is_none()), object)
+    check_owner(found.filter(|found| found.meta().deletion_timestamp.is_none()), object)
 }
 
 /// Returns false if an object with this name exists.
-async fn create<K: Objects>(api: &Api<K>, object: &K) -> kube::Result<bool> {
+async fn create<K: NamespacedObject>(api: &Api<K>, object: &K) -> kube::Result<bool> {
     let parameters = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
     match api.create(&parameters, object).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(false),
-        made => made.map(|_| true),
+        created => created.map(|_| true),
     }
 }
 
 /// Returns whether the namespace is terminating or gone. Returns false if RBAC forbids reading namespaces.
-pub async fn is_ending(client: &Client, namespace: &str) -> bool {
+pub async fn is_namespace_terminating(client: &Client, namespace: &str) -> bool {
     let found = Api::<Namespace>::all(client.clone()).get_metadata_opt(namespace).await;
     found.is_ok_and(|found| found.is_none_or(|found| found.metadata.deletion_timestamp.is_some()))
 }
 
 /// Deletes the object with this uid. Does nothing if it is gone, or if another object has its name.
-pub async fn delete<K: Objects>(client: &Client, namespace: &str, name: &str, uid: &str) -> kube::Result<()> {
+pub async fn delete<K: NamespacedObject>(client: &Client, namespace: &str, name: &str, uid: &str) -> kube::Result<()> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
-    gone(api.delete(name, &DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() }).await)
+    ignore_gone(api.delete(name, &DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() }).await)
 }
 
-pub fn gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
+pub fn ignore_gone<T>(deleted: kube::Result<T>) -> kube::Result<()> {
     match deleted {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
         deleted => deleted.map(drop),
     }
 }
 
-/// Applies the desired objects that are missing or have drifted, and deletes surplus objects. `there` must contain only
+/// Applies the desired objects that are missing or have drifted, and deletes surplus objects. `existing` must contain only
 /// objects that the cluster owns.
-pub async fn update_all<K: Objects>(
+pub async fn sync_all<K: NamespacedObject>(
     client: &Client,
     namespace: &str,
-    there: &[K],
+    existing: &[K],
     wanted: Vec<K>,
     refusals: &mut Refusals,
 ) -> Result<(), Error> {
     for mut object in wanted.iter().cloned() {
-        seal(&mut object);
-        let found = there.iter().find(|found| found.name_any() == object.name_any());
-        if !found.is_some_and(|found| is_as_wanted(found, &object)) {
-            refusals.note(make(client, namespace, found, &object).await)?;
+        annotate_hash(&mut object);
+        let found = existing.iter().find(|found| found.name_any() == object.name_any());
+        if !found.is_some_and(|found| is_up_to_date(found, &object)) {
+            refusals.record(apply_owned(client, namespace, found, &object).await)?;
         }
     }
     let is_wanted = |found: &K| wanted.iter().any(|object| object.name_any() == found.name_any());
-    for left in there.iter().filter(|found| found.meta().deletion_timestamp.is_none() && !is_wanted(found)) {
-        delete::<K>(client, namespace, &left.name_any(), &left.uid().unwrap_or_default()).await?;
+    for surplus in existing.iter().filter(|found| found.meta().deletion_timestamp.is_none() && !is_wanted(found)) {
+        delete::<K>(client, namespace, &surplus.name_any(), &surplus.uid().unwrap_or_default()).await?;
     }
     Ok(())
 }
 
-async fn make<K: Objects>(client: &Client, namespace: &str, found: Option<&K>, wanted: &K) -> Result<(), Error> {
+async fn apply_owned<K: NamespacedObject>(client: &Client, namespace: &str, found: Option<&K>, wanted: &K) -> Result<(), Error> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     let name = wanted.name_any();
     if found.is_none() {
-        refuse_foreign(api.get_opt(&name).await?, wanted)?;
+        check_owner(api.get_opt(&name).await?, wanted)?;
     }
     match apply(client, namespace, wanted).await {
         // If the key of a list entry was changed, such as the port of a Service, applying would add a second entry. A merge patch replaces
@@ -139,25 +139,25 @@ async fn make<K: Objects>(client: &Client, namespace: &str, found: Option<&K>, w
 }
 
 /// Returns an error if the existing object belongs to another owner.
-fn refuse_foreign<K: Objects>(found: Option<K>, wanted: &K) -> Result<(), Error> {
+fn check_owner<K: NamespacedObject>(found: Option<K>, wanted: &K) -> Result<(), Error> {
     let Some(found) = found else { return Ok(()) };
     let owners = |object: &K| object.owner_references().iter().map(|owner| owner.uid.clone()).collect::<Vec<_>>();
     let ours = owners(wanted);
     if owners(&found).iter().any(|owner| ours.contains(owner)) {
         return Ok(());
     }
-    Err(Error::Foreign { kind: K::kind(&()).into_owned(), name: found.name_any() })
+    Err(Error::ForeignOwner { kind: K::kind(&()).into_owned(), name: found.name_any() })
 }
 
 /// Annotates the object with its hash. Otherwise `contains` wouldn't detect a field that was removed from the desired
 /// object.
-fn seal<K: Objects>(object: &mut K) {
+fn annotate_hash<K: NamespacedObject>(object: &mut K) {
     let text = serde_json::to_string(object).unwrap_or_default();
     let hash = digest::short(text);
     object.annotations_mut().insert(label::INTENT.to_owned(), hash);
 }
 
-fn is_as_wanted<K: Objects>(found: &K, wanted: &K) -> bool {
+fn is_up_to_date<K: NamespacedObject>(found: &K, wanted: &K) -> bool {
     match (serde_json::to_value(found), serde_json::to_value(wanted)) {
         (Ok(found), Ok(wanted)) => contains(&found, &wanted),
         _ => false,
@@ -187,9 +187,9 @@ mod tests {
     #[test]
     fn drift_check_ignores_server_defaults_but_detects_edits() {
         let wanted = json!({"spec": {"ports": [{"port": 1}], "selector": {"a": "b"}}});
-        let there =
+        let existing =
             json!({"spec": {"ports": [{"port": 1, "protocol": "TCP"}], "selector": {"a": "b"}, "type": "ClusterIP"}});
-        assert!(contains(&there, &wanted));
+        assert!(contains(&existing, &wanted));
         for edited in [
             json!({"spec": {"ports": [{"port": 2}], "selector": {"a": "b"}}}),
             json!({"spec": {"ports": [{"port": 1}, {"port": 2}], "selector": {"a": "b"}}}),

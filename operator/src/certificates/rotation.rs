@@ -8,33 +8,33 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, ResourceExt};
 use rustls::ClientConfig;
 
-use super::exchange::{self, Next, Question};
+use super::phases::{self, RotationStep, MemberCheck};
 use super::issue;
-use super::material::{self, Material, Pair};
-use super::prove::{self, Doubt, Probe};
-use super::wanted::{self, Kind, Wanted};
+use super::tls_secret::{self, TlsSecret, CertAndKey};
+use super::probe::{self, ProbeFailure, Probe};
+use super::contents::{self, CertKind, DesiredSecret};
 use crate::crd::EtcdCluster;
 use crate::crd::status::CertificateStatus;
 use crate::crd::tls::Mode;
 use crate::desired::name;
 use crate::digest;
-use crate::etcd_client::{Target, client_tls};
-use crate::kubernetes::api_error::{is_refusal, sentence as sentence_of};
+use crate::etcd_client::{MemberEndpoint, client_tls};
+use crate::kubernetes::api_error::{is_rejection, format_error as sentence_of};
 
 /// On an EtcdCluster, a new value of this annotation triggers a CA rotation. On the CA Secret, it records the last
 /// value handled.
-pub const ROTATE: &str = "quorate.io/rotate-ca";
+pub const ROTATE_CA: &str = "quorate.io/rotate-ca";
 /// Annotation on a Secret: time of the last write during a rotation.
-pub(super) const CHANGED: &str = "quorate.io/trust-changed-at";
+pub(super) const TRUST_CHANGED_AT: &str = "quorate.io/trust-changed-at";
 /// Annotation on a Secret: the members load CAs only at startup, so a CA change needs a rolling restart.
-pub(super) const RESTARTS: &str = "quorate.io/restart-to-trust";
+pub(super) const RESTART_TO_TRUST: &str = "quorate.io/restart-to-trust";
 /// Upper bound for the kubelet to refresh a mounted Secret, given that the operator also changes a pod annotation. A
 /// member that still rejects the new CA afterwards is assumed to load CAs only at startup.
-const DELIVERED: SignedDuration = SignedDuration::from_secs(30);
+const SECRET_SYNC_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 /// Requeue interval during a rotation.
-const PROBING: SignedDuration = SignedDuration::from_secs(2);
+const PROBE_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 /// Maximum rotation steps per reconcile. A rotation needs fewer.
-const ROUNDS: usize = 8;
+const MAX_STEPS: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -45,25 +45,25 @@ pub enum Error {
     /// A CA must be created, which is unsafe based on a possibly stale cache. The operator first rereads from the API
     /// server.
     #[error("the cluster's CA doesn't exist yet")]
-    Unmade,
+    CaPending,
     #[error("there are no certificates to start members with: {0}")]
-    Trouble(String),
+    Unusable(String),
     #[error(
         "Secret {0} exists, but this EtcdCluster didn't create it and needs that name; choose another name for one of them"
     )]
-    Foreign(String),
+    NotOwned(String),
     #[error("Secret {secret} can't be used: {reason}; delete it, and the operator recreates it")]
     Secret { secret: String, reason: String },
 }
 
 impl Error {
     /// Returns the message if the user must fix this error and the reconcile can continue meanwhile.
-    fn trouble(&self) -> Option<String> {
+    fn user_error(&self) -> Option<String> {
         match self {
-            Self::Trouble(why) => Some(why.clone()),
+            Self::Unusable(why) => Some(why.clone()),
             Self::Issue(error) => Some(sentence_of(error)),
-            Self::Kubernetes(error) if is_refusal(error) => Some(sentence_of(self)),
-            Self::Kubernetes(_) | Self::Unmade | Self::Foreign(_) | Self::Secret { .. } => None,
+            Self::Kubernetes(error) if is_rejection(error) => Some(sentence_of(self)),
+            Self::Kubernetes(_) | Self::CaPending | Self::NotOwned(_) | Self::Secret { .. } => None,
         }
     }
 }
@@ -73,149 +73,149 @@ impl Error {
 pub struct Certificates {
     pub list: Vec<CertificateStatus>,
     /// What the rotation in progress waits for, and the requeue delay.
-    pub exchange: Option<(String, SignedDuration)>,
+    pub rotation: Option<(String, SignedDuration)>,
     /// Reason why provided certificates can't be used, and how to fix that.
-    pub trouble: Option<String>,
+    pub user_error: Option<String>,
     /// Hash of the CAs, if members load them only at startup. A change triggers a rolling restart.
-    pub restart_for: Option<String>,
+    pub restart_hash: Option<String>,
     /// Hash of the certificates and CAs that members mount.
     pub hash: Option<String>,
 }
 
 /// Reconciles the certificates of one cluster.
-pub struct Site<'a> {
+pub struct CertReconciler<'a> {
     pub client: &'a Client,
     pub cluster: &'a EtcdCluster,
     /// Running members.
-    pub members: &'a [Target],
+    pub members: &'a [MemberEndpoint],
     pub now: Timestamp,
     /// Whether the cluster was read from the API server rather than the cache. Only then are members probed and Secrets
     /// written.
     pub is_fresh: bool,
 }
 
-impl Site<'_> {
+impl CertReconciler<'_> {
     /// Issues and rotates certificates as needed. Updates `secrets` with everything that was written.
     pub async fn update(&self, secrets: &mut Vec<Secret>) -> Result<Certificates, Error> {
         let mut certificates = Certificates::default();
         if !self.cluster.spec.paused {
-            match self.exchange(secrets).await {
-                Ok(waits) => certificates.exchange = waits,
-                Err(error) => match error.trouble() {
+            match self.advance_rotation(secrets).await {
+                Ok(waits) => certificates.rotation = waits,
+                Err(error) => match error.user_error() {
                     // Running members continue with their current certificates.
-                    Some(why) if self.has_all(secrets) => certificates.trouble = Some(why),
+                    Some(why) if self.has_all(secrets) => certificates.user_error = Some(why),
                     _ => return Err(error),
                 },
             }
         }
-        let materials = self.materials(secrets);
-        certificates.list = materials
+        let tls_secrets = self.tls_secrets(secrets);
+        certificates.list = tls_secrets
             .iter()
             .map(|(kind, material)| CertificateStatus {
-                secret: wanted::secret(self.cluster, *kind),
+                secret: contents::secret(self.cluster, *kind),
                 not_after: material.not_after.to_string(),
-                authorities: material.trust.fingerprints(),
+                authorities: material.ca_bundle.fingerprints(),
             })
             .collect();
-        let restarts = |secret: &&Secret| secret.annotations().contains_key(RESTARTS);
+        let restarts = |secret: &&Secret| secret.annotations().contains_key(RESTART_TO_TRUST);
         if secrets.iter().any(|secret| restarts(&secret)) {
-            let trust: Vec<_> = materials
+            let ca_bundle: Vec<_> = tls_secrets
                 .iter()
-                .filter(|(kind, _)| *kind != Kind::Client)
-                .map(|(_, material)| material.trust.fingerprints().join(","))
+                .filter(|(kind, _)| *kind != CertKind::Client)
+                .map(|(_, material)| material.ca_bundle.fingerprints().join(","))
                 .collect();
-            certificates.restart_for = Some(digest::short(trust.join(";")));
+            certificates.restart_hash = Some(digest::short(ca_bundle.join(";")));
         }
-        let of_members = materials.iter().filter(|(kind, _)| *kind != Kind::Client);
+        let of_members = tls_secrets.iter().filter(|(kind, _)| *kind != CertKind::Client);
         let files: Vec<_> =
-            of_members.map(|(_, read)| format!("{}{}", read.pair.certificate, read.trust.pem())).collect();
+            of_members.map(|(_, read)| format!("{}{}", read.pair.certificate, read.ca_bundle.pem())).collect();
         certificates.hash = (!files.is_empty()).then(|| digest::short(files.concat()));
         Ok(certificates)
     }
 
     fn has_all(&self, secrets: &[Secret]) -> bool {
-        self.materials(secrets).len() == wanted::kinds(self.cluster).len()
+        self.tls_secrets(secrets).len() == contents::kinds(self.cluster).len()
     }
 
     /// Returns the contents of the Secrets that members and clients read.
-    fn materials(&self, secrets: &[Secret]) -> Vec<(Kind, Material)> {
-        let kinds = wanted::kinds(self.cluster).into_iter();
+    fn tls_secrets(&self, secrets: &[Secret]) -> Vec<(CertKind, TlsSecret)> {
+        let kinds = contents::kinds(self.cluster).into_iter();
         kinds
             .filter_map(|(kind, _)| {
-                let secret = find(secrets, &wanted::secret(self.cluster, kind))?;
-                Some((kind, material::read(secret).ok()?))
+                let secret = find(secrets, &contents::secret(self.cluster, kind))?;
+                Some((kind, tls_secret::read(secret).ok()?))
             })
             .collect()
     }
 
     /// Advances the rotation as far as possible. If it is unfinished, returns what it waits for and the requeue delay.
-    async fn exchange(&self, secrets: &mut Vec<Secret>) -> Result<Option<(String, SignedDuration)>, Error> {
-        if let Some(name) = wanted::foreign(self.cluster, secrets) {
-            return Err(Error::Foreign(name));
+    async fn advance_rotation(&self, secrets: &mut Vec<Secret>) -> Result<Option<(String, SignedDuration)>, Error> {
+        if let Some(name) = contents::unowned_secret(self.cluster, secrets) {
+            return Err(Error::NotOwned(name));
         }
         let grace = SignedDuration::from_secs(self.cluster.spec.tls.client_grace_seconds);
-        let mut agreed = None;
-        for _ in 0..ROUNDS {
+        let mut passed = None;
+        for _ in 0..MAX_STEPS {
             let wanted = self.wanted(secrets).await?;
-            let materials: BTreeMap<String, Material> = wanted
+            let tls_secrets: BTreeMap<String, TlsSecret> = wanted
                 .iter()
-                .filter_map(|one| Some((one.secret.clone(), material::read(find(secrets, &one.secret)?).ok()?)))
+                .filter_map(|entry| Some((entry.secret.clone(), tls_secret::read(find(secrets, &entry.secret)?).ok()?)))
                 .collect();
-            let places: Vec<_> = wanted.iter().map(|one| one.place(materials.get(&one.secret), self.now)).collect();
-            let changed = wanted.iter().filter_map(|one| changed(find(secrets, &one.secret)?)).max();
-            let next = exchange::next(&places, changed, grace, self.now, agreed);
-            if !self.is_fresh && !matches!(next, Next::Settled | Next::Wait(_)) {
-                return Ok(Some(("certificates are being replaced".to_owned(), PROBING)));
+            let states: Vec<_> = wanted.iter().map(|entry| entry.state(tls_secrets.get(&entry.secret), self.now)).collect();
+            let changed = wanted.iter().filter_map(|entry| trust_changed_at(find(secrets, &entry.secret)?)).max();
+            let next = phases::next(&states, changed, grace, self.now, passed);
+            if !self.is_fresh && !matches!(next, RotationStep::Settled | RotationStep::Wait(_)) {
+                return Ok(Some(("certificates are being replaced".to_owned(), PROBE_INTERVAL)));
             }
             match next {
-                Next::Settled if self.rotate(secrets).await? => {}
-                Next::Settled => return Ok(None),
-                Next::Write(writes) => {
+                RotationStep::Settled if self.rotate_ca_if_due(secrets).await? => {}
+                RotationStep::Settled => return Ok(None),
+                RotationStep::Write(writes) => {
                     for write in &writes {
-                        self.write(secrets, &wanted, write, materials.get(&write.secret)).await?;
+                        self.write(secrets, &wanted, write, tls_secrets.get(&write.secret)).await?;
                     }
                 }
-                Next::Wait(end) => {
+                RotationStep::Wait(end) => {
                     let why = format!(
                         "clients have until {} to read their Secret again",
                         end.round(jiff::Unit::Second).unwrap_or(end)
                     );
                     return Ok(Some((why, end.duration_since(self.now))));
                 }
-                Next::Ask(question) => {
-                    let probes = self.probes(&wanted, &materials)?;
-                    let doubts = prove::doubts(question, &probes, self.members).await;
-                    if doubts.is_empty() {
-                        agreed = Some(question);
+                RotationStep::Probe(check) => {
+                    let probes = self.probes(&wanted, &tls_secrets)?;
+                    let failures = probe::probe_members(check, &probes, self.members).await;
+                    if failures.is_empty() {
+                        passed = Some(check);
                         continue;
                     }
-                    if question == Question::Accepts {
-                        self.restart_refusing_members(secrets, &wanted, &doubts, changed).await?;
+                    if check == MemberCheck::TrustsNewCa {
+                        self.restart_refusing_members(secrets, &wanted, &failures, changed).await?;
                     }
-                    return Ok(Some((sentence(question, &doubts), PROBING)));
+                    return Ok(Some((waiting_message(check, &failures), PROBE_INTERVAL)));
                 }
             }
         }
-        Ok(Some(("certificates are being replaced".to_owned(), PROBING)))
+        Ok(Some(("certificates are being replaced".to_owned(), PROBE_INTERVAL)))
     }
 
     /// Returns one probe for each port of the members that uses TLS.
-    fn probes(&self, wanted: &[Wanted], materials: &BTreeMap<String, Material>) -> Result<Vec<Probe>, Error> {
-        let of = |kind: Kind| {
-            let one = wanted.iter().find(|one| one.kind == kind)?;
-            Some((one, materials.get(&one.secret)?))
+    fn probes(&self, wanted: &[DesiredSecret], tls_secrets: &BTreeMap<String, TlsSecret>) -> Result<Vec<Probe>, Error> {
+        let by_kind = |kind: CertKind| {
+            let entry = wanted.iter().find(|entry| entry.kind == kind)?;
+            Some((entry, tls_secrets.get(&entry.secret)?))
         };
         let mut probes = Vec::new();
-        for (port, shower, dialler) in
-            [(name::CLIENT_PORT, Kind::Server, Kind::Client), (name::PEER_PORT, Kind::Peer, Kind::Peer)]
+        for (port, server_kind, client_kind) in
+            [(name::CLIENT_PORT, CertKind::Server, CertKind::Client), (name::PEER_PORT, CertKind::Peer, CertKind::Peer)]
         {
-            let (Some((_, server)), Some((one, client))) = (of(shower), of(dialler)) else { continue };
+            let (Some((_, server)), Some((entry, client))) = (by_kind(server_kind), by_kind(client_kind)) else { continue };
             probes.push(Probe {
                 port: u16::try_from(port).unwrap_or_default(),
-                is_of_peers: shower == Kind::Peer,
-                shows: self.probe(one)?,
-                trust: client.trust.clone(),
-                expects: server.pair.clone(),
+                is_peer: server_kind == CertKind::Peer,
+                client_cert: self.probe_cert(entry)?,
+                ca_bundle: client.ca_bundle.clone(),
+                expected_cert: server.pair.clone(),
             });
         }
         Ok(probes)
@@ -226,22 +226,22 @@ impl Site<'_> {
     async fn restart_refusing_members(
         &self,
         secrets: &mut Vec<Secret>,
-        wanted: &[Wanted],
-        doubts: &[Doubt],
+        wanted: &[DesiredSecret],
+        failures: &[ProbeFailure],
         changed: Option<Timestamp>,
     ) -> Result<(), Error> {
-        let is_delivered = changed.is_some_and(|changed| self.now.duration_since(changed) > DELIVERED);
-        let is_known = secrets.iter().any(|secret| secret.annotations().contains_key(RESTARTS));
-        if is_known || !is_delivered || !doubts.iter().any(|doubt| doubt.is_refusal) {
+        let is_delivered = changed.is_some_and(|changed| self.now.duration_since(changed) > SECRET_SYNC_TIMEOUT);
+        let is_known = secrets.iter().any(|secret| secret.annotations().contains_key(RESTART_TO_TRUST));
+        if is_known || !is_delivered || !failures.iter().any(|failure| failure.is_rejection) {
             return Ok(());
         }
-        let Some(one) = wanted.iter().find(|one| one.kind != Kind::Client) else { return Ok(()) };
-        let Some(secret) = find(secrets, &one.secret) else { return Ok(()) };
-        let Ok(found) = material::read(secret) else { return Ok(()) };
+        let Some(entry) = wanted.iter().find(|entry| entry.kind != CertKind::Client) else { return Ok(()) };
+        let Some(secret) = find(secrets, &entry.secret) else { return Ok(()) };
+        let Ok(found) = tls_secret::read(secret) else { return Ok(()) };
         let mut annotations = secret.annotations().clone();
-        annotations.insert(RESTARTS.to_owned(), "true".to_owned());
-        annotations.retain(|key, _| [CHANGED, RESTARTS].contains(&key.as_str()));
-        self.put(secrets, &one.secret, &found.pair, found.trust.pem(), annotations).await
+        annotations.insert(RESTART_TO_TRUST.to_owned(), "true".to_owned());
+        annotations.retain(|key, _| [TRUST_CHANGED_AT, RESTART_TO_TRUST].contains(&key.as_str()));
+        self.put(secrets, &entry.secret, &found.pair, found.ca_bundle.pem(), annotations).await
     }
 }
 
@@ -249,41 +249,41 @@ pub(super) fn find<'a>(secrets: &'a [Secret], name: &str) -> Option<&'a Secret> 
     secrets.iter().find(|secret| secret.name_any() == name)
 }
 
-fn changed(secret: &Secret) -> Option<Timestamp> {
-    secret.annotations().get(CHANGED)?.parse().ok()
+fn trust_changed_at(secret: &Secret) -> Option<Timestamp> {
+    secret.annotations().get(TRUST_CHANGED_AT)?.parse().ok()
 }
 
-fn sentence(question: Question, doubts: &[Doubt]) -> String {
-    let what = match question {
-        Question::Accepts => "members to trust the new CA",
-        Question::Shows => "members to present their new certificates",
+fn waiting_message(check: MemberCheck, failures: &[ProbeFailure]) -> String {
+    let what = match check {
+        MemberCheck::TrustsNewCa => "members to trust the new CA",
+        MemberCheck::PresentsNewCert => "members to present their new certificates",
     };
-    let who: Vec<_> = doubts.iter().map(|doubt| format!("{} ({})", doubt.member, doubt.why)).collect();
+    let who: Vec<_> = failures.iter().map(|failure| format!("{} ({})", failure.member, failure.why)).collect();
     format!("waiting for {what}: {}", who.join(", "))
 }
 
 /// Returns the CN of the operator's client certificate, which is its etcd user name.
 pub fn client_name(cluster: &EtcdCluster, secrets: &[Secret]) -> Option<String> {
     let secret = find(secrets, &name::client_secret(&cluster.name_any()))?;
-    material::common_name(&material::pair(secret).ok()?)
+    tls_secret::common_name(&tls_secret::pair(secret).ok()?)
 }
 
 /// Returns the TLS settings for the operator's connections to members. Returns `None` if TLS is off and no client certificate is left.
 pub fn client_tls(cluster: &EtcdCluster, secrets: &[Secret]) -> Result<Option<Arc<ClientConfig>>, Error> {
     let name = name::client_secret(&cluster.name_any());
-    let bad = |reason: String| Error::Secret { secret: name.clone(), reason };
+    let invalid = |reason: String| Error::Secret { secret: name.clone(), reason };
     let secret = match find(secrets, &name) {
         Some(secret) => secret,
         // A cluster that was created with `paused` has no Secrets yet.
         None if cluster.spec.tls.client.mode == Mode::Disabled || cluster.spec.paused => return Ok(None),
-        None => return Err(bad("it doesn't exist".to_owned())),
+        None => return Err(invalid("it doesn't exist".to_owned())),
     };
-    let material = match material::read(secret) {
+    let material = match tls_secret::read(secret) {
         Ok(material) => material,
         Err(_) if cluster.spec.tls.client.mode == Mode::Disabled => return Ok(None),
-        Err(reason) => return Err(bad(reason)),
+        Err(reason) => return Err(invalid(reason)),
     };
-    let Pair { certificate, key } = &material.pair;
-    let config = client_tls::config(material.trust.pem().as_bytes(), certificate.as_bytes(), key.as_bytes());
-    config.map(|config| Some(Arc::new(config))).map_err(bad)
+    let CertAndKey { certificate, key } = &material.pair;
+    let config = client_tls::config(material.ca_bundle.pem().as_bytes(), certificate.as_bytes(), key.as_bytes());
+    config.map(|config| Some(Arc::new(config))).map_err(invalid)
 }

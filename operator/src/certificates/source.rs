@@ -7,100 +7,100 @@ use kube::ResourceExt;
 
 use super::check;
 use super::issue;
-use super::issuer;
-use super::material::{self, Material, Pair, Trust};
-use super::rotation::{Error, ROTATE, Site, find};
-use super::wanted::{self, Kind, Leaf, Wanted};
+use super::cert_manager;
+use super::tls_secret::{self, TlsSecret, CertAndKey, CaBundle};
+use super::rotation::{Error, ROTATE_CA, CertReconciler, find};
+use super::contents::{self, CertKind, Leaf, DesiredSecret};
 use crate::crd::tls::Mode;
 use crate::desired::name;
 
-impl Site<'_> {
+impl CertReconciler<'_> {
     /// Returns the desired contents of every Secret.
-    pub(super) async fn wanted(&self, secrets: &mut Vec<Secret>) -> Result<Vec<Wanted>, Error> {
-        let kinds = wanted::kinds(self.cluster);
+    pub(super) async fn wanted(&self, secrets: &mut Vec<Secret>) -> Result<Vec<DesiredSecret>, Error> {
+        let kinds = contents::kinds(self.cluster);
         let own = match kinds.iter().any(|(_, mode)| *mode == Mode::Auto) {
-            true => Some(self.authority(secrets).await?),
+            true => Some(self.ensure_ca(secrets).await?),
             false => None,
         };
         let mut all = Vec::new();
         for (kind, mode) in kinds {
-            let (leaf, trust) = match (wanted::source(self.cluster, kind), &own) {
-                (None, Some((authority, trust))) => {
-                    let names = wanted::names(self.cluster, kind);
-                    (Leaf::Own { authority: authority.clone(), names }, trust.clone())
+            let (leaf, ca_bundle) = match (contents::source(self.cluster, kind), &own) {
+                (None, Some((ca, ca_bundle))) => {
+                    let names = contents::names(self.cluster, kind);
+                    (Leaf::Issued { ca: ca.clone(), names }, ca_bundle.clone())
                 }
                 (None, None) => continue,
                 (Some(source), _) => {
-                    let material = self.given(secrets, kind, mode, &source).await?;
-                    (Leaf::Given(material.pair), material.trust)
+                    let material = self.provided(secrets, kind, mode, &source).await?;
+                    (Leaf::Provided(material.pair), material.ca_bundle)
                 }
             };
-            all.push(Wanted { secret: wanted::secret(self.cluster, kind), kind, leaf, trust });
+            all.push(DesiredSecret { secret: contents::secret(self.cluster, kind), kind, leaf, ca_bundle });
         }
         Ok(all)
     }
 
     /// Returns the cluster's own CA, creating it if missing. Members keep using any previous CA until they trust this
     /// one.
-    async fn authority(&self, secrets: &mut Vec<Secret>) -> Result<(Pair, Trust), Error> {
-        let name = name::authority_secret(&self.cluster.name_any());
-        let found = find(secrets, &name).and_then(|secret| material::pair(secret).ok());
+    async fn ensure_ca(&self, secrets: &mut Vec<Secret>) -> Result<(CertAndKey, CaBundle), Error> {
+        let name = name::ca_secret(&self.cluster.name_any());
+        let found = find(secrets, &name).and_then(|secret| tls_secret::pair(secret).ok());
         let pair = match found {
             Some(pair) => pair,
-            None if !self.is_fresh => return Err(Error::Unmade),
-            None => self.make_authority(secrets).await?,
+            None if !self.is_fresh => return Err(Error::CaPending),
+            None => self.create_ca(secrets).await?,
         };
-        let trust = Trust::read(&pair.certificate).map_err(|reason| Error::Secret { secret: name, reason })?;
-        Ok((pair, trust))
+        let ca_bundle = CaBundle::read(&pair.certificate).map_err(|reason| Error::Secret { secret: name, reason })?;
+        Ok((pair, ca_bundle))
     }
 
-    async fn make_authority(&self, secrets: &mut Vec<Secret>) -> Result<Pair, Error> {
-        let pair = issue::authority(&self.cluster.name_any(), self.now)?;
-        let name = name::authority_secret(&self.cluster.name_any());
-        let asked = self.cluster.annotations().get(ROTATE).cloned().unwrap_or_default();
-        let annotations = BTreeMap::from([(ROTATE.to_owned(), asked)]);
+    async fn create_ca(&self, secrets: &mut Vec<Secret>) -> Result<CertAndKey, Error> {
+        let pair = issue::ca(&self.cluster.name_any(), self.now)?;
+        let name = name::ca_secret(&self.cluster.name_any());
+        let requested = self.cluster.annotations().get(ROTATE_CA).cloned().unwrap_or_default();
+        let annotations = BTreeMap::from([(ROTATE_CA.to_owned(), requested)]);
         self.put(secrets, &name, &pair, pair.certificate.clone(), annotations).await?;
         Ok(pair)
     }
 
     /// Replaces the cluster's own CA if that is due. Returns whether it did.
-    pub(super) async fn rotate(&self, secrets: &mut Vec<Secret>) -> Result<bool, Error> {
-        let Some(secret) = find(secrets, &name::authority_secret(&self.cluster.name_any())) else { return Ok(false) };
-        let Ok(pair) = material::pair(secret) else { return Ok(false) };
-        let done = secret.annotations().get(ROTATE).map(String::as_str);
-        let has_own = wanted::kinds(self.cluster).iter().any(|(_, mode)| *mode == Mode::Auto);
-        if !has_own || !wanted::is_rotation_due(self.cluster, &pair, done, self.now) {
+    pub(super) async fn rotate_ca_if_due(&self, secrets: &mut Vec<Secret>) -> Result<bool, Error> {
+        let Some(secret) = find(secrets, &name::ca_secret(&self.cluster.name_any())) else { return Ok(false) };
+        let Ok(pair) = tls_secret::pair(secret) else { return Ok(false) };
+        let done = secret.annotations().get(ROTATE_CA).map(String::as_str);
+        let has_own = contents::kinds(self.cluster).iter().any(|(_, mode)| *mode == Mode::Auto);
+        if !has_own || !contents::is_rotation_due(self.cluster, &pair, done, self.now) {
             return Ok(false);
         }
         if !self.is_fresh {
-            return Err(Error::Unmade);
+            return Err(Error::CaPending);
         }
-        self.make_authority(secrets).await.map(|_| true)
+        self.create_ca(secrets).await.map(|_| true)
     }
 
     /// Returns certificates that the user or cert-manager provides, if they are usable.
-    async fn given(&self, secrets: &[Secret], kind: Kind, mode: Mode, source: &str) -> Result<Material, Error> {
+    async fn provided(&self, secrets: &[Secret], kind: CertKind, mode: Mode, source: &str) -> Result<TlsSecret, Error> {
         let Some(secret) = find(secrets, source) else {
             let why = match mode {
-                Mode::CertManager => issuer::complaint(self.client, self.cluster, kind).await?,
+                Mode::CertManager => cert_manager::not_issued_reason(self.client, self.cluster, kind).await?,
                 _ => format!("there is no Secret {source}; create it with the keys tls.crt, tls.key and ca.crt"),
             };
-            return Err(Error::Trouble(why));
+            return Err(Error::Unusable(why));
         };
-        let bad = |why: String| Error::Trouble(format!("Secret {source}: {why}"));
-        let material = material::read(secret).map_err(bad)?;
+        let bad = |why: String| Error::Unusable(format!("Secret {source}: {why}"));
+        let material = tls_secret::read(secret).map_err(bad)?;
         // Clients trust the CAs in the client Secret, and members those in the server Secret, so each certificate is
         // verified against the other Secret's CAs.
         let other = match kind {
-            Kind::Server => wanted::source(self.cluster, Kind::Client),
-            Kind::Client => wanted::source(self.cluster, Kind::Server),
-            Kind::Peer => None,
+            CertKind::Server => contents::source(self.cluster, CertKind::Client),
+            CertKind::Client => contents::source(self.cluster, CertKind::Server),
+            CertKind::Peer => None,
         };
-        let trust = match other.and_then(|name| material::read(find(secrets, &name)?).ok()) {
-            Some(other) => other.trust,
-            None => material.trust.clone(),
+        let ca_bundle = match other.and_then(|name| tls_secret::read(find(secrets, &name)?).ok()) {
+            Some(other) => other.ca_bundle,
+            None => material.ca_bundle.clone(),
         };
-        check::leaf(self.cluster, kind, &material, &trust, self.now).map_err(bad)?;
+        check::leaf(self.cluster, kind, &material, &ca_bundle, self.now).map_err(bad)?;
         Ok(material)
     }
 }

@@ -6,56 +6,56 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-use super::exchange::Write;
+use super::phases::SecretWrite;
 use super::issue;
-use super::material::{Material, Pair};
-use super::rotation::{CHANGED, Error, RESTARTS, Site, find};
-use super::wanted::{Leaf, Wanted};
+use super::tls_secret::{TlsSecret, CertAndKey};
+use super::rotation::{TRUST_CHANGED_AT, Error, RESTART_TO_TRUST, CertReconciler, find};
+use super::contents::{Leaf, DesiredSecret};
 use crate::desired;
 use crate::kubernetes::apply::apply;
 
-impl Site<'_> {
+impl CertReconciler<'_> {
     pub(super) async fn write(
         &self,
         secrets: &mut Vec<Secret>,
-        wanted: &[Wanted],
-        write: &Write,
-        found: Option<&Material>,
+        wanted: &[DesiredSecret],
+        write: &SecretWrite,
+        found: Option<&TlsSecret>,
     ) -> Result<(), Error> {
-        let Some(one) = wanted.iter().find(|one| one.secret == write.secret) else { return Ok(()) };
-        let pair = match (found, &one.leaf) {
-            (Some(found), _) if !write.takes_wanted => found.pair.clone(),
-            (Some(found), Leaf::Own { .. })
-                if one.place(Some(found), self.now).has.is_some_and(|has| has.is_wanted) =>
+        let Some(entry) = wanted.iter().find(|entry| entry.secret == write.secret) else { return Ok(()) };
+        let pair = match (found, &entry.leaf) {
+            (Some(found), _) if !write.use_desired_cert => found.pair.clone(),
+            (Some(found), Leaf::Issued { .. })
+                if entry.state(Some(found), self.now).current.is_some_and(|current| current.is_desired) =>
             {
                 found.pair.clone()
             }
-            _ => self.leaf(one)?,
+            _ => self.leaf(entry)?,
         };
-        let mut annotations = BTreeMap::from([(CHANGED.to_owned(), self.now.to_string())]);
+        let mut annotations = BTreeMap::from([(TRUST_CHANGED_AT.to_owned(), self.now.to_string())]);
         let before = find(secrets, &write.secret);
-        if let Some(value) = before.and_then(|secret| secret.annotations().get(RESTARTS)) {
-            annotations.insert(RESTARTS.to_owned(), value.clone());
+        if let Some(value) = before.and_then(|secret| secret.annotations().get(RESTART_TO_TRUST)) {
+            annotations.insert(RESTART_TO_TRUST.to_owned(), value.clone());
         }
-        self.put(secrets, &write.secret, &pair, write.trust.pem(), annotations).await
+        self.put(secrets, &write.secret, &pair, write.ca_bundle.pem(), annotations).await
     }
 
-    fn leaf(&self, wanted: &Wanted) -> Result<Pair, Error> {
+    fn leaf(&self, wanted: &DesiredSecret) -> Result<CertAndKey, Error> {
         Ok(match &wanted.leaf {
-            Leaf::Given(pair) => pair.clone(),
-            Leaf::Own { authority, names } => {
-                issue::leaf(wanted.kind, &self.cluster.name_any(), names, authority, self.now)?
+            Leaf::Provided(pair) => pair.clone(),
+            Leaf::Issued { ca, names } => {
+                issue::leaf(wanted.kind, &self.cluster.name_any(), names, ca, self.now)?
             }
         })
     }
 
     /// Returns a client certificate for probes. An operator-issued one has no SANs, because members would check them
     /// against the operator's IP address.
-    pub(super) fn probe(&self, wanted: &Wanted) -> Result<Pair, Error> {
+    pub(super) fn probe_cert(&self, wanted: &DesiredSecret) -> Result<CertAndKey, Error> {
         Ok(match &wanted.leaf {
-            Leaf::Given(pair) => pair.clone(),
-            Leaf::Own { authority, .. } => {
-                issue::leaf(wanted.kind, &self.cluster.name_any(), &[], authority, self.now)?
+            Leaf::Provided(pair) => pair.clone(),
+            Leaf::Issued { ca, .. } => {
+                issue::leaf(wanted.kind, &self.cluster.name_any(), &[], ca, self.now)?
             }
         })
     }
@@ -64,7 +64,7 @@ impl Site<'_> {
         &self,
         secrets: &mut Vec<Secret>,
         name: &str,
-        pair: &Pair,
+        pair: &CertAndKey,
         trusted: String,
         annotations: BTreeMap<String, String>,
     ) -> Result<(), Error> {

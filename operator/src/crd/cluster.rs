@@ -231,10 +231,10 @@ mod tests {
     use crate::crd::*;
 
     fn samples() -> Vec<Value> {
-        let folder = Path::new("../e2e/samples");
-        let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path().join("resources.yaml"));
-        let texts = files.filter(|file| file.exists()).map(|file| std::fs::read_to_string(file).unwrap());
-        texts
+        let dir = Path::new("../e2e/samples");
+        let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path().join("resources.yaml"));
+        let manifests = files.filter(|file| file.exists()).map(|file| std::fs::read_to_string(file).unwrap());
+        manifests
             .flat_map(|text| {
                 text.split("\n---\n").map(|resource| serde_norway::from_str(resource).unwrap()).collect::<Vec<_>>()
             })
@@ -250,7 +250,7 @@ mod tests {
     }
 
     /// Collects the fields of `value` that the API server would reject or prune.
-    fn object(schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
+    fn collect_violations(schema: &Value, value: &Value, path: &str, found: &mut Vec<String>) {
         let is_free = |name: &str| schema[name] == true;
         if is_free("x-kubernetes-preserve-unknown-fields") || is_free("x-kubernetes-int-or-string") {
             return;
@@ -262,17 +262,17 @@ mod tests {
             schema[least].as_f64().is_none_or(|least| number >= least)
                 && schema[most].as_f64().is_none_or(|most| number <= most)
         };
-        let is_right = match value {
+        let is_in_bounds = match value {
             Value::Number(number) => is_within(number.as_f64().unwrap(), "minimum", "maximum"),
             Value::String(text) => is_within(text.chars().count() as f64, "minLength", "maxLength"),
             Value::Array(items) => is_within(items.len() as f64, "minItems", "maxItems"),
             _ => true,
         };
-        if !is_right {
+        if !is_in_bounds {
             found.push(format!("{path} is out of its limits"));
         }
         for item in value.as_array().into_iter().flatten() {
-            object(&schema["items"], item, path, found);
+            collect_violations(&schema["items"], item, path, found);
         }
         for (name, field) in value.as_object().into_iter().flatten() {
             let path = format!("{path}.{name}");
@@ -280,7 +280,7 @@ mod tests {
             if known.is_null() {
                 found.push(format!("{path} is unknown"));
             }
-            object(known, field, &path, found);
+            collect_violations(known, field, &path, found);
         }
     }
 
@@ -295,7 +295,7 @@ mod tests {
             let kind = resource["kind"].as_str().unwrap();
             let (schema, mut found) = (schema(kind), Vec::new());
             for part in ["spec", "status"].into_iter().filter(|part| !resource[part].is_null()) {
-                object(&schema[part], &resource[part], part, &mut found);
+                collect_violations(&schema[part], &resource[part], part, &mut found);
             }
             assert_eq!(found, [""; 0], "{}", resource["metadata"]);
             match kind {

@@ -51,9 +51,9 @@ pub fn definitions() -> [(&'static str, CustomResourceDefinition); 5] {
         ("etcdbackupschedules.yaml", EtcdBackupSchedule::crd()),
         ("etcdrestores.yaml", EtcdRestore::crd()),
     ];
-    let versions = definitions.iter_mut().flat_map(|(_, definition)| &mut definition.spec.versions);
+    let versions = definitions.iter_mut().flat_map(|(_, crd)| &mut crd.spec.versions);
     for schema in versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()) {
-        terse(schema);
+        strip_builtin_descriptions(schema);
         schema::bounds::add(schema);
         mark_unobserved(schema);
     }
@@ -70,7 +70,7 @@ fn mark_unobserved(schema: &mut JSONSchemaProps) {
 
 /// Fields with built-in Kubernetes types. Their nested descriptions are stripped, or the CRD would exceed the size
 /// limit of `kubectl apply`'s last-applied-configuration annotation.
-const FOREIGN: [&str; 9] = [
+const BUILTIN_TYPE_FIELDS: [&str; 9] = [
     "affinity",
     "containers",
     "extraEnv",
@@ -82,20 +82,20 @@ const FOREIGN: [&str; 9] = [
     "volumes",
 ];
 
-fn terse(schema: &mut JSONSchemaProps) {
+fn strip_builtin_descriptions(schema: &mut JSONSchemaProps) {
     for (name, property) in schema.properties.iter_mut().flatten() {
         // `bootstrap.volumes` is our own object type, whereas a pod's `volumes` is a list.
         let is_own = name == "volumes" && property.items.is_none();
-        if FOREIGN.contains(&name.as_str()) && !is_own {
-            mute_inside(property);
+        if BUILTIN_TYPE_FIELDS.contains(&name.as_str()) && !is_own {
+            strip_nested_descriptions(property);
         } else {
-            terse(property);
+            strip_builtin_descriptions(property);
         }
     }
 }
 
 /// Removes all descriptions inside `schema`, but keeps the description of `schema` itself.
-fn mute_inside(schema: &mut JSONSchemaProps) {
+fn strip_nested_descriptions(schema: &mut JSONSchemaProps) {
     let properties = schema.properties.iter_mut().flatten().map(|(_, property)| property);
     let items = schema.items.iter_mut().flat_map(|items| match items {
         JSONSchemaPropsOrArray::Schema(item) => std::slice::from_mut(item.as_mut()),
@@ -107,13 +107,13 @@ fn mute_inside(schema: &mut JSONSchemaProps) {
     });
     for part in properties.chain(items).chain(values) {
         part.description = None;
-        mute_inside(part);
+        strip_nested_descriptions(part);
     }
 }
 
 /// Renders a CRD as its file in `crds/`.
-pub fn yaml(definition: &CustomResourceDefinition) -> Result<String, serde_norway::Error> {
-    serde_norway::to_string(definition)
+pub fn yaml(crd: &CustomResourceDefinition) -> Result<String, serde_norway::Error> {
+    serde_norway::to_string(crd)
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     /// Returns the CEL validation error for this spec. `old` is the spec before an update.
-    fn refusal(spec: Value, old: Option<Value>) -> Option<String> {
+    fn cel_error(spec: Value, old: Option<Value>) -> Option<String> {
         let cluster = |spec: Value| -> EtcdCluster {
             let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdCluster", "metadata": {"name": "a"}, "spec": spec});
             serde_json::from_value(object).unwrap()
@@ -139,17 +139,17 @@ mod tests {
 
     #[test]
     fn generated_crds_are_up_to_date() {
-        let folder = Path::new("../crds");
-        for (file, definition) in definitions() {
-            let wanted = yaml(&definition).unwrap();
-            let found = std::fs::read_to_string(folder.join(file)).unwrap_or_default();
+        let dir = Path::new("../crds");
+        for (file, crd) in definitions() {
+            let wanted = yaml(&crd).unwrap();
+            let found = std::fs::read_to_string(dir.join(file)).unwrap_or_default();
             assert!(found == wanted, "crds/{file} is out of date; run `make fix`");
         }
     }
 
     #[test]
     fn empty_spec_defaults_to_three_members_with_auto_tls() {
-        assert_eq!(refusal(json!({}), None), None);
+        assert_eq!(cel_error(json!({}), None), None);
         let spec: EtcdClusterSpec = serde_json::from_value(json!({})).unwrap();
         assert_eq!(spec.replicas, 3);
         assert_eq!(spec.storage.size.0, "8Gi");
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn conflicting_fields_are_rejected_by_name() {
-        for (spec, words) in [
+        for (spec, expected) in [
             (json!({"replicas": 0, "storage": {"medium": "Memory"}}), "replicas can't be 0"),
             (
                 json!({"image": {"tag": "v3.7.3", "digest": format!("sha256:{}", "0".repeat(64))}}),
@@ -217,30 +217,30 @@ mod tests {
                 "etcd.autoCompaction has to wait",
             ),
         ] {
-            let refusal = refusal(spec.clone(), None).unwrap_or_else(|| panic!("{spec} was accepted"));
-            assert!(refusal.contains(words), "{spec}: {refusal}");
+            let error = cel_error(spec.clone(), None).unwrap_or_else(|| panic!("{spec} was accepted"));
+            assert!(error.contains(expected), "{spec}: {error}");
         }
         for tag in ["v3.7.3", "3.7.3", "v3.7.3-amd64", "latest"] {
-            assert_eq!(refusal(json!({"version": "3.7.3", "image": {"tag": tag}}), None), None, "{tag}");
+            assert_eq!(cel_error(json!({"version": "3.7.3", "image": {"tag": tag}}), None), None, "{tag}");
         }
         let fine = json!({"etcd": {"extraArgs": ["--max-learners=2"], "extraEnv": [{"name": "TZ", "value": "UTC"}],
         "quotaBackendBytes": 4294967296i64, "heartbeatIntervalMs": 300, "electionTimeoutMs": 1500}, "storage": {"maxSize": "8Gi"}});
-        assert_eq!(refusal(fine, None), None);
-        assert_eq!(refusal(json!({"bootstrap": {"volumes": {"claims": ["data-a-1"]}}}), None), None);
+        assert_eq!(cel_error(fine, None), None);
+        assert_eq!(cel_error(json!({"bootstrap": {"volumes": {"claims": ["data-a-1"]}}}), None), None);
     }
 
     #[test]
     fn storage_changes_that_would_lose_data_are_rejected() {
-        for (spec, old, words) in [
+        for (spec, old, expected) in [
             (json!({"storage": {"size": "4Gi"}}), json!({}), "storage.size may grow but not shrink"),
             (json!({"storage": {"medium": "Memory"}}), json!({}), "storage.medium can't be changed"),
             (json!({"storage": {"storageClassName": "fast"}}), json!({}), "storage.storageClassName can't be changed"),
             (json!({}), json!({"storage": {"storageClassName": ""}}), "storage.storageClassName can't be changed"),
         ] {
-            let refusal = refusal(spec.clone(), Some(old)).unwrap_or_else(|| panic!("{spec} was accepted"));
-            assert!(refusal.contains(words), "{spec}: {refusal}");
+            let error = cel_error(spec.clone(), Some(old)).unwrap_or_else(|| panic!("{spec} was accepted"));
+            assert!(error.contains(expected), "{spec}: {error}");
         }
-        assert_eq!(refusal(json!({"storage": {"size": "16Gi"}, "replicas": 5}), Some(json!({}))), None);
+        assert_eq!(cel_error(json!({"storage": {"size": "16Gi"}, "replicas": 5}), Some(json!({}))), None);
     }
 
     #[test]
@@ -252,8 +252,8 @@ mod tests {
         };
         let refused = cluster("16Gi");
         assert!(cluster("8Gi").validate_cel_update(&refused).is_ok());
-        let refusal = cluster("7Gi").validate_cel_update(&refused).unwrap_err().to_string();
-        assert!(refusal.contains("not shrink below status.volumeSize"), "{refusal}");
+        let error = cluster("7Gi").validate_cel_update(&refused).unwrap_err().to_string();
+        assert!(error.contains("not shrink below status.volumeSize"), "{error}");
     }
 
     /// Kubernetes tools read YAML 1.1, in which some unquoted words are booleans or null.
@@ -262,8 +262,8 @@ mod tests {
         fn values(schema: &Value, found: &mut Vec<String>) {
             match schema {
                 Value::Object(fields) => {
-                    let words = fields.get("enum").and_then(Value::as_array).into_iter().flatten();
-                    found.extend(words.filter_map(Value::as_str).map(str::to_lowercase));
+                    let variants = fields.get("enum").and_then(Value::as_array).into_iter().flatten();
+                    found.extend(variants.filter_map(Value::as_str).map(str::to_lowercase));
                     fields.values().for_each(|field| values(field, found));
                 }
                 Value::Array(items) => items.iter().for_each(|item| values(item, found)),
@@ -271,8 +271,8 @@ mod tests {
             }
         }
         let mut found = Vec::new();
-        for (_, definition) in definitions() {
-            values(&serde_json::to_value(definition).unwrap(), &mut found);
+        for (_, crd) in definitions() {
+            values(&serde_json::to_value(crd).unwrap(), &mut found);
         }
         assert!(found.contains(&"disabled".to_owned()), "{found:?}");
         for word in ["y", "n", "yes", "no", "on", "off", "true", "false", "null"] {
@@ -290,26 +290,26 @@ mod tests {
             json!({"bootstrap": {"spanning": bootstrap}})
         };
         let list = json!({"static": {"initialCluster": "a=https://a.east.test:2380", "token": "t"}});
-        assert_eq!(refusal(bootstrap(list.clone()), None), None);
-        assert!(refusal(bootstrap(json!({})), None).unwrap().contains("give one of static, discovery and dns"));
+        assert_eq!(cel_error(bootstrap(list.clone()), None), None);
+        assert!(cel_error(bootstrap(json!({})), None).unwrap().contains("give one of static, discovery and dns"));
         let both = json!({"static": list["static"], "discovery": {"url": "u"}});
-        assert!(refusal(bootstrap(both), None).unwrap().contains("give one of static, discovery and dns"));
+        assert!(cel_error(bootstrap(both), None).unwrap().contains("give one of static, discovery and dns"));
         let nobody = json!({"static": list["static"], "members": []});
-        assert!(refusal(bootstrap(nobody), None).unwrap().contains("bootstrap.spanning.members"));
+        assert!(cel_error(bootstrap(nobody), None).unwrap().contains("bootstrap.spanning.members"));
         let twice = json!({"static": list["static"], "members": ["a", "a"]});
-        assert!(refusal(bootstrap(twice), None).unwrap().contains("each name once"));
+        assert!(cel_error(bootstrap(twice), None).unwrap().contains("each name once"));
         let half = json!({"discovery": {"token": "t"}});
-        assert!(refusal(bootstrap(half), None).unwrap().contains("url, or token and endpoints"));
+        assert!(cel_error(bootstrap(half), None).unwrap().contains("url, or token and endpoints"));
         let other = json!({"static": {"initialCluster": "b=https://b.east.test:2380", "token": "t"}});
-        let changed = refusal(bootstrap(other), Some(bootstrap(list.clone()))).unwrap();
+        let changed = cel_error(bootstrap(other), Some(bootstrap(list.clone()))).unwrap();
         assert!(changed.contains("bootstrap can't be changed"), "{changed}");
-        assert!(refusal(json!({}), Some(bootstrap(list))).unwrap().contains("bootstrap can't be changed"));
+        assert!(cel_error(json!({}), Some(bootstrap(list))).unwrap().contains("bootstrap can't be changed"));
     }
 
     #[test]
     fn invalid_auth_settings_are_rejected() {
         let role = |permission: Value| json!({"auth": {"roles": [{"name": "r", "permissions": [permission]}]}});
-        for (spec, words) in [
+        for (spec, expected) in [
             (
                 json!({"auth": {"enabled": true}, "tls": {"client": {"mode": "Disabled"}}}),
                 "auth.enabled needs tls.client",
@@ -326,11 +326,11 @@ mod tests {
             (role(json!({"access": "Read", "prefix": "a", "rangeEnd": "b"})), "rangeEnd needs key"),
             (role(json!({"access": "Read", "key": "b", "rangeEnd": "a"})), "rangeEnd must come after key"),
         ] {
-            let refusal = refusal(spec.clone(), None).unwrap_or_else(|| panic!("{spec} was accepted"));
-            assert!(refusal.contains(words), "{spec}: {refusal}");
+            let error = cel_error(spec.clone(), None).unwrap_or_else(|| panic!("{spec} was accepted"));
+            assert!(error.contains(expected), "{spec}: {error}");
         }
         let fine = json!({"auth": {"enabled": true, "roles": [{"name": "r", "permissions": [{"access": "ReadWrite", "prefix": ""}]}],
         "users": [{"name": "u", "roles": ["r", "root"]}, {"name": "v", "passwordSecret": {"name": "s"}}]}});
-        assert_eq!(refusal(fine, None), None);
+        assert_eq!(cel_error(fine, None), None);
     }
 }

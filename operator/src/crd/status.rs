@@ -128,9 +128,9 @@ pub struct EtcdClusterStatus {
 impl EtcdClusterStatus {
     /// Returns the desired member count when this status was written, or the number of voters if that was 0.
     pub fn wanted(&self) -> Option<usize> {
-        let said = self.ready.as_ref().and_then(|ready| ready.split_once('/')?.1.parse().ok());
+        let reported = self.ready.as_ref().and_then(|ready| ready.split_once('/')?.1.parse().ok());
         let voters = usize::try_from(self.voters).ok();
-        said.into_iter().chain(voters).find(|wanted| *wanted > 0)
+        reported.into_iter().chain(voters).find(|wanted| *wanted > 0)
     }
 }
 

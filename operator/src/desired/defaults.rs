@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::backup::origin::From;
+use super::backup::origin::BootstrapSource;
 use super::member;
-use super::pod::{self, Build};
+use super::pod::{self, PodParams};
 use crate::crd::EtcdCluster;
 use crate::crd::tls::Mode;
 use crate::digest;
@@ -12,23 +12,23 @@ use crate::digest;
 /// Hashes the operator's version, default image and default pod spec.
 pub fn id(image: &str) -> String {
     let release = env!("CARGO_PKG_VERSION");
-    digest::short(format!("{release} {image} {}", intent(image).unwrap_or_default()))
+    digest::short(format!("{release} {image} {}", default_pod_hash(image).unwrap_or_default()))
 }
 
 /// Returns the pod hash of a member of a cluster with an empty spec.
-fn intent(image: &str) -> Option<String> {
+fn default_pod_hash(image: &str) -> Option<String> {
     let cluster = EtcdCluster::new("any", serde_json::from_value(json!({})).ok()?);
     let member = member::joining(&cluster, "any", Mode::Auto);
-    let build = Build {
+    let params = PodParams {
         image,
-        restart_for: None,
-        certificates: None,
+        restart_hash: None,
+        certificates_hash: None,
         has_peer_certificates: true,
-        from: &From::Nothing,
+        bootstrap_source: &BootstrapSource::Empty,
         worker_image: "",
         volume_bytes: None,
     };
-    Some(pod::intent(&cluster, &member, &build))
+    Some(pod::spec_hash(&cluster, &member, &params))
 }
 
 #[cfg(test)]
@@ -39,6 +39,6 @@ mod tests {
     fn defaults_id_changes_with_default_image() {
         assert_eq!(id("a:v1"), id("a:v1"));
         assert_ne!(id("a:v1"), id("a:v2"));
-        assert!(intent("a:v1").is_some());
+        assert!(default_pod_hash("a:v1").is_some());
     }
 }

@@ -2,7 +2,7 @@
 
 use kube::ResourceExt;
 
-use super::pod::Build;
+use super::pod::PodParams;
 use super::{name, quantity};
 use crate::crd::tls::Mode;
 use crate::crd::{EtcdCluster, EtcdMember};
@@ -10,15 +10,15 @@ use crate::crd::{EtcdCluster, EtcdMember};
 /// etcd's default quota in bytes.
 const DEFAULT_QUOTA: f64 = 2_147_483_648.0;
 /// Names of the volumes with certificates.
-pub const SERVER: &str = "server-tls";
-pub const PEER: &str = "peer-tls";
+pub const SERVER_TLS_VOLUME: &str = "server-tls";
+pub const PEER_TLS_VOLUME: &str = "peer-tls";
 
 /// Returns the directory in which a volume with certificates is mounted.
-pub fn folder(volume: &str) -> String {
+pub fn mount_dir(volume: &str) -> String {
     format!("/etc/etcd/{volume}")
 }
 
-pub fn of(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, build: &Build<'_>) -> Vec<String> {
+pub fn for_member(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, params: &PodParams<'_>) -> Vec<String> {
     let tls = &cluster.spec.tls;
     let clients = format!("{}://0.0.0.0:{}", name::scheme(tls.client.mode), name::CLIENT_PORT);
     // TLS and plain text use the same port.
@@ -26,7 +26,7 @@ pub fn of(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, build: &Bu
         true => format!("{clients},http://0.0.0.0:{}", name::CLIENT_PORT),
         false => clients,
     };
-    let peers = if name::is_secured(&member.spec.peer_url) { "https" } else { "http" };
+    let peers = if name::is_tls(&member.spec.peer_url) { "https" } else { "http" };
     let mut flags: Vec<(&str, String)> = vec![
         ("name", member.name_any()),
         ("data-dir", data_dir.to_owned()),
@@ -37,17 +37,17 @@ pub fn of(cluster: &EtcdCluster, member: &EtcdMember, data_dir: &str, build: &Bu
         ("listen-metrics-urls", format!("http://0.0.0.0:{}", name::METRICS_PORT)),
     ];
     if tls.client.mode != Mode::Disabled {
-        flags.extend(certificates("", SERVER));
+        flags.extend(certificates("", SERVER_TLS_VOLUME));
         flags.push(("client-cert-auth", "true".to_owned()));
     }
-    if build.has_peer_certificates {
-        flags.extend(certificates("peer-", PEER));
+    if params.has_peer_certificates {
+        flags.extend(certificates("peer-", PEER_TLS_VOLUME));
         flags.push(("peer-client-cert-auth", "true".to_owned()));
     }
     let settings = &cluster.spec.etcd;
     let compaction = settings.auto_compaction.as_ref();
     let given = [
-        ("quota-backend-bytes", quota(cluster, build.volume_bytes).map(|bytes| bytes.to_string())),
+        ("quota-backend-bytes", quota(cluster, params.volume_bytes).map(|bytes| bytes.to_string())),
         ("auto-compaction-mode", compaction.map(|value| value.mode.flag().to_owned())),
         ("auto-compaction-retention", compaction.map(|value| value.retention.clone())),
         ("heartbeat-interval", settings.heartbeat_interval_ms.map(|value| value.to_string())),
@@ -81,15 +81,15 @@ pub fn quota_bytes(cluster: &EtcdCluster, volume_bytes: Option<f64>) -> i64 {
     quota(cluster, volume_bytes).unwrap_or(DEFAULT_QUOTA as i64)
 }
 
-fn certificates(plane: &str, volume: &str) -> Vec<(&'static str, String)> {
-    let folder = folder(volume);
-    let flags = match plane {
+fn certificates(flag_prefix: &str, volume: &str) -> Vec<(&'static str, String)> {
+    let dir = mount_dir(volume);
+    let flags = match flag_prefix {
         "" => ["cert-file", "key-file", "trusted-ca-file"],
         _ => ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"],
     };
     flags
         .into_iter()
         .zip(["tls.crt", "tls.key", "ca.crt"])
-        .map(|(flag, file)| (flag, format!("{folder}/{file}")))
+        .map(|(flag, file)| (flag, format!("{dir}/{file}")))
         .collect()
 }

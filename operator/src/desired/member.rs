@@ -17,21 +17,21 @@ use crate::kubernetes::is_owned_by;
 pub fn first(cluster: &EtcdCluster, name: &str) -> EtcdMember {
     let peer_url = name::peer_url(cluster, name, cluster.spec.tls.peer.mode);
     let initial_cluster = format!("{name}={peer_url}");
-    record(cluster, name, peer_url, Begins::Forming, Some(initial_cluster))
+    new_member(cluster, name, peer_url, Begins::Forming, Some(initial_cluster))
 }
 
 /// Returns the bootstrap member of an EtcdRestore.
-pub fn first_under(cluster: &EtcdCluster, restore_uid: &str) -> EtcdMember {
-    let mut member = first(cluster, &name::first_under(&cluster.name_any(), restore_uid));
+pub fn first_for_restore(cluster: &EtcdCluster, restore_uid: &str) -> EtcdMember {
+    let mut member = first(cluster, &name::bootstrap_member(&cluster.name_any(), restore_uid));
     member.spec.incarnation = Some(restore_uid.to_owned());
     member
 }
 
 /// Returns an initial member of a cluster that spans several Kubernetes clusters. All of them share the cluster token.
-pub fn founding(cluster: &EtcdCluster, spanning: &Spanning, name: &str) -> EtcdMember {
+pub fn initial_spanning(cluster: &EtcdCluster, spanning: &Spanning, name: &str) -> EtcdMember {
     let peer_url = name::peer_url(cluster, name, cluster.spec.tls.peer.mode);
     let list = spanning.static_list.as_ref().map(|list| list.initial_cluster.clone()).unwrap_or_default();
-    let mut member = record(cluster, name, peer_url, Begins::Forming, Some(list));
+    let mut member = new_member(cluster, name, peer_url, Begins::Forming, Some(list));
     let dns = spanning.dns.as_ref().map(|dns| &dns.token);
     if let Some(token) = spanning.static_list.as_ref().map(|list| &list.token).or(dns) {
         member.spec.token.clone_from(token);
@@ -41,18 +41,18 @@ pub fn founding(cluster: &EtcdCluster, spanning: &Spanning, name: &str) -> EtcdM
 
 /// Returns a member that joins an existing cluster.
 pub fn joining(cluster: &EtcdCluster, name: &str, peers: Mode) -> EtcdMember {
-    record(cluster, name, name::peer_url(cluster, name, peers), Begins::Joining, None)
+    new_member(cluster, name, name::peer_url(cluster, name, peers), Begins::Joining, None)
 }
 
 /// Returns a member for the retained PVC of an earlier EtcdCluster of the same name. Its ID is read from the member
 /// list later.
-pub fn returning(cluster: &EtcdCluster, name: &str) -> EtcdMember {
+pub fn from_retained_pvc(cluster: &EtcdCluster, name: &str) -> EtcdMember {
     let mut member = first(cluster, name);
     member.spec.begins = Begins::Joined;
     member
 }
 
-fn record(
+fn new_member(
     cluster: &EtcdCluster,
     name: &str,
     peer_url: String,
@@ -85,8 +85,8 @@ pub fn owner(cluster: &EtcdCluster) -> Option<OwnerReference> {
 }
 
 /// Returns whether the EtcdMember belongs to this cluster, and not to an earlier one of the same name.
-pub fn is_own(cluster: &EtcdCluster, record: &EtcdMember) -> bool {
-    is_owned_by(record, cluster.metadata.uid.as_deref())
+pub fn belongs_to(cluster: &EtcdCluster, member: &EtcdMember) -> bool {
+    is_owned_by(member, cluster.metadata.uid.as_deref())
 }
 
 /// Returns the labels of all objects that belong to a member.

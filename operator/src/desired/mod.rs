@@ -28,8 +28,8 @@ mod tests {
     use kube::ResourceExt;
     use serde_json::{Value, json};
 
-    use super::backup::origin::From;
-    use super::backup::worker::Errand;
+    use super::backup::origin::BootstrapSource;
+    use super::backup::worker::BackupCommand;
     use super::backup::{fetch, job, origin};
     use super::platform::Platform;
     use super::{member, monitor, pod, services, volume};
@@ -38,12 +38,12 @@ mod tests {
     use crate::crd::tls::Mode;
     use crate::crd::{EtcdCluster, EtcdMember, EtcdRestore, label};
 
-    const BUILD: pod::Build<'static> = pod::Build {
+    const PARAMS: pod::PodParams<'static> = pod::PodParams {
         image: "image:1",
-        restart_for: None,
-        certificates: None,
+        restart_hash: None,
+        certificates_hash: None,
         has_peer_certificates: true,
-        from: &From::Nothing,
+        bootstrap_source: &BootstrapSource::Empty,
         worker_image: "worker:1",
         volume_bytes: None,
     };
@@ -61,17 +61,17 @@ mod tests {
         seed
     }
 
-    fn made(spec: Value) -> Value {
+    fn pod_json(spec: Value) -> Value {
         let cluster = cluster(spec);
-        let build = pod::Build { has_peer_certificates: cluster.spec.tls.peer.mode != Mode::Disabled, ..BUILD };
-        serde_json::to_value(pod::pod(&cluster, &seed(&cluster), &build)).unwrap()
+        let params = pod::PodParams { has_peer_certificates: cluster.spec.tls.peer.mode != Mode::Disabled, ..PARAMS };
+        serde_json::to_value(pod::pod(&cluster, &seed(&cluster), &params)).unwrap()
     }
 
     fn flags(pod: &Value) -> Vec<String> {
         serde_json::from_value(pod["spec"]["containers"][0]["args"].clone()).unwrap()
     }
 
-    fn intent(pod: &Value) -> String {
+    fn pod_hash(pod: &Value) -> String {
         pod["metadata"]["annotations"][label::INTENT].as_str().unwrap().to_owned()
     }
 
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn pod_has_identity_flags_and_bootstrap_env() {
-        let pod = made(json!({}));
+        let pod = pod_json(json!({}));
         let flags = flags(&pod);
         for flag in [
             "--name=a-x7k2p",
@@ -131,7 +131,7 @@ mod tests {
         for begins in [Begins::Joining, Begins::Joined] {
             let mut member = seed(&cluster);
             member.spec.begins = begins;
-            let pod = serde_json::to_value(pod::pod(&cluster, &member, &BUILD)).unwrap();
+            let pod = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
             assert_eq!(pod["spec"]["containers"][0]["env"][1]["value"], "existing");
             assert_eq!(pod["metadata"]["annotations"][label::STATE], Value::Null);
         }
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn settings_become_flags_with_extra_args_last() {
-        let pod = made(json!({
+        let pod = pod_json(json!({
             "tls": {"client": {"mode": "Disabled"}, "peer": {"mode": "Disabled"}},
             "etcd": {"quotaBackendBytes": 4294967296i64, "heartbeatIntervalMs": 50, "autoCompaction": {"retention": "1h"},
                 "extraArgs": ["--max-learners=2"]},
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn quota_is_half_of_volume_below_4_gib() {
         for (size, quota) in [("1Gi", Some("536870912")), ("4Gi", None), ("8Gi", None)] {
-            let flags = flags(&made(json!({"storage": {"size": size}})));
+            let flags = flags(&pod_json(json!({"storage": {"size": size}})));
             let found = flags.iter().find_map(|flag| flag.strip_prefix("--quota-backend-bytes="));
             assert_eq!(found, quota, "of {size}");
         }
@@ -172,22 +172,22 @@ mod tests {
     fn quota_grows_only_after_pvcs_expand() {
         let cluster = cluster(json!({"storage": {"size": "3Gi"}}));
         for (volume_bytes, quota) in [(None, 3 << 29), (Some(1_073_741_824.0), 1 << 29), (Some(5e9), 3 << 29)] {
-            let build = pod::Build { volume_bytes, ..BUILD };
-            let flags = flags(&serde_json::to_value(pod::pod(&cluster, &seed(&cluster), &build)).unwrap());
+            let params = pod::PodParams { volume_bytes, ..PARAMS };
+            let flags = flags(&serde_json::to_value(pod::pod(&cluster, &seed(&cluster), &params)).unwrap());
             assert!(flags.contains(&format!("--quota-backend-bytes={quota}")), "{volume_bytes:?}: {flags:?}");
         }
     }
 
     #[test]
     fn allow_plaintext_serves_http_and_https_on_one_port() {
-        let flags = flags(&made(json!({"tls": {"client": {"allowPlaintext": true}}})));
+        let flags = flags(&pod_json(json!({"tls": {"client": {"allowPlaintext": true}}})));
         let listen = "--listen-client-urls=https://0.0.0.0:2379,http://0.0.0.0:2379";
         assert!(flags.iter().any(|flag| flag == listen), "{flags:?}");
     }
 
     #[test]
     fn pod_meets_restricted_pod_security_standard() {
-        let spec = &made(json!({}))["spec"];
+        let spec = &pod_json(json!({}))["spec"];
         assert_eq!(spec["securityContext"]["runAsNonRoot"], true);
         assert_eq!(spec["securityContext"]["seccompProfile"]["type"], "RuntimeDefault");
         assert_eq!(spec["automountServiceAccountToken"], false);
@@ -203,7 +203,7 @@ mod tests {
         let context = |template: Value| {
             let cluster = cluster(json!({"podTemplate": template}));
             let platform = Platform { assigns_ids: Some(true), ..Platform::default() };
-            let pod = platform.fit(pod::pod(&cluster, &seed(&cluster), &BUILD));
+            let pod = platform.apply(pod::pod(&cluster, &seed(&cluster), &PARAMS));
             json!(pod.spec.unwrap().security_context)
         };
         let own = context(json!({}));
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn member_with_pvc_is_safe_to_evict_by_default() {
-        let annotation = |spec: Value| made(spec)["metadata"]["annotations"][label::EVICTABLE].clone();
+        let annotation = |spec: Value| pod_json(spec)["metadata"]["annotations"][label::EVICTABLE].clone();
         assert_eq!(annotation(json!({})), "true");
         assert_eq!(annotation(json!({"podTemplate": {"annotations": {label::EVICTABLE: "false"}}})), "false");
         assert_eq!(annotation(json!({"storage": {"medium": "Memory"}})), Value::Null);
@@ -225,10 +225,10 @@ mod tests {
 
     #[test]
     fn fetch_pod_is_not_safe_to_evict() {
-        for (annotations, left) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))] {
+        for (annotations, expected) in [(json!({}), Value::Null), (json!({label::EVICTABLE: "false"}), json!("false"))] {
             let cluster = cluster(json!({"podTemplate": {"annotations": annotations}}));
-            let template = fetch::alone(pod::pod(&cluster, &seed(&cluster), &BUILD), BTreeMap::new());
-            assert_eq!(json!(template)["metadata"]["annotations"][label::EVICTABLE], left);
+            let template = fetch::standalone_pod(pod::pod(&cluster, &seed(&cluster), &PARAMS), BTreeMap::new());
+            assert_eq!(json!(template)["metadata"]["annotations"][label::EVICTABLE], expected);
         }
     }
 
@@ -236,55 +236,55 @@ mod tests {
     fn computed_pod_hash_matches_pod_annotation() {
         let cluster = cluster(json!({"podTemplate": {"labels": {"a": "b"}, "annotations": {"c": "d"}}}));
         let member = seed(&cluster);
-        let found = pod::pod(&cluster, &member, &BUILD).annotations()[label::INTENT].clone();
-        assert_eq!(found, pod::intent(&cluster, &member, &BUILD));
+        let found = pod::pod(&cluster, &member, &PARAMS).annotations()[label::INTENT].clone();
+        assert_eq!(found, pod::spec_hash(&cluster, &member, &PARAMS));
     }
 
     #[test]
     fn pod_hash_changes_only_when_restart_is_needed() {
-        let same = intent(&made(json!({})));
-        assert_eq!(intent(&made(json!({"replicas": 5}))), same);
+        let same = pod_hash(&pod_json(json!({})));
+        assert_eq!(pod_hash(&pod_json(json!({"replicas": 5}))), same);
         // These need a new pod, because tools such as sidecar injectors read labels and annotations only at pod
         // creation.
-        assert_ne!(intent(&made(json!({"podTemplate": {"labels": {"team": "x"}}}))), same);
-        assert_ne!(intent(&made(json!({"podTemplate": {"annotations": {"quorate.io/restarted-at": "now"}}}))), same);
-        assert_ne!(intent(&made(json!({"etcd": {"logLevel": "debug"}}))), same);
-        assert_ne!(intent(&made(json!({"resources": {"limits": {"memory": "1Gi"}}}))), same);
+        assert_ne!(pod_hash(&pod_json(json!({"podTemplate": {"labels": {"team": "x"}}}))), same);
+        assert_ne!(pod_hash(&pod_json(json!({"podTemplate": {"annotations": {"quorate.io/restarted-at": "now"}}}))), same);
+        assert_ne!(pod_hash(&pod_json(json!({"etcd": {"logLevel": "debug"}}))), same);
+        assert_ne!(pod_hash(&pod_json(json!({"resources": {"limits": {"memory": "1Gi"}}}))), same);
 
         let cluster = cluster(json!({}));
         let mut joined = seed(&cluster);
         joined.spec.begins = Begins::Joined;
-        assert_eq!(intent(&serde_json::to_value(pod::pod(&cluster, &joined, &BUILD)).unwrap()), same);
+        assert_eq!(pod_hash(&serde_json::to_value(pod::pod(&cluster, &joined, &PARAMS)).unwrap()), same);
         // Members hot-reload certificates, but some need a restart to load a new CA.
-        let build = |build| serde_json::to_value(pod::pod(&cluster, &joined, &build)).unwrap();
-        let noted = build(pod::Build { certificates: Some("c0ffee"), ..BUILD });
+        let params = |params| serde_json::to_value(pod::pod(&cluster, &joined, &params)).unwrap();
+        let annotated = params(pod::PodParams { certificates_hash: Some("c0ffee"), ..PARAMS });
         assert_eq!(
-            (intent(&noted), &noted["metadata"]["annotations"][label::CERTIFICATES]),
+            (pod_hash(&annotated), &annotated["metadata"]["annotations"][label::CERTIFICATES]),
             (same.clone(), &json!("c0ffee"))
         );
-        assert_ne!(intent(&build(pod::Build { restart_for: Some("c0ffee"), ..BUILD })), same);
+        assert_ne!(pod_hash(&params(pod::PodParams { restart_hash: Some("c0ffee"), ..PARAMS })), same);
     }
 
     #[test]
     fn pvc_has_no_owner_and_pod_is_owned_by_etcd_member() {
         let cluster = cluster(json!({"storage": {"storageClassName": ""}}));
         let member = seed(&cluster);
-        let claim = volume::claim(&cluster, &member);
-        assert_eq!(claim.name_any(), "data-a-x7k2p");
-        assert_eq!(claim.metadata.owner_references, None);
-        assert!(!claim.labels().contains_key(volume::RELEASE), "Argo CD prunes ownerless objects with this label");
-        assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=false");
-        assert_eq!(claim.spec.unwrap().storage_class_name.as_deref(), Some(""), "empty must differ from unset");
-        let owners = pod::pod(&cluster, &member, &BUILD).metadata.owner_references.unwrap();
+        let pvc = volume::pvc(&cluster, &member);
+        assert_eq!(pvc.name_any(), "data-a-x7k2p");
+        assert_eq!(pvc.metadata.owner_references, None);
+        assert!(!pvc.labels().contains_key(volume::INSTANCE_LABEL), "Argo CD prunes ownerless objects with this label");
+        assert_eq!(pvc.annotations()["argocd.argoproj.io/sync-options"], "Prune=false");
+        assert_eq!(pvc.spec.unwrap().storage_class_name.as_deref(), Some(""), "empty must differ from unset");
+        let owners = pod::pod(&cluster, &member, &PARAMS).metadata.owner_references.unwrap();
         assert_eq!((owners[0].kind.as_str(), owners[0].uid.as_str()), ("EtcdMember", "member-uid"));
     }
 
     /// Returns the endpoint and the target labels of a cluster's PodMonitor.
-    fn monitored(name: &str, asked: Value) -> (Value, Value) {
+    fn monitored(name: &str, settings: Value) -> (Value, Value) {
         let mut cluster = cluster(json!({}));
         cluster.metadata.name = Some(name.to_owned());
-        let asked: PodMonitor = serde_json::from_value(asked).unwrap();
-        let monitor = json!(monitor::pod_monitor(&cluster, &asked));
+        let settings: PodMonitor = serde_json::from_value(settings).unwrap();
+        let monitor = json!(monitor::pod_monitor(&cluster, &settings));
         (monitor["spec"]["podMetricsEndpoints"][0].clone(), monitor["spec"]["podTargetLabels"].clone())
     }
 
@@ -298,10 +298,10 @@ mod tests {
     /// etcd's alerting rules select jobs by `.*etcd.*`, and aggregate members `without (instance, pod)`.
     #[test]
     fn pod_monitor_omits_member_target_label_for_etcd_alert_rules() {
-        for (name, asked, job) in
+        for (name, settings, job) in
             [("a", json!({"job": "etcd/a"}), json!("etcd/a")), ("my-etcd", json!({}), Value::Null)]
         {
-            let (endpoint, labels) = monitored(name, asked);
+            let (endpoint, labels) = monitored(name, settings);
             assert_eq!((&endpoint["relabelings"][0]["replacement"], &labels), (&job, &json!([label::CLUSTER])));
             let member = json!([{"sourceLabels": ["pod"], "targetLabel": "quorate_io_member"}]);
             assert_eq!(endpoint["metricRelabelings"], member);
@@ -309,10 +309,10 @@ mod tests {
     }
 
     /// Returns the command line and the environment of a container that uses this store.
-    fn errand(store: Value, worker: Value) -> (Vec<String>, Value) {
-        let mut errand = Errand::new("take");
-        errand.store(&serde_json::from_value(store).unwrap(), "ns", "a");
-        let container = errand.container("worker:1", &serde_json::from_value(worker).unwrap());
+    fn args_and_env(store: Value, worker: Value) -> (Vec<String>, Value) {
+        let mut command = BackupCommand::new("take");
+        command.store(&serde_json::from_value(store).unwrap(), "ns", "a");
+        let container = command.container("worker:1", &serde_json::from_value(worker).unwrap());
         (container.args.unwrap(), json!(container.env))
     }
 
@@ -320,7 +320,7 @@ mod tests {
     fn store_options_come_only_from_spec() {
         let option = |store: Value, key: &str| {
             let start = format!("--store-option={key}=");
-            errand(store, json!({})).0.iter().find_map(|flag| Some(flag.strip_prefix(&start)?.to_owned()))
+            args_and_env(store, json!({})).0.iter().find_map(|flag| Some(flag.strip_prefix(&start)?.to_owned()))
         };
         // With IAM workload identity, the region is injected into the pod's environment.
         assert_eq!(option(json!({"s3": {"bucket": "b"}}), "aws_region"), None);
@@ -346,18 +346,18 @@ mod tests {
     #[test]
     fn backup_container_gets_extra_env_without_duplicates() {
         let proxy = json!([{"name": "HTTPS_PROXY", "value": "http://proxy.test:3128"}]);
-        assert_eq!(errand(json!({"s3": {"bucket": "b"}}), json!({"extraEnv": proxy})).1, proxy);
+        assert_eq!(args_and_env(json!({"s3": {"bucket": "b"}}), json!({"extraEnv": proxy})).1, proxy);
         // `extraEnv` replaces the operator's variable of the same name.
         let token = json!([{"name": "AWS_SESSION_TOKEN", "value": "t"}]);
         let store = json!({"s3": {"bucket": "b", "credentialsSecret": "keys"}});
-        let names = errand(store, json!({"extraEnv": token})).1;
+        let names = args_and_env(store, json!({"extraEnv": token})).1;
         let names: Vec<&Value> = names.as_array().unwrap().iter().map(|variable| &variable["name"]).collect();
         assert_eq!(names, ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]);
     }
 
     #[test]
     fn memory_medium_uses_storage_size_as_size_limit() {
-        let pod = made(json!({"storage": {"medium": "Memory", "size": "2Gi"}}));
+        let pod = pod_json(json!({"storage": {"medium": "Memory", "size": "2Gi"}}));
         assert_eq!(
             pod["spec"]["volumes"][0],
             json!({"name": "data", "emptyDir": {"medium": "Memory", "sizeLimit": "2Gi"}})
@@ -367,7 +367,7 @@ mod tests {
     #[test]
     fn pre_stop_sleep_is_at_most_third_of_grace_period() {
         for (given, seconds) in [(30, json!(3)), (6, json!(2)), (2, Value::Null)] {
-            let pod = made(json!({"podTemplate": {"terminationGracePeriodSeconds": given}}));
+            let pod = pod_json(json!({"podTemplate": {"terminationGracePeriodSeconds": given}}));
             assert_eq!(pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"], seconds, "of {given}");
         }
     }
@@ -395,8 +395,8 @@ mod tests {
     #[test]
     fn pdb_keeps_quorum_of_larger_of_current_and_desired_size() {
         for (wanted, voting, floor) in [(3, 3, 2), (1, 5, 3), (5, 3, 3), (1, 1, 1), (2, 2, 2)] {
-            let budget = services::budget(&cluster(json!({"replicas": wanted})), voting, 0, false);
-            let found = serde_json::to_value(budget.spec.unwrap().min_available).unwrap();
+            let pdb = services::pdb(&cluster(json!({"replicas": wanted})), voting, 0, false);
+            let found = serde_json::to_value(pdb.spec.unwrap().min_available).unwrap();
             assert_eq!(found, json!(floor), "{wanted} wanted, {voting} voting");
         }
     }
@@ -404,9 +404,9 @@ mod tests {
     #[test]
     fn pdb_blocks_eviction_when_it_would_lose_data() {
         let cluster = cluster(json!({"replicas": 3, "disruption": {"unhealthyPodEvictionPolicy": "AlwaysAllow"}}));
-        let budget = serde_json::to_value(services::budget(&cluster, 3, 2, true)).unwrap();
-        assert_eq!(budget["spec"]["minAvailable"], 3);
-        assert_eq!(budget["spec"]["unhealthyPodEvictionPolicy"], "IfHealthyBudget");
+        let pdb = serde_json::to_value(services::pdb(&cluster, 3, 2, true)).unwrap();
+        assert_eq!(pdb["spec"]["minAvailable"], 3);
+        assert_eq!(pdb["spec"]["unhealthyPodEvictionPolicy"], "IfHealthyBudget");
     }
 
     fn spanning(how: Value) -> EtcdCluster {
@@ -445,8 +445,8 @@ mod tests {
             ),
         ] {
             let cluster = spanning(how);
-            let mut member = member::founding(&cluster, cluster.spec.spanning().unwrap(), "east-1");
-            let first = serde_json::to_value(pod::pod(&cluster, &member, &BUILD)).unwrap();
+            let mut member = member::initial_spanning(&cluster, cluster.spec.spanning().unwrap(), "east-1");
+            let first = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
             let variables = first["spec"]["containers"][0]["env"].as_array().unwrap();
             assert_eq!(variables[0], json!({"name": "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "value": "true"}));
             assert_eq!(variables[1..], *expected.as_array().unwrap());
@@ -454,9 +454,9 @@ mod tests {
             assert!(flags(&first).iter().any(|flag| flag == advertised), "{first:#}");
             // After its first start, the member is like any other.
             member.spec.begins = Begins::Joined;
-            let later = serde_json::to_value(pod::pod(&cluster, &member, &BUILD)).unwrap();
+            let later = serde_json::to_value(pod::pod(&cluster, &member, &PARAMS)).unwrap();
             assert_eq!(later["spec"]["containers"][0]["env"][2]["value"], "existing");
-            assert_eq!(intent(&first), intent(&later));
+            assert_eq!(pod_hash(&first), pod_hash(&later));
         }
     }
 
@@ -464,8 +464,8 @@ mod tests {
     fn pdb_counts_voters_in_other_kubernetes_clusters() {
         let cluster = cluster(json!({"replicas": 1}));
         for (own, elsewhere, floor) in [(1, 2, 0), (2, 1, 1), (3, 2, 1), (3, 0, 2)] {
-            let budget = serde_json::to_value(services::budget(&cluster, own, elsewhere, false)).unwrap();
-            assert_eq!(budget["spec"]["minAvailable"], floor, "{own} here and {elsewhere} elsewhere");
+            let pdb = serde_json::to_value(services::pdb(&cluster, own, elsewhere, false)).unwrap();
+            assert_eq!(pdb["spec"]["minAvailable"], floor, "{own} here and {elsewhere} elsewhere");
         }
     }
 
@@ -474,8 +474,8 @@ mod tests {
         let arguments = |client: &str| {
             let cluster = cluster(json!({"tls": {"client": {"mode": client}}}));
             let store = json!({"store": {"volume": {"claimName": "c"}, "prefix": ""}});
-            let source = origin::Source::of(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
-            origin::errand(&From::Backup(Box::new(source)), &seed(&cluster)).unwrap().0.arguments
+            let source = origin::RestoreSource::from_origin(&serde_json::from_value(store).unwrap(), &cluster, None).unwrap();
+            origin::fetch_command(&BootstrapSource::Backup(Box::new(source)), &seed(&cluster)).unwrap().0.arguments
         };
         let flag = "--refuse-authentication".to_owned();
         assert!(arguments("Disabled").contains(&flag) && !arguments("Auto").contains(&flag));
@@ -487,9 +487,9 @@ mod tests {
         let cluster = cluster(json!({}));
         let origin = json!({"store": {"s3": {"bucket": "b", "credentialsSecret": "keys", "caSecret": "ca"}},
         "encryption": {"identitySecret": "identity"}});
-        let source = origin::Source::of(&serde_json::from_value(origin).unwrap(), &cluster, None).unwrap();
-        let from = From::Backup(Box::new(source));
-        let pod = pod::pod(&cluster, &seed(&cluster), &pod::Build { from: &from, ..BUILD });
+        let source = origin::RestoreSource::from_origin(&serde_json::from_value(origin).unwrap(), &cluster, None).unwrap();
+        let from = BootstrapSource::Backup(Box::new(source));
+        let pod = pod::pod(&cluster, &seed(&cluster), &pod::PodParams { bootstrap_source: &from, ..PARAMS });
         let pod = serde_json::to_value(pod).unwrap();
         let variables = pod["spec"]["initContainers"][0]["env"].as_array().unwrap().iter();
         let volumes = pod["spec"]["volumes"].as_array().unwrap().iter();
@@ -512,29 +512,29 @@ mod tests {
             "serviceAccountName": "reader", "labels": {"azure.workload.identity/use": "true"}, "annotations": {"note": "x"},
             "nodeSelector": {"zone": "z"}, "tolerations": [toleration("batch")], "priorityClassName": "high"}}}}))
     .unwrap();
-        let source = origin::Source::of(&restore.spec.origin, &cluster, None).unwrap();
-        let first = member::first_under(&cluster, "restore-uid");
-        let build = pod::Build { from: &From::Backup(Box::new(source.clone())), ..BUILD };
-        let member = serde_json::to_value(pod::pod(&cluster, &first, &build)).unwrap();
-        let job = serde_json::to_value(job::fetch(&restore, &cluster, &first, source, BUILD.worker_image)).unwrap();
-        let before = &job["spec"]["template"];
+        let source = origin::RestoreSource::from_origin(&restore.spec.origin, &cluster, None).unwrap();
+        let first = member::first_for_restore(&cluster, "restore-uid");
+        let params = pod::PodParams { bootstrap_source: &BootstrapSource::Backup(Box::new(source.clone())), ..PARAMS };
+        let member = serde_json::to_value(pod::pod(&cluster, &first, &params)).unwrap();
+        let job = serde_json::to_value(job::fetch(&restore, &cluster, &first, source, PARAMS.worker_image)).unwrap();
+        let fetch_pod = &job["spec"]["template"];
         for field in ["serviceAccountName", "nodeSelector", "tolerations", "priorityClassName", "securityContext"] {
             assert!(!member["spec"][field].is_null(), "{field} of {member:#}");
-            assert_eq!(before["spec"][field], member["spec"][field], "{field}");
+            assert_eq!(fetch_pod["spec"][field], member["spec"][field], "{field}");
         }
-        assert_eq!(before["spec"]["containers"], member["spec"]["initContainers"]);
-        assert_eq!(before["spec"]["containers"][0]["env"], json!([state("QUORATE_MEMBER_STATE")]));
-        assert_eq!(before["spec"]["nodeSelector"], json!({"disk": "fast", "zone": "z"}));
-        assert_eq!(before["metadata"]["annotations"], json!({"note": "x"}));
-        assert_eq!(before["metadata"]["labels"]["azure.workload.identity/use"], "true");
+        assert_eq!(fetch_pod["spec"]["containers"], member["spec"]["initContainers"]);
+        assert_eq!(fetch_pod["spec"]["containers"][0]["env"], json!([state("QUORATE_MEMBER_STATE")]));
+        assert_eq!(fetch_pod["spec"]["nodeSelector"], json!({"disk": "fast", "zone": "z"}));
+        assert_eq!(fetch_pod["metadata"]["annotations"], json!({"note": "x"}));
+        assert_eq!(fetch_pod["metadata"]["labels"]["azure.workload.identity/use"], "true");
         for label in ["azure.workload.identity/use", "team"] {
-            assert_eq!(before["metadata"]["labels"][label], member["metadata"]["labels"][label], "{label}");
+            assert_eq!(fetch_pod["metadata"]["labels"][label], member["metadata"]["labels"][label], "{label}");
         }
         // Services must not select the pod, and it may share a node with an old member.
-        assert_eq!(before["metadata"]["labels"][label::CLUSTER], Value::Null);
-        assert_eq!(before["spec"]["affinity"], json!({}));
-        let claim = volume::claim_under(&restore, &cluster, &first).unwrap();
-        assert_eq!(before["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], json!(claim.name_any()));
-        assert!(volume::goes_with_restore(&claim) && !volume::goes_with_restore(&volume::claim(&cluster, &first)));
+        assert_eq!(fetch_pod["metadata"]["labels"][label::CLUSTER], Value::Null);
+        assert_eq!(fetch_pod["spec"]["affinity"], json!({}));
+        let pvc = volume::pvc_for_restore(&restore, &cluster, &first).unwrap();
+        assert_eq!(fetch_pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], json!(pvc.name_any()));
+        assert!(volume::is_owned_by_restore(&pvc) && !volume::is_owned_by_restore(&volume::pvc(&cluster, &first)));
     }
 }

@@ -10,11 +10,11 @@ use crate::crd::services::PodMonitor;
 use crate::crd::{EtcdCluster, label};
 
 /// etcd's alerting rules and dashboard select jobs whose name contains this.
-const ETCD: &str = "etcd";
+const ETCD_JOB_MARKER: &str = "etcd";
 /// Prometheus' name for [`label::MEMBER`].
 const MEMBER: &str = "quorate_io_member";
 
-pub fn kind() -> ApiResource {
+pub fn api_resource() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PodMonitor"))
 }
 
@@ -23,25 +23,25 @@ pub fn kind() -> ApiResource {
 /// etcd's alerting rules aggregate `up` without `instance` and `pod`. A per-member target label would make each member
 /// look like a cluster, and each restart like quorum loss. For jobs that those rules select, the member label is
 /// therefore added by metric relabeling, which doesn't apply to `up`.
-pub fn pod_monitor(cluster: &EtcdCluster, asked: &PodMonitor) -> DynamicObject {
+pub fn pod_monitor(cluster: &EtcdCluster, settings: &PodMonitor) -> DynamicObject {
     let name = cluster.name_any();
-    let mut labels = asked.labels.clone();
+    let mut labels = settings.labels.clone();
     labels.extend(cluster_labels(&name));
     let mut endpoint = json!({"port": "metrics", "path": "/metrics"});
-    if let Some(interval) = &asked.interval {
+    if let Some(interval) = &settings.interval {
         endpoint["interval"] = json!(interval);
     }
-    if let Some(job) = &asked.job {
+    if let Some(job) = &settings.job {
         endpoint["relabelings"] = json!([{"targetLabel": "job", "replacement": job}]);
     }
-    let job = asked.job.clone().unwrap_or_else(|| format!("{}/{name}", cluster.namespace().unwrap_or_default()));
+    let job = settings.job.clone().unwrap_or_else(|| format!("{}/{name}", cluster.namespace().unwrap_or_default()));
     let mut target_labels = vec![label::MEMBER, label::CLUSTER];
-    if job.contains(ETCD) {
+    if job.contains(ETCD_JOB_MARKER) {
         target_labels.retain(|one| *one != label::MEMBER);
         // A pod has the name of its member.
         endpoint["metricRelabelings"] = json!([{"sourceLabels": ["pod"], "targetLabel": MEMBER}]);
     }
-    let mut monitor = DynamicObject::new(&name, &kind()).data(json!({"spec": {
+    let mut monitor = DynamicObject::new(&name, &api_resource()).data(json!({"spec": {
         "selector": {"matchLabels": {label::CLUSTER: name}},
         "podTargetLabels": target_labels,
         "podMetricsEndpoints": [endpoint],

@@ -24,7 +24,7 @@ pub fn client(cluster: &str) -> String {
 
 /// Returns the bootstrap member's name for the EtcdCluster or EtcdRestore with this UID. It is deterministic, because a
 /// restore creates the PVC before the member.
-pub fn first_under(cluster: &str, uid: &str) -> String {
+pub fn bootstrap_member(cluster: &str, uid: &str) -> String {
     let suffix: String = digest::short(uid).chars().take(8).collect();
     format!("{cluster}-{suffix}")
 }
@@ -34,7 +34,7 @@ pub fn short_uid(resource: &impl ResourceExt) -> String {
     resource.uid().unwrap_or_default().chars().filter(char::is_ascii_alphanumeric).take(8).collect()
 }
 
-pub const LABEL_VALUE: usize = 63;
+pub const MAX_LABEL_LEN: usize = 63;
 
 /// Truncates a name longer than `limit`, appending a hash to keep it unique.
 pub fn shortened(name: &str, limit: usize) -> String {
@@ -46,7 +46,7 @@ pub fn shortened(name: &str, limit: usize) -> String {
     format!("{}-{hash}", start.trim_end_matches(['.', '-']))
 }
 
-pub fn volume(member: &str) -> String {
+pub fn pvc(member: &str) -> String {
     format!("data-{member}")
 }
 
@@ -75,7 +75,7 @@ pub fn peer_url(cluster: &EtcdCluster, member: &str, mode: Mode) -> String {
     format!("{}://{host}:{PEER_PORT}", scheme(mode))
 }
 
-pub fn is_secured(url: &str) -> bool {
+pub fn is_tls(url: &str) -> bool {
     url.starts_with("https://")
 }
 
@@ -103,6 +103,6 @@ pub fn root_secret(cluster: &str) -> String {
     format!("{cluster}-root")
 }
 
-pub fn authority_secret(cluster: &str) -> String {
+pub fn ca_secret(cluster: &str) -> String {
     format!("{cluster}-ca")
 }

@@ -9,9 +9,9 @@ use super::backup::worker;
 use super::pod::{restricted, variable};
 
 /// Registry of the default images.
-const REGISTRY: &str = "ghcr.io/";
+const DEFAULT_REGISTRY: &str = "ghcr.io/";
 /// Hosts that always bypass the proxy: in-cluster Services and cloud metadata endpoints.
-const DIRECT: &str = ".svc,.cluster.local,169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
+const DEFAULT_NO_PROXY: &str = ".svc,.cluster.local,169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
 
 /// Setting of [`Platform::assigns_ids`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -24,7 +24,7 @@ pub enum AssignsIds {
 
 impl AssignsIds {
     /// Returns `None` for autodetection.
-    pub fn given(self) -> Option<bool> {
+    pub fn explicit(self) -> Option<bool> {
         match self {
             Self::Auto => None,
             Self::True => Some(true),
@@ -51,7 +51,7 @@ pub fn proxy(https: Option<String>, http: Option<String>, exceptions: Option<Str
     let proxies = [("HTTPS_PROXY", https.filter(is_given)), ("HTTP_PROXY", http.filter(is_given))];
     let mut variables: Vec<EnvVar> = proxies.into_iter().filter_map(|(name, url)| Some(variable(name, url?))).collect();
     if !variables.is_empty() {
-        let exceptions = exceptions.filter(is_given).into_iter().chain([DIRECT.to_owned()]);
+        let exceptions = exceptions.filter(is_given).into_iter().chain([DEFAULT_NO_PROXY.to_owned()]);
         variables.push(variable("NO_PROXY", exceptions.collect::<Vec<_>>().join(",")));
     }
     variables
@@ -82,7 +82,7 @@ impl HasPod for Deployment {
 
 impl Platform {
     /// Applies these settings to a pod, without overriding the user's.
-    pub fn fit<T: HasPod>(&self, mut object: T) -> T {
+    pub fn apply<T: HasPod>(&self, mut object: T) -> T {
         let Some(spec) = object.pod() else { return object };
         let own = restricted();
         if self.assigns_ids == Some(true) && spec.security_context.as_ref() == Some(&own) {
@@ -106,7 +106,7 @@ impl Platform {
 
 /// Rewrites an image from the default registry to the registry mirror.
 pub fn mirrored(image: String, mirror: Option<&str>) -> String {
-    match (mirror, image.strip_prefix(REGISTRY)) {
+    match (mirror, image.strip_prefix(DEFAULT_REGISTRY)) {
         (Some(mirror), Some(rest)) => format!("{mirror}/{rest}"),
         _ => image,
     }
@@ -124,7 +124,7 @@ mod tests {
         let names = |given: serde_json::Value| {
             let pod: Pod =
                 serde_json::from_value(json!({"spec": {"containers": [], "imagePullSecrets": given}})).unwrap();
-            let secrets = platform.fit(pod).spec.unwrap().image_pull_secrets.unwrap();
+            let secrets = platform.apply(pod).spec.unwrap().image_pull_secrets.unwrap();
             secrets.into_iter().map(|secret| secret.name).collect::<Vec<_>>()
         };
         assert_eq!(names(json!(null)), ["all"]);
@@ -138,7 +138,7 @@ mod tests {
         let platform = Platform { proxy: proxy(Some(url.clone()), Some(String::new()), None), ..Platform::default() };
         let pod = json!({"spec": {"containers": [{"name": "etcd"}], "initContainers": [
             {"name": worker::CONTAINER, "env": [{"name": "NO_PROXY", "value": "s3.test"}]}]}});
-        let spec = json!(platform.fit(serde_json::from_value::<Pod>(pod).unwrap()).spec);
+        let spec = json!(platform.apply(serde_json::from_value::<Pod>(pod).unwrap()).spec);
         assert_eq!(spec["containers"][0]["env"], json!(null));
         let variables = json!([{"name": "NO_PROXY", "value": "s3.test"}, {"name": "HTTPS_PROXY", "value": url}]);
         assert_eq!(spec["initContainers"][0]["env"], variables);
@@ -150,8 +150,8 @@ mod tests {
             let variables = proxy(Some("http://p.test".to_owned()), None, given.map(str::to_owned));
             variables.last().unwrap().value.clone().unwrap()
         };
-        assert_eq!(exceptions(None), DIRECT);
-        assert_eq!(exceptions(Some("s3.test")), format!("s3.test,{DIRECT}"));
+        assert_eq!(exceptions(None), DEFAULT_NO_PROXY);
+        assert_eq!(exceptions(Some("s3.test")), format!("s3.test,{DEFAULT_NO_PROXY}"));
         assert!(proxy(None, Some(String::new()), Some("s3.test".to_owned())).is_empty());
     }
 

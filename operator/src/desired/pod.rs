@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{Resource, ResourceExt};
 
-use super::backup::origin::From;
+use super::backup::origin::BootstrapSource;
 use super::backup::{fetch, origin};
 use super::{flags, member, name};
 use crate::crd::bootstrap::Spanning;
@@ -27,27 +27,27 @@ use crate::digest;
 pub const CONTAINER: &str = "etcd";
 /// UID in the operator's images. Any other UID works too.
 const USER: i64 = 65532;
-const FORCE: &str = "ETCD_FORCE_NEW_CLUSTER";
+const FORCE_NEW_CLUSTER: &str = "ETCD_FORCE_NEW_CLUSTER";
 /// How long a terminating member keeps serving. kube-proxy needs one or two seconds to remove the endpoint.
-const FAREWELL_SECONDS: i64 = 3;
+const PRE_STOP_SECONDS: i64 = 3;
 /// Values of the annotation [`label::STATE`], and of etcd's flag `--initial-cluster-state`.
 pub const NEW: &str = "new";
 pub const EXISTING: &str = "existing";
-const SKIP_ADDRESSES: &str = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
+const SKIP_SAN_VERIFICATION: &str = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION";
 /// Directory in which the data volume is mounted.
-pub const DATA: &str = "/var/lib/etcd";
+pub const DATA_MOUNT: &str = "/var/lib/etcd";
 
 /// Pod inputs that don't come from the EtcdCluster spec.
-pub struct Build<'a> {
+pub struct PodParams<'a> {
     pub image: &'a str,
     /// Hash of the CAs, if members must restart to read them.
-    pub restart_for: Option<&'a str>,
+    pub restart_hash: Option<&'a str>,
     /// Hash of the certificates in the member's Secrets.
-    pub certificates: Option<&'a str>,
+    pub certificates_hash: Option<&'a str>,
     /// Whether to mount the peer certificate.
     pub has_peer_certificates: bool,
     /// Data that the first member starts from.
-    pub from: &'a From,
+    pub bootstrap_source: &'a BootstrapSource,
     /// Image of the container that fetches this data.
     pub worker_image: &'a str,
     /// Size of the smallest PVC, if any. It is below `storage.size` if the StorageClass can't expand it.
@@ -55,16 +55,16 @@ pub struct Build<'a> {
 }
 
 /// Returns the pod of a member that may start.
-pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Pod {
+pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> Pod {
     let template = &cluster.spec.pod_template;
     let mut labels = template.labels.clone();
     labels.extend(member::labels(&cluster.name_any(), &member.name_any()));
-    let mut spec = spec(cluster, member, build);
-    let mut annotations = annotations(cluster, build);
+    let mut spec = spec(cluster, member, params);
+    let mut annotations = annotations(cluster, params);
     annotations.insert(label::INTENT.to_owned(), hash(cluster, &spec, &annotations));
     // Members hot-reload certificates, so this annotation is excluded from the pod hash.
-    annotations.extend(build.certificates.map(|hash| (label::CERTIFICATES.to_owned(), hash.to_owned())));
-    if may_move(cluster) {
+    annotations.extend(params.certificates_hash.map(|hash| (label::CERTIFICATES.to_owned(), hash.to_owned())));
+    if is_safe_to_evict(cluster) {
         annotations.entry(label::EVICTABLE.to_owned()).or_insert_with(|| "true".to_owned());
     }
     if member.spec.begins == Begins::Forming {
@@ -72,7 +72,7 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Pod
     }
     // Bootstrap variables matter only at the first start, so they are excluded from the pod hash too.
     if let Some(container) = spec.containers.first_mut() {
-        container.env.get_or_insert_default().extend(beginning(cluster, member));
+        container.env.get_or_insert_default().extend(bootstrap_env(cluster, member));
     }
     let mut pod = Pod {
         metadata: ObjectMeta {
@@ -87,22 +87,22 @@ pub fn pod(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Pod
         status: None,
     };
     if member.spec.begins == Begins::Forming
-        && let Some((errand, worker)) = origin::errand(build.from, member)
+        && let Some((command, worker)) = origin::fetch_command(params.bootstrap_source, member)
     {
-        fetch::add(&mut pod, errand, worker, build.worker_image);
+        fetch::add_init_container(&mut pod, command, worker, params.worker_image);
     }
     pod
 }
 
 /// Returns whether the cluster autoscaler may evict members. The PDB preserves quorum, but in-memory data would be
 /// lost.
-pub fn may_move(cluster: &EtcdCluster) -> bool {
+pub fn is_safe_to_evict(cluster: &EtcdCluster) -> bool {
     cluster.spec.storage.medium == Medium::Disk
 }
 
 /// Returns the pod hash, stored in [`label::INTENT`]. It changes when the pod must be recreated.
-pub fn intent(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> String {
-    hash(cluster, &spec(cluster, member, build), &annotations(cluster, build))
+pub fn spec_hash(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> String {
+    hash(cluster, &spec(cluster, member, params), &annotations(cluster, params))
 }
 
 fn hash(cluster: &EtcdCluster, spec: &PodSpec, annotations: &BTreeMap<String, String>) -> String {
@@ -111,34 +111,34 @@ fn hash(cluster: &EtcdCluster, spec: &PodSpec, annotations: &BTreeMap<String, St
 }
 
 /// Returns the annotations that are part of the pod hash.
-fn annotations(cluster: &EtcdCluster, build: &Build<'_>) -> BTreeMap<String, String> {
+fn annotations(cluster: &EtcdCluster, params: &PodParams<'_>) -> BTreeMap<String, String> {
     let mut annotations = cluster.spec.pod_template.annotations.clone();
-    annotations.extend(build.restart_for.map(|hash| (label::TRUST.to_owned(), hash.to_owned())));
+    annotations.extend(params.restart_hash.map(|hash| (label::TRUST.to_owned(), hash.to_owned())));
     annotations
 }
 
-fn beginning(cluster: &EtcdCluster, member: &EtcdMember) -> Vec<EnvVar> {
+fn bootstrap_env(cluster: &EtcdCluster, member: &EtcdMember) -> Vec<EnvVar> {
     if let (Some(spanning), Begins::Forming) = (cluster.spec.spanning(), member.spec.begins)
         && spanning.static_list.is_none()
     {
-        return searching(spanning, member);
+        return discovery_env(spanning, member);
     }
     let key = "ETCD_INITIAL_CLUSTER_STATE";
     let mut variables = vec![
         variable("ETCD_INITIAL_CLUSTER", member.spec.initial_cluster.clone().unwrap_or_default()),
         // The bootstrap member's container may restart in the same pod. If its volume is empty by then, it must not
         // bootstrap a second cluster, so the state comes from a mutable annotation.
-        if member.spec.begins == Begins::Forming { state(key) } else { variable(key, EXISTING.to_owned()) },
+        if member.spec.begins == Begins::Forming { cluster_state_env(key) } else { variable(key, EXISTING.to_owned()) },
         variable("ETCD_INITIAL_CLUSTER_TOKEN", member.spec.token.clone()),
     ];
     if member.spec.begins == Begins::Recovering {
-        variables.push(variable(FORCE, "true".to_owned()));
+        variables.push(variable(FORCE_NEW_CLUSTER, "true".to_owned()));
     }
     variables
 }
 
 /// Returns the variables for bootstrapping by a discovery service or DNS SRV records.
-fn searching(spanning: &Spanning, member: &EtcdMember) -> Vec<EnvVar> {
+fn discovery_env(spanning: &Spanning, member: &EtcdMember) -> Vec<EnvVar> {
     let mut pairs = Vec::new();
     if let Some(discovery) = &spanning.discovery {
         pairs.push(("ETCD_DISCOVERY", discovery.url.clone()));
@@ -156,16 +156,16 @@ fn searching(spanning: &Spanning, member: &EtcdMember) -> Vec<EnvVar> {
 }
 
 /// Returns whether the pod runs with `--force-new-cluster`.
-pub fn is_forced(pod: &Pod) -> bool {
+pub fn forces_new_cluster(pod: &Pod) -> bool {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    containers.flat_map(|container| container.env.iter().flatten()).any(|variable| variable.name == FORCE)
+    containers.flat_map(|container| container.env.iter().flatten()).any(|variable| variable.name == FORCE_NEW_CLUSTER)
 }
 
 fn environment(cluster: &EtcdCluster) -> Vec<EnvVar> {
     // NAT between Kubernetes clusters defeats the check of a peer's address against its SANs, so peers are
     // authenticated by the CA alone. etcd has this flag since 3.6; earlier versions ignore the variable.
-    let translated = cluster.spec.spanning().is_some().then(|| variable(SKIP_ADDRESSES, "true".to_owned()));
-    translated.into_iter().chain(cluster.spec.etcd.extra_env.iter().cloned()).collect()
+    let skip_san = cluster.spec.spanning().is_some().then(|| variable(SKIP_SAN_VERIFICATION, "true".to_owned()));
+    skip_san.into_iter().chain(cluster.spec.etcd.extra_env.iter().cloned()).collect()
 }
 
 pub fn variable(key: &str, value: String) -> EnvVar {
@@ -173,20 +173,20 @@ pub fn variable(key: &str, value: String) -> EnvVar {
 }
 
 /// Returns a downward API variable that reads the annotation [`label::STATE`] at each container start.
-pub fn state(key: &str) -> EnvVar {
+pub fn cluster_state_env(key: &str) -> EnvVar {
     let field_path = format!("metadata.annotations['{}']", label::STATE);
     let field = ObjectFieldSelector { api_version: None, field_path };
     let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
     EnvVar { name: key.to_owned(), value: None, value_from: Some(source) }
 }
 
-fn spec(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> PodSpec {
+fn spec(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> PodSpec {
     let template = &cluster.spec.pod_template;
     let optional = |pairs: &BTreeMap<String, String>| (!pairs.is_empty()).then(|| pairs.clone());
     PodSpec {
-        containers: std::iter::once(container(cluster, member, build)).chain(template.containers.clone()).collect(),
+        containers: std::iter::once(container(cluster, member, params)).chain(template.containers.clone()).collect(),
         init_containers: (!template.init_containers.is_empty()).then(|| template.init_containers.clone()),
-        volumes: Some(volumes(cluster, &member.name_any(), build)),
+        volumes: Some(volumes(cluster, &member.name_any(), params)),
         hostname: Some(member.name_any()),
         subdomain: Some(name::peers(&cluster.name_any())),
         affinity: template.affinity.clone().or_else(|| affinity(cluster)),
@@ -206,7 +206,7 @@ fn spec(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> PodSpe
     }
 }
 
-fn container(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> Container {
+fn container(cluster: &EtcdCluster, member: &EtcdMember, params: &PodParams<'_>) -> Container {
     let port = |name: &str, number| ContainerPort {
         name: Some(name.to_owned()),
         container_port: number,
@@ -214,10 +214,10 @@ fn container(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> C
     };
     Container {
         name: CONTAINER.to_owned(),
-        image: Some(build.image.to_owned()),
+        image: Some(params.image.to_owned()),
         image_pull_policy: cluster.spec.image.pull_policy.map(|policy| format!("{policy:?}")),
         command: Some(vec!["/usr/local/bin/etcd".to_owned()]),
-        args: Some(flags::of(cluster, member, &format!("{DATA}/data"), build)),
+        args: Some(flags::for_member(cluster, member, &format!("{DATA_MOUNT}/data"), params)),
         env: Some(environment(cluster)).filter(|variables| !variables.is_empty()),
         ports: Some(vec![
             port("client", name::CLIENT_PORT),
@@ -225,13 +225,13 @@ fn container(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> C
             port("metrics", name::METRICS_PORT),
         ]),
         resources: Some(cluster.spec.resources.clone()),
-        volume_mounts: Some(mounts(cluster, build)),
+        volume_mounts: Some(mounts(cluster, params)),
         // Allow 30 minutes, because replaying a long WAL is slow.
         startup_probe: Some(probe("/livez", name::METRICS_PORT, 1, 1800)),
         liveness_probe: Some(probe("/livez", name::METRICS_PORT, 10, 6)),
         readiness_probe: Some(probe("/readyz", name::METRICS_PORT, 2, 2)),
-        lifecycle: farewell(cluster.spec.pod_template.termination_grace_period_seconds),
-        security_context: Some(confined()),
+        lifecycle: pre_stop_hook(cluster.spec.pod_template.termination_grace_period_seconds),
+        security_context: Some(unprivileged()),
         // Quorate writes its own termination message. For other images, fall back to the last log lines.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
@@ -239,8 +239,8 @@ fn container(cluster: &EtcdCluster, member: &EtcdMember, build: &Build<'_>) -> C
 }
 
 /// Returns a preStop sleep of at most a third of the grace period. The server needs the rest to shut down.
-fn farewell(grace_period_seconds: i64) -> Option<Lifecycle> {
-    let seconds = FAREWELL_SECONDS.min(grace_period_seconds / 3);
+fn pre_stop_hook(grace_period_seconds: i64) -> Option<Lifecycle> {
+    let seconds = PRE_STOP_SECONDS.min(grace_period_seconds / 3);
     let sleep = LifecycleHandler { sleep: Some(SleepAction { seconds }), ..LifecycleHandler::default() };
     (seconds > 0).then(|| Lifecycle { pre_stop: Some(sleep), ..Lifecycle::default() })
 }
@@ -259,23 +259,23 @@ pub fn probe(path: &str, port: i32, period_seconds: i32, failures: i32) -> Probe
     }
 }
 
-fn secrets(cluster: &EtcdCluster, build: &Build<'_>) -> Vec<(&'static str, String)> {
+fn secrets(cluster: &EtcdCluster, params: &PodParams<'_>) -> Vec<(&'static str, String)> {
     let name = cluster.name_any();
     let mut secrets = Vec::new();
     if cluster.spec.tls.client.mode != Mode::Disabled {
-        secrets.push((flags::SERVER, name::server_secret(&name)));
+        secrets.push((flags::SERVER_TLS_VOLUME, name::server_secret(&name)));
     }
-    if build.has_peer_certificates {
-        secrets.push((flags::PEER, name::peer_secret(&name)));
+    if params.has_peer_certificates {
+        secrets.push((flags::PEER_TLS_VOLUME, name::peer_secret(&name)));
     }
     secrets
 }
 
-fn volumes(cluster: &EtcdCluster, member: &str, build: &Build<'_>) -> Vec<Volume> {
+fn volumes(cluster: &EtcdCluster, member: &str, params: &PodParams<'_>) -> Vec<Volume> {
     let mut data = Volume { name: "data".to_owned(), ..Volume::default() };
     match cluster.spec.storage.medium {
         Medium::Disk => {
-            let claim_name = name::volume(member);
+            let claim_name = name::pvc(member);
             data.persistent_volume_claim =
                 Some(PersistentVolumeClaimVolumeSource { claim_name, ..PersistentVolumeClaimVolumeSource::default() });
         }
@@ -286,7 +286,7 @@ fn volumes(cluster: &EtcdCluster, member: &str, build: &Build<'_>) -> Vec<Volume
             });
         }
     }
-    let secrets = secrets(cluster, build).into_iter().map(|(volume, secret)| Volume {
+    let secrets = secrets(cluster, params).into_iter().map(|(volume, secret)| Volume {
         name: volume.to_owned(),
         secret: Some(SecretVolumeSource {
             secret_name: Some(secret),
@@ -298,17 +298,17 @@ fn volumes(cluster: &EtcdCluster, member: &str, build: &Build<'_>) -> Vec<Volume
     std::iter::once(data).chain(secrets).chain(cluster.spec.pod_template.volumes.clone()).collect()
 }
 
-fn mounts(cluster: &EtcdCluster, build: &Build<'_>) -> Vec<VolumeMount> {
+fn mounts(cluster: &EtcdCluster, params: &PodParams<'_>) -> Vec<VolumeMount> {
     let mount =
         |name: &str, path: String| VolumeMount { name: name.to_owned(), mount_path: path, ..VolumeMount::default() };
-    let secrets = secrets(cluster, build)
+    let secrets = secrets(cluster, params)
         .into_iter()
-        .map(|(volume, _)| VolumeMount { read_only: Some(true), ..mount(volume, flags::folder(volume)) });
-    std::iter::once(mount("data", DATA.to_owned())).chain(secrets).collect()
+        .map(|(volume, _)| VolumeMount { read_only: Some(true), ..mount(volume, flags::mount_dir(volume)) });
+    std::iter::once(mount("data", DATA_MOUNT.to_owned())).chain(secrets).collect()
 }
 
 /// Returns a security context without any privileges.
-pub fn confined() -> SecurityContext {
+pub fn unprivileged() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),
         capabilities: Some(Capabilities { drop: Some(vec!["ALL".to_owned()]), add: None }),
@@ -358,7 +358,7 @@ fn affinity(cluster: &EtcdCluster) -> Option<Affinity> {
 pub fn image(cluster: &EtcdCluster, default: &str) -> String {
     let image = &cluster.spec.image;
     let version = cluster.spec.version.as_ref().map(|version| format!("v{}", version.trim_start_matches('v')));
-    let (default_repository, default_tag) = parts(default);
+    let (default_repository, default_tag) = split_image(default);
     let repository = image.repository.as_deref().unwrap_or(default_repository);
     match (&image.digest, image.tag.as_ref().or(version.as_ref())) {
         (Some(digest), _) => format!("{repository}@{digest}"),
@@ -370,7 +370,7 @@ pub fn image(cluster: &EtcdCluster, default: &str) -> String {
 }
 
 /// Splits the name of an image into its repository and its tag. Drops a digest. The registry may have a port.
-fn parts(image: &str) -> (&str, Option<&str>) {
+fn split_image(image: &str) -> (&str, Option<&str>) {
     let named = image.split_once('@').map_or(image, |(named, _)| named);
     match named.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),

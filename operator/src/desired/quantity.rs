@@ -24,7 +24,7 @@ pub fn bytes(quantity: &Quantity) -> Option<f64> {
 }
 
 /// Rounds up to whole MiB, written in GiB if that is exact.
-pub fn of(bytes: f64) -> Quantity {
+pub fn from_bytes(bytes: f64) -> Quantity {
     let mib = (bytes / 1_048_576.0).ceil();
     let gib = mib / 1024.0;
     Quantity(if gib.fract() > 0.0 { format!("{mib:.0}Mi") } else { format!("{gib:.0}Gi") })
@@ -37,7 +37,7 @@ pub fn largest(sizes: impl IntoIterator<Item = Quantity>) -> Option<Quantity> {
 }
 
 /// Formats a size for display, such as `1.5Gi`.
-pub fn shown(bytes: i64) -> String {
+pub fn format_bytes(bytes: i64) -> String {
     let units = [("Pi", 1_i64 << 50), ("Ti", 1 << 40), ("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
     let unit = units.into_iter().find(|(_, size)| bytes >= *size);
     unit.map_or_else(|| bytes.to_string(), |(name, size)| format!("{:.1}{name}", bytes as f64 / size as f64))
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn quantities_round_up_to_mib_and_compare_by_bytes() {
         for (bytes, text) in [(1.0, "1Mi"), (1.5 * 1_073_741_824.0, "1536Mi"), (12.0 * 1_073_741_824.0, "12Gi")] {
-            assert_eq!(of(bytes).0, text);
+            assert_eq!(from_bytes(bytes).0, text);
         }
         let sizes = ["900Mi", "1G", "x"].map(|size| Quantity(size.to_owned()));
         assert_eq!(largest(sizes), Some(Quantity("1G".to_owned())));

@@ -25,13 +25,13 @@ fn metadata(cluster: &EtcdCluster, name: String) -> ObjectMeta {
 }
 
 /// Returns a selector for all members of the cluster.
-fn all(cluster: &EtcdCluster) -> BTreeMap<String, String> {
+fn member_selector(cluster: &EtcdCluster) -> BTreeMap<String, String> {
     BTreeMap::from([(label::CLUSTER.to_owned(), cluster.name_any())])
 }
 
 /// Returns a selector for all voters of the cluster.
-fn voters(cluster: &EtcdCluster) -> BTreeMap<String, String> {
-    let mut labels = all(cluster);
+fn voter_selector(cluster: &EtcdCluster) -> BTreeMap<String, String> {
+    let mut labels = member_selector(cluster);
     labels.insert(label::VOTER.to_owned(), "true".to_owned());
     labels
 }
@@ -48,7 +48,7 @@ pub fn peers(cluster: &EtcdCluster) -> Service {
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
-            selector: Some(all(cluster)),
+            selector: Some(member_selector(cluster)),
             ports: Some(vec![
                 port("client", name::CLIENT_PORT),
                 port("peer", name::PEER_PORT),
@@ -64,7 +64,7 @@ pub fn peers(cluster: &EtcdCluster) -> Service {
 pub fn client(cluster: &EtcdCluster) -> Service {
     let name = name::client(&cluster.name_any());
     let ports = vec![port("client", name::CLIENT_PORT)];
-    exposed(cluster, name, &cluster.spec.services.client, voters(cluster), ports, false)
+    exposed(cluster, name, &cluster.spec.services.client, voter_selector(cluster), ports, false)
 }
 
 /// Returns the Service for one member. It works before the member is ready, because members in other Kubernetes clusters may have to reach
@@ -85,7 +85,7 @@ fn exposed(
     exposure: &Exposure,
     selector: BTreeMap<String, String>,
     ports: Vec<ServicePort>,
-    even_unready: bool,
+    publish_not_ready: bool,
 ) -> Service {
     let mut metadata = metadata(cluster, name);
     let mut labels = exposure.labels.clone();
@@ -99,7 +99,7 @@ fn exposed(
             type_: Some(format!("{:?}", exposure.kind)),
             selector: Some(selector),
             ports: Some(ports),
-            publish_not_ready_addresses: even_unready.then_some(true),
+            publish_not_ready_addresses: publish_not_ready.then_some(true),
             load_balancer_class: exposure.load_balancer_class.clone(),
             load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
             ip_family_policy: exposure.ip_family_policy.map(|policy| format!("{policy:?}")),
@@ -114,20 +114,20 @@ fn exposed(
 /// delete its data.
 ///
 /// `minAvailable` is an integer, because Kubernetes would recompute a percentage whenever the resource is scaled.
-pub fn budget(cluster: &EtcdCluster, voting: usize, elsewhere: usize, must_all_run: bool) -> PodDisruptionBudget {
+pub fn pdb(cluster: &EtcdCluster, voting: usize, remote_voters: usize, must_all_run: bool) -> PodDisruptionBudget {
     let own = voting.max(usize::try_from(cluster.spec.replicas).unwrap_or_default());
-    let all = own + elsewhere;
+    let all = own + remote_voters;
     let (spare, unhealthy) = if must_all_run {
         (0, Eviction::IfHealthyBudget)
     } else {
         (all - quorum_size(all), cluster.spec.disruption.unhealthy_pod_eviction_policy)
     };
-    let floor = i32::try_from(own.saturating_sub(spare)).unwrap_or(i32::MAX);
+    let min_available = i32::try_from(own.saturating_sub(spare)).unwrap_or(i32::MAX);
     PodDisruptionBudget {
         metadata: metadata(cluster, cluster.name_any()),
         spec: Some(PodDisruptionBudgetSpec {
-            min_available: Some(IntOrString::Int(floor)),
-            selector: Some(LabelSelector { match_labels: Some(voters(cluster)), ..LabelSelector::default() }),
+            min_available: Some(IntOrString::Int(min_available)),
+            selector: Some(LabelSelector { match_labels: Some(voter_selector(cluster)), ..LabelSelector::default() }),
             unhealthy_pod_eviction_policy: Some(format!("{unhealthy:?}")),
             ..PodDisruptionBudgetSpec::default()
         }),

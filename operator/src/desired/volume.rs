@@ -19,25 +19,25 @@ pub fn owners(cluster: &EtcdCluster) -> Vec<OwnerReference> {
 }
 
 /// A label that PVCs must not have: Argo CD prunes ownerless objects that carry it.
-pub const RELEASE: &str = "app.kubernetes.io/instance";
+pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 
 /// Returns the PVC for the first member of an EtcdRestore, before that member exists. Until then, the EtcdRestore owns the PVC. Returns
 /// `None` if the data is kept in memory.
-pub fn claim_under(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember) -> Option<PersistentVolumeClaim> {
-    let mut claim = claim(cluster, member);
-    claim.labels_mut().insert(label::RESTORE.to_owned(), name::shortened(&restore.name_any(), name::LABEL_VALUE));
-    claim.metadata.owner_references = Some(restore.owner_ref(&()).into_iter().collect());
-    (cluster.spec.storage.medium == Medium::Disk).then_some(claim)
+pub fn pvc_for_restore(restore: &EtcdRestore, cluster: &EtcdCluster, member: &EtcdMember) -> Option<PersistentVolumeClaim> {
+    let mut pvc = pvc(cluster, member);
+    pvc.labels_mut().insert(label::RESTORE.to_owned(), name::shortened(&restore.name_any(), name::MAX_LABEL_LEN));
+    pvc.metadata.owner_references = Some(restore.owner_ref(&()).into_iter().collect());
+    (cluster.spec.storage.medium == Medium::Disk).then_some(pvc)
 }
 
 /// Returns whether the PVC would be deleted together with the EtcdRestore that created it.
-pub fn goes_with_restore(claim: &PersistentVolumeClaim) -> bool {
-    claim.owner_references().iter().any(|owner| owner.kind == EtcdRestore::kind(&()))
+pub fn is_owned_by_restore(pvc: &PersistentVolumeClaim) -> bool {
+    pvc.owner_references().iter().any(|owner| owner.kind == EtcdRestore::kind(&()))
 }
 
 /// Returns whether the PVC has the operator's finalizer, which preserves its data after a delete request.
-pub fn is_held(claim: &PersistentVolumeClaim) -> bool {
-    claim.finalizers().iter().any(|holder| holder == label::HELD)
+pub fn has_finalizer(pvc: &PersistentVolumeClaim) -> bool {
+    pvc.finalizers().iter().any(|finalizer| finalizer == label::HELD)
 }
 
 /// Returns the size of a new PVC. With automatic expansion, it is at least as large as the existing ones.
@@ -48,16 +48,16 @@ pub fn size(cluster: &EtcdCluster) -> Quantity {
     quantity::largest(grown.into_iter().chain([storage.size.clone()])).unwrap_or_else(|| storage.size.clone())
 }
 
-pub fn claim(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim {
+pub fn pvc(cluster: &EtcdCluster, member: &EtcdMember) -> PersistentVolumeClaim {
     let storage = &cluster.spec.storage;
     let mut labels = member::labels(&cluster.name_any(), &member.name_any());
-    labels.remove(RELEASE);
+    labels.remove(INSTANCE_LABEL);
     let keep = ("argocd.argoproj.io/sync-options".to_owned(), "Prune=false".to_owned());
     let origin = member.spec.incarnation.clone().or_else(|| cluster.uid());
     let data_of = origin.map(|uid| (label::DATA_OF.to_owned(), uid));
     PersistentVolumeClaim {
         metadata: ObjectMeta {
-            name: Some(name::volume(&member.name_any())),
+            name: Some(name::pvc(&member.name_any())),
             namespace: cluster.namespace(),
             labels: Some(labels),
             annotations: Some(std::iter::once(keep).chain(data_of).collect()),

@@ -11,22 +11,22 @@ use quorate_proto::etcdserverpb::{
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::{CHANGE, Client, Error, QUESTION, Token};
+use super::{PROPOSAL_TIMEOUT, Client, Error, RPC_TIMEOUT, Token};
 
 impl Client {
     fn auth(&self) -> AuthClient<Channel> {
         AuthClient::new(self.channel.clone())
     }
 
-    fn answer<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Error> {
-        answer.map(Response::into_inner).map_err(|status| self.refused(status))
+    fn decode<T>(&self, response: Result<Response<T>, Status>) -> Result<T, Error> {
+        response.map(Response::into_inner).map_err(|status| self.rpc_error(status))
     }
 
     /// Logs in. Returns `None` if the token isn't valid in a header.
     pub async fn authenticate(&self, user: &str, password: &str) -> Result<Option<Token>, Error> {
         let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
-        let answer = self.answer(self.auth().authenticate(self.within(QUESTION, request)).await)?;
-        let mut token: Option<Token> = answer.token.parse().ok();
+        let response = self.decode(self.auth().authenticate(self.request(RPC_TIMEOUT, request)).await)?;
+        let mut token: Option<Token> = response.token.parse().ok();
         token.iter_mut().for_each(|token| token.set_sensitive(true));
         Ok(token)
     }
@@ -37,57 +37,57 @@ impl Client {
     }
 
     pub async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
-        self.answer(self.auth().auth_status(self.within(CHANGE, AuthStatusRequest::default())).await)
+        self.decode(self.auth().auth_status(self.request(PROPOSAL_TIMEOUT, AuthStatusRequest::default())).await)
     }
 
     pub async fn enable_auth(&self) -> Result<(), Error> {
-        self.answer(self.auth().auth_enable(self.within(CHANGE, AuthEnableRequest::default())).await).map(drop)
+        self.decode(self.auth().auth_enable(self.request(PROPOSAL_TIMEOUT, AuthEnableRequest::default())).await).map(drop)
     }
 
     pub async fn disable_auth(&self) -> Result<(), Error> {
-        self.answer(self.auth().auth_disable(self.within(CHANGE, AuthDisableRequest::default())).await).map(drop)
+        self.decode(self.auth().auth_disable(self.request(PROPOSAL_TIMEOUT, AuthDisableRequest::default())).await).map(drop)
     }
 
     pub async fn roles(&self) -> Result<Vec<String>, Error> {
-        let answer = self.auth().role_list(self.within(CHANGE, AuthRoleListRequest::default())).await;
-        Ok(self.answer(answer)?.roles)
+        let response = self.auth().role_list(self.request(PROPOSAL_TIMEOUT, AuthRoleListRequest::default())).await;
+        Ok(self.decode(response)?.roles)
     }
 
     pub async fn permissions(&self, role: &str) -> Result<Vec<Permission>, Error> {
         let request = AuthRoleGetRequest { role: role.to_owned() };
-        Ok(self.answer(self.auth().role_get(self.within(CHANGE, request)).await)?.perm)
+        Ok(self.decode(self.auth().role_get(self.request(PROPOSAL_TIMEOUT, request)).await)?.perm)
     }
 
     pub async fn users(&self) -> Result<Vec<String>, Error> {
-        let answer = self.auth().user_list(self.within(CHANGE, AuthUserListRequest::default())).await;
-        Ok(self.answer(answer)?.users)
+        let response = self.auth().user_list(self.request(PROPOSAL_TIMEOUT, AuthUserListRequest::default())).await;
+        Ok(self.decode(response)?.users)
     }
 
     pub async fn roles_of(&self, user: &str) -> Result<Vec<String>, Error> {
         let request = AuthUserGetRequest { name: user.to_owned() };
-        Ok(self.answer(self.auth().user_get(self.within(CHANGE, request)).await)?.roles)
+        Ok(self.decode(self.auth().user_get(self.request(PROPOSAL_TIMEOUT, request)).await)?.roles)
     }
 
     pub async fn add_role(&self, role: &str) -> Result<(), Error> {
         let request = AuthRoleAddRequest { name: role.to_owned() };
-        self.answer(self.auth().role_add(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().role_add(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     pub async fn delete_role(&self, role: &str) -> Result<(), Error> {
         let request = AuthRoleDeleteRequest { role: role.to_owned() };
-        self.answer(self.auth().role_delete(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().role_delete(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     /// Grants a permission. It replaces an existing permission on the same range.
-    pub async fn allow(&self, role: &str, permission: Permission) -> Result<(), Error> {
+    pub async fn grant_permission(&self, role: &str, permission: Permission) -> Result<(), Error> {
         let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(permission) };
-        self.answer(self.auth().role_grant_permission(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().role_grant_permission(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
-    pub async fn disallow(&self, role: &str, key: &[u8], range_end: &[u8]) -> Result<(), Error> {
+    pub async fn revoke_permission(&self, role: &str, key: &[u8], range_end: &[u8]) -> Result<(), Error> {
         let (key, range_end) = (key.to_vec().into(), range_end.to_vec().into());
         let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
-        self.answer(self.auth().role_revoke_permission(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().role_revoke_permission(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     /// Creates a user. Without a password, the user can authenticate only by certificate.
@@ -99,12 +99,12 @@ impl Client {
             options,
             ..AuthUserAddRequest::default()
         };
-        self.answer(self.auth().user_add(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().user_add(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     pub async fn delete_user(&self, user: &str) -> Result<(), Error> {
         let request = AuthUserDeleteRequest { name: user.to_owned() };
-        self.answer(self.auth().user_delete(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().user_delete(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     pub async fn change_password(&self, user: &str, password: &str) -> Result<(), Error> {
@@ -113,16 +113,16 @@ impl Client {
             password: password.to_owned(),
             ..AuthUserChangePasswordRequest::default()
         };
-        self.answer(self.auth().user_change_password(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().user_change_password(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     pub async fn grant_role(&self, user: &str, role: &str) -> Result<(), Error> {
         let request = AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-        self.answer(self.auth().user_grant_role(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().user_grant_role(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 
     pub async fn revoke_role(&self, user: &str, role: &str) -> Result<(), Error> {
         let request = AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() };
-        self.answer(self.auth().user_revoke_role(self.within(CHANGE, request)).await).map(drop)
+        self.decode(self.auth().user_revoke_role(self.request(PROPOSAL_TIMEOUT, request)).await).map(drop)
     }
 }

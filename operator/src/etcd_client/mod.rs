@@ -28,12 +28,12 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 /// Timeout for connecting and for reads.
-const QUESTION: Duration = Duration::from_secs(3);
+const RPC_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for RPCs that go through Raft. It exceeds etcd's own request timeout, which is 7 s with the default election
 /// timeout.
-const CHANGE: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for RPCs that scan or rewrite the whole database. The member continues the work after it expires.
-const THOROUGH: Duration = Duration::from_secs(60);
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -42,7 +42,7 @@ pub enum Error {
     #[error("{member} can't be reached")]
     Connect { member: String, source: tonic::transport::Error },
     #[error("{member} responded: {}", status.message())]
-    Refused { member: String, status: Box<Status> },
+    Rpc { member: String, status: Box<Status> },
 }
 
 impl Error {
@@ -52,13 +52,13 @@ impl Error {
     }
 
     pub fn etcd_error(&self) -> Option<EtcdError> {
-        let Self::Refused { status, .. } = self else { return None };
+        let Self::Rpc { status, .. } = self else { return None };
         EtcdError::of(status.message())
     }
 
     /// Returns true if connecting failed for a reason other than ECONNREFUSED. The member may then be healthy but
     /// partitioned from the operator.
-    pub fn leaves_doubt(&self) -> bool {
+    pub fn may_be_partitioned(&self) -> bool {
         let Self::Connect { source, .. } = self else { return false };
         let first: &(dyn std::error::Error + 'static) = source;
         let mut causes = std::iter::successors(Some(first), |cause| cause.source());
@@ -71,14 +71,14 @@ impl Error {
 /// Address of a member. The operator connects to the IP address, because the DNS name may not exist yet. The certificate must be valid for
 /// `host`.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub struct MemberEndpoint {
     pub member: String,
     pub address: IpAddr,
     pub port: u16,
     pub host: String,
-    /// Whether the client port uses TLS. `has_secured_peers` is the same for the peer port.
-    pub is_secured: bool,
-    pub has_secured_peers: bool,
+    /// Whether the client port uses TLS. `has_peer_tls` is the same for the peer port.
+    pub is_tls: bool,
+    pub has_peer_tls: bool,
 }
 
 /// An auth token from the Authenticate RPC.
@@ -89,13 +89,13 @@ pub type Token = AsciiMetadataValue;
 pub struct Client {
     member: String,
     channel: Channel,
-    is_secured: bool,
+    is_tls: bool,
     token: Option<Token>,
 }
 
 impl Client {
     /// Connects to a member of this cluster, with TLS if `tls` is given.
-    pub async fn connect(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
+    pub async fn connect(target: &MemberEndpoint, tls: Option<Arc<ClientConfig>>) -> Result<Self, Error> {
         let address = Address::parse(&format!("{}:{}", target.host, target.port), tls.is_some());
         Self::open(&target.member, address.map(|address| address.with_ip(target.address)), tls).await
     }
@@ -115,115 +115,115 @@ impl Client {
             Ok(address) => address,
             Err(source) => return Err(Error::Address { member, source }),
         };
-        let is_secured = address.is_tls();
+        let is_tls = address.is_tls();
         let dial = tls.map(|config| Dialer::new(Connector::fixed(config))).unwrap_or_default();
-        let endpoint = grpc::endpoint(&address).connect_timeout(QUESTION);
+        let endpoint = grpc::endpoint(&address).connect_timeout(RPC_TIMEOUT);
         match endpoint.connect_with_connector(dial.connector(address)).await {
-            Ok(channel) => Ok(Self { member, channel, is_secured, token: None }),
+            Ok(channel) => Ok(Self { member, channel, is_tls, token: None }),
             Err(source) => Err(Error::Connect { member, source }),
         }
     }
 
     /// Returns whether the connection uses TLS, in which case the certificate's CN authenticates the operator.
-    pub fn is_secured(&self) -> bool {
-        self.is_secured
+    pub fn is_tls(&self) -> bool {
+        self.is_tls
     }
 
     pub fn member(&self) -> &str {
         &self.member
     }
 
-    fn refused(&self, status: Status) -> Error {
-        Error::Refused { member: self.member.clone(), status: Box::new(status) }
+    fn rpc_error(&self, status: Status) -> Error {
+        Error::Rpc { member: self.member.clone(), status: Box::new(status) }
     }
 
     pub async fn status(&self) -> Result<StatusResponse, Error> {
         let call =
-            MaintenanceClient::new(self.channel.clone()).status(self.within(QUESTION, StatusRequest::default())).await;
-        call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
+            MaintenanceClient::new(self.channel.clone()).status(self.request(RPC_TIMEOUT, StatusRequest::default())).await;
+        call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
     }
 
     /// Returns the member list, read linearizably.
     pub async fn members(&self) -> Result<MemberListResponse, Error> {
-        let request = self.within(QUESTION, MemberListRequest { linearizable: true });
+        let request = self.request(RPC_TIMEOUT, MemberListRequest { linearizable: true });
         let call = ClusterClient::new(self.channel.clone()).member_list(request).await;
-        call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
+        call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
     }
 
     pub async fn add_learner(&self, peer_url: &str) -> Result<(), Error> {
         let request = MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner: true };
-        let call = ClusterClient::new(self.channel.clone()).member_add(self.within(CHANGE, request)).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        let call = ClusterClient::new(self.channel.clone()).member_add(self.request(PROPOSAL_TIMEOUT, request)).await;
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     pub async fn promote(&self, id: u64) -> Result<(), Error> {
-        let request = self.within(CHANGE, MemberPromoteRequest { id });
+        let request = self.request(PROPOSAL_TIMEOUT, MemberPromoteRequest { id });
         let call = ClusterClient::new(self.channel.clone()).member_promote(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     pub async fn update(&self, id: u64, peer_url: &str) -> Result<(), Error> {
-        let request = self.within(CHANGE, MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] });
+        let request = self.request(PROPOSAL_TIMEOUT, MemberUpdateRequest { id, peer_ur_ls: vec![peer_url.to_owned()] });
         let call = ClusterClient::new(self.channel.clone()).member_update(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     pub async fn remove(&self, id: u64) -> Result<(), Error> {
-        let request = self.within(CHANGE, MemberRemoveRequest { id });
+        let request = self.request(PROPOSAL_TIMEOUT, MemberRemoveRequest { id });
         let call = ClusterClient::new(self.channel.clone()).member_remove(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     /// Returns HashKV at `revision`. The hash depends on the compact revision, so this first compacts to `compacted` if
     /// necessary.
     pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<i64, Error> {
-        let ask = async |revision| {
-            let request = self.within(THOROUGH, HashKvRequest { revision });
+        let hash_at = async |revision| {
+            let request = self.request(MAINTENANCE_TIMEOUT, HashKvRequest { revision });
             let call = MaintenanceClient::new(self.channel.clone()).hash_kv(request).await;
-            call.map(tonic::Response::into_inner).map_err(|status| self.refused(status))
+            call.map(tonic::Response::into_inner).map_err(|status| self.rpc_error(status))
         };
-        let said = ask(revision).await?;
-        if said.compact_revision >= compacted {
-            return Ok(said.hash.into());
+        let response = hash_at(revision).await?;
+        if response.compact_revision >= compacted {
+            return Ok(response.hash.into());
         }
         self.compact(compacted).await?;
         // For the revision of the last compaction, the member would return the hash from before the compaction. 0 makes it compute the hash
         // of the current revision.
-        Ok(ask(if compacted == revision { 0 } else { revision }).await?.hash.into())
+        Ok(hash_at(if compacted == revision { 0 } else { revision }).await?.hash.into())
     }
 
     /// Compacts history before `revision`, and waits for the physical compaction.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
-        let request = self.within(THOROUGH, CompactionRequest { revision, physical: true });
+        let request = self.request(MAINTENANCE_TIMEOUT, CompactionRequest { revision, physical: true });
         let call = KvClient::new(self.channel.clone()).compact(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     /// Defragments this member, which may block its other requests meanwhile.
     pub async fn defragment(&self) -> Result<(), Error> {
-        let request = self.within(THOROUGH, DefragmentRequest {});
+        let request = self.request(MAINTENANCE_TIMEOUT, DefragmentRequest {});
         let call = MaintenanceClient::new(self.channel.clone()).defragment(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     /// Disarms the NOSPACE alarm of member `id`.
-    pub async fn clear_alarm(&self, id: u64) -> Result<(), Error> {
+    pub async fn disarm_nospace(&self, id: u64) -> Result<(), Error> {
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Nospace.into());
-        let request = self.within(CHANGE, AlarmRequest { action, member_id: id, alarm });
+        let request = self.request(PROPOSAL_TIMEOUT, AlarmRequest { action, member_id: id, alarm });
         let call = MaintenanceClient::new(self.channel.clone()).alarm(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
     /// Transfers leadership. Only the leader accepts this request.
-    pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        let request = self.within(CHANGE, MoveLeaderRequest { target_id: to });
+    pub async fn move_leader(&self, to: u64) -> Result<(), Error> {
+        let request = self.request(PROPOSAL_TIMEOUT, MoveLeaderRequest { target_id: to });
         let call = MaintenanceClient::new(self.channel.clone()).move_leader(request).await;
-        call.map(drop).map_err(|status| self.refused(status))
+        call.map(drop).map_err(|status| self.rpc_error(status))
     }
 
-    fn within<T>(&self, limit: Duration, message: T) -> Request<T> {
+    fn request<T>(&self, timeout: Duration, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        request.set_timeout(limit);
+        request.set_timeout(timeout);
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.clone());
         }

@@ -12,14 +12,14 @@ use tower::util::MapRequestLayer;
 
 /// Read timeout for requests. Without it, a host or network failure would hang them forever. Admission webhooks may
 /// take 30 s.
-const ANSWER: Duration = Duration::from_secs(35);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 /// Read timeout for watches. The API server closes each watch after 290 s.
-const EVENT: Duration = Duration::from_secs(320);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(320);
 /// The User-Agent. Without it, `metadata.managedFields` shows the manager `unknown`.
 const AGENT: &str = concat!("quorate-operator/", env!("CARGO_PKG_VERSION"));
 
 /// Counters of requests, by their HTTP method.
-pub type Requests = Family<[(&'static str, String); 1], Counter>;
+pub type RequestCounters = Family<[(&'static str, String); 1], Counter>;
 
 #[derive(Clone)]
 pub struct Clients {
@@ -28,16 +28,16 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub async fn connect(counters: &Requests) -> kube::Result<Self> {
+    pub async fn connect(counters: &RequestCounters) -> kube::Result<Self> {
         let config = Config::infer().await.map_err(kube::Error::InferConfig)?;
-        Ok(Self { requests: within(&config, ANSWER, counters)?, watches: within(&config, EVENT, counters)? })
+        Ok(Self { requests: build_client(&config, REQUEST_TIMEOUT, counters)?, watches: build_client(&config, WATCH_TIMEOUT, counters)? })
     }
 }
 
 /// Builds a client with a read timeout and request metrics.
-fn within(config: &Config, silence: Duration, counters: &Requests) -> kube::Result<Client> {
+fn build_client(config: &Config, read_timeout: Duration, counters: &RequestCounters) -> kube::Result<Client> {
     let mut config = config.clone();
-    config.read_timeout = Some(silence);
+    config.read_timeout = Some(read_timeout);
     // Otherwise a pooled connection's idle time would count towards the timeout.
     config.reset_reader_on_write = true;
     config.headers.push((USER_AGENT, HeaderValue::from_static(AGENT)));
@@ -61,8 +61,8 @@ mod tests {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut config = Config::new(format!("http://{}", server.local_addr().unwrap()).parse().unwrap());
         config.root_cert = Some(Vec::new());
-        let counters = Requests::default();
-        let client = within(&config, ANSWER, &counters).unwrap();
+        let counters = RequestCounters::default();
+        let client = build_client(&config, REQUEST_TIMEOUT, &counters).unwrap();
         let request = async {
             let (mut connection, _) = server.accept().await.unwrap();
             let mut request = vec![0; 4096];
@@ -78,11 +78,11 @@ mod tests {
     #[tokio::test]
     async fn request_to_unresponsive_api_server_times_out() {
         // The kernel accepts connections, but nothing responds.
-        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut config = Config::new(format!("http://{}", silent.local_addr().unwrap()).parse().unwrap());
+        let unresponsive = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut config = Config::new(format!("http://{}", unresponsive.local_addr().unwrap()).parse().unwrap());
         config.root_cert = Some(Vec::new());
-        let client = within(&config, Duration::from_millis(100), &Requests::default()).unwrap();
-        let asked = tokio::time::timeout(Duration::from_secs(30), client.apiserver_version()).await;
-        assert!(asked.unwrap().is_err());
+        let client = build_client(&config, Duration::from_millis(100), &RequestCounters::default()).unwrap();
+        let result = tokio::time::timeout(Duration::from_secs(30), client.apiserver_version()).await;
+        assert!(result.unwrap().is_err());
     }
 }

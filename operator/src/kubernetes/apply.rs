@@ -11,17 +11,17 @@ use serde::de::DeserializeOwned;
 use crate::crd::label::FIELD_MANAGER;
 
 /// A namespaced kind.
-pub trait Objects:
+pub trait NamespacedObject:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Serialize + DeserializeOwned + Clone + Debug
 {
 }
-impl<K> Objects for K where
+impl<K> NamespacedObject for K where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Serialize + DeserializeOwned + Clone + Debug
 {
 }
 
 /// Applies the object, forcing conflicts. Fields that it doesn't set keep their other managers' values.
-pub async fn apply<K: Objects>(client: &Client, namespace: &str, object: &K) -> kube::Result<K> {
+pub async fn apply<K: NamespacedObject>(client: &Client, namespace: &str, object: &K) -> kube::Result<K> {
     let api: Api<K> = Api::namespaced(client.clone(), namespace);
     api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await
 }

@@ -6,30 +6,30 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-const OFTEN: Duration = Duration::from_secs(3600);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The last applied object or its hash, and when it was applied, by owner UID and kind.
 #[derive(Default)]
 pub struct Unwatched {
-    made: Mutex<HashMap<Key, Made>>,
+    applied: Mutex<HashMap<Key, LastApplied>>,
 }
 
 type Key = (String, &'static str);
-type Made = (String, Instant);
+type LastApplied = (String, Instant);
 
 impl Unwatched {
-    pub fn is_due(&self, uid: &str, kind: &'static str, wanted: &str) -> bool {
-        let made = self.made.lock();
-        made.get(&(uid.to_owned(), kind)).is_none_or(|(made, at)| made != wanted || at.elapsed() >= OFTEN)
+    pub fn is_due(&self, uid: &str, kind: &'static str, desired: &str) -> bool {
+        let applied = self.applied.lock();
+        applied.get(&(uid.to_owned(), kind)).is_none_or(|(applied, at)| applied != desired || at.elapsed() >= RESYNC_INTERVAL)
     }
 
-    pub fn made(&self, uid: &str, kind: &'static str, wanted: String) {
-        self.made.lock().insert((uid.to_owned(), kind), (wanted, Instant::now()));
+    pub fn record_applied(&self, uid: &str, kind: &'static str, desired: String) {
+        self.applied.lock().insert((uid.to_owned(), kind), (desired, Instant::now()));
     }
 
     /// Drops the entries of all owners not in `uids`.
     pub fn retain(&self, uids: &HashSet<String>) {
-        self.made.lock().retain(|(uid, _), _| uids.contains(uid));
+        self.applied.lock().retain(|(uid, _), _| uids.contains(uid));
     }
 }
 
@@ -41,7 +41,7 @@ mod tests {
     fn object_is_reapplied_when_desired_state_changes() {
         let unwatched = Unwatched::default();
         assert!(unwatched.is_due("a", "PodMonitor", "x"));
-        unwatched.made("a", "PodMonitor", "x".to_owned());
+        unwatched.record_applied("a", "PodMonitor", "x".to_owned());
         assert!(!unwatched.is_due("a", "PodMonitor", "x"));
         assert!(unwatched.is_due("a", "PodMonitor", "y") && unwatched.is_due("a", "Certificate", "x"));
         unwatched.retain(&HashSet::new());

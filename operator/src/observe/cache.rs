@@ -17,8 +17,8 @@ use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
 use super::decode::Decoded;
-use super::faults::Faults;
-use super::kubernetes::{Objects, gather};
+use super::faults::WatchFaults;
+use super::kubernetes::{ClusterObjects, group_by_member};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore, label};
 
 /// Caches of the objects that the operator manages, and of EtcdBackups and EtcdRestores.
@@ -26,40 +26,40 @@ use crate::crd::{EtcdBackup, EtcdCluster, EtcdMember, EtcdRestore, label};
 pub struct Caches {
     pub members: Store<EtcdMember>,
     pub pods: Store<Pod>,
-    pub volumes: Store<PersistentVolumeClaim>,
+    pub pvcs: Store<PersistentVolumeClaim>,
     pub services: Store<Service>,
-    pub budgets: Store<PodDisruptionBudget>,
+    pub pdbs: Store<PodDisruptionBudget>,
     pub backups: Store<EtcdBackup>,
     pub restores: Store<EtcdRestore>,
     /// Undecodable objects and failing watches, including those of the EtcdCluster and EtcdBackupSchedule caches.
-    pub faults: Arc<Faults>,
+    pub faults: Arc<WatchFaults>,
 }
 
 impl Caches {
     /// Returns the members of a cluster, with their pods and PVCs.
-    pub fn objects(&self, cluster: &EtcdCluster) -> Objects {
-        gather(cluster, of(&self.members, cluster), &of(&self.pods, cluster), &of(&self.volumes, cluster))
+    pub fn objects(&self, cluster: &EtcdCluster) -> ClusterObjects {
+        group_by_member(cluster, for_cluster(&self.members, cluster), &for_cluster(&self.pods, cluster), &for_cluster(&self.pvcs, cluster))
     }
 }
 
 /// Returns all objects of one kind that belong to a cluster.
-pub fn of<K>(store: &Store<K>, cluster: &EtcdCluster) -> Vec<K>
+pub fn for_cluster<K>(store: &Store<K>, cluster: &EtcdCluster) -> Vec<K>
 where
     K: Resource<DynamicType = ()> + Clone + 'static,
 {
     let (name, namespace) = (cluster.name_any(), cluster.namespace());
-    let is_its =
+    let is_match =
         |object: &Arc<K>| object.namespace() == namespace && object.labels().get(label::CLUSTER) == Some(&name);
-    store.state().into_iter().filter(is_its).map(Arc::unwrap_or_clone).collect()
+    store.state().into_iter().filter(is_match).map(Arc::unwrap_or_clone).collect()
 }
 
 /// Selects objects that the operator has created.
-pub fn ours() -> watcher::Config {
+pub fn managed_objects() -> watcher::Config {
     watcher::Config::default().labels(&format!("{}={}", label::MANAGED_BY.0, label::MANAGED_BY.1))
 }
 
 /// Selects all objects, for kinds that users create.
-pub fn all() -> watcher::Config {
+pub fn all_objects() -> watcher::Config {
     watcher::Config::default()
 }
 
@@ -84,7 +84,7 @@ pub struct Watches<'a> {
     pub client: &'a Client,
     /// Namespace to watch. `None` means all namespaces.
     pub namespace: Option<&'a str>,
-    pub faults: &'a Arc<Faults>,
+    pub faults: &'a Arc<WatchFaults>,
 }
 
 /// A stream of changed objects.
@@ -92,39 +92,39 @@ pub type Changes<K> = BoxStream<'static, Result<K, watcher::Error>>;
 
 impl Watches<'_> {
     /// Returns a cache, and the stream that fills it and yields each changed object.
-    pub fn cached<K: Watched>(&self, which: watcher::Config) -> (Store<K>, Changes<K>) {
+    pub fn cached<K: Watched>(&self, config: watcher::Config) -> (Store<K>, Changes<K>) {
         let (store, writer) = reflector::store::<K>();
         let (faults, reader) = (self.faults.clone(), store.clone());
         let cached = move |object: &Decoded<K>| {
             let found = reader.get(&ObjectRef::new(&object.name_any()).within(&object.namespace()?));
             found.map(Arc::unwrap_or_clone)
         };
-        let events = self.decoded::<K>(which).filter_map(move |event| {
+        let events = self.decoded::<K>(config).filter_map(move |event| {
             if event.is_err() {
-                faults.failed(&K::kind(&()));
+                faults.record_error(&K::kind(&()));
             }
-            ready(event.map(|event| faults.sort(event, &cached)).transpose())
+            ready(event.map(|event| faults.filter_event(event, &cached)).transpose())
         });
-        let forget = |object: &mut K| object.managed_fields_mut().clear();
-        (store, events.modify(forget).reflect(writer).touched_objects().boxed())
+        let strip_managed_fields = |object: &mut K| object.managed_fields_mut().clear();
+        (store, events.modify(strip_managed_fields).reflect(writer).touched_objects().boxed())
     }
 
     /// Returns an uncached stream of changed objects, skipping undecodable objects.
-    pub fn changes<K: Watched>(&self, which: watcher::Config) -> Changes<K> {
+    pub fn changes<K: Watched>(&self, config: watcher::Config) -> Changes<K> {
         let decoded = |object: Decoded<K>| ready(Ok(object.0.ok()));
-        self.decoded::<K>(which).touched_objects().try_filter_map(decoded).boxed()
+        self.decoded::<K>(config).touched_objects().try_filter_map(decoded).boxed()
     }
 
     /// Returns the EtcdCluster cache and its change stream. The stream skips status-only changes, which come from the
     /// operator itself.
     pub fn clusters(&self) -> (Store<EtcdCluster>, Changes<EtcdCluster>) {
-        let (store, changes) = self.cached(all());
+        let (store, changes) = self.cached(all_objects());
         let changed = predicates::generation.combine(predicates::annotations);
         (store, changes.predicate_filter(changed, PredicateConfig::default()).boxed())
     }
 
-    fn decoded<K: Watched>(&self, which: watcher::Config) -> Changes<watcher::Event<Decoded<K>>> {
-        watcher(api::<Decoded<K>>(self.client, self.namespace), which).default_backoff().boxed()
+    fn decoded<K: Watched>(&self, config: watcher::Config) -> Changes<watcher::Event<Decoded<K>>> {
+        watcher(api::<Decoded<K>>(self.client, self.namespace), config).default_backoff().boxed()
     }
 }
 

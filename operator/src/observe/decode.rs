@@ -16,9 +16,9 @@ use super::cache::Watched;
 
 /// Maximum number of JSON values per object. A decoded value can take hundreds of bytes, so a megabyte of short values
 /// would exhaust the operator's memory. The largest `spec.auth` has about 20,000.
-const VALUES: usize = 30_000;
+const MAX_JSON_VALUES: usize = 30_000;
 /// Truncates serde's error message, which can quote a value of any length.
-const QUOTED: usize = 200;
+const MAX_ERROR_CHARS: usize = 200;
 
 /// An object of the kind `K`, or the reason why it can't be decoded.
 #[derive(Clone, Debug)]
@@ -47,15 +47,15 @@ impl Undecodable {
 impl<'de, K: DeserializeOwned> Deserialize<'de> for Decoded<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let raw = Box::<RawValue>::deserialize(deserializer)?;
-        let (field, why) = if values(raw.get()) > VALUES {
-            ("spec".to_owned(), format!("the resource has more than {VALUES} values; shorten its lists"))
+        let (field, why) = if count_values(raw.get()) > MAX_JSON_VALUES {
+            ("spec".to_owned(), format!("the resource has more than {MAX_JSON_VALUES} values; shorten its lists"))
         } else {
             match serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(raw.get())) {
                 Ok(decoded) => return Ok(Self(Ok(decoded))),
                 Err(error) => (error.path().to_string(), cause(error.inner())),
             }
         };
-        let Parts { metadata, status } = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
+        let Envelope { metadata, status } = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
         let Identity { name, namespace, uid, resource_version, generation } = metadata;
         let metadata = ObjectMeta { name, namespace, uid, resource_version, generation, ..ObjectMeta::default() };
         Ok(Self(Err(Box::new(Undecodable { metadata, status, field, why }))))
@@ -64,7 +64,7 @@ impl<'de, K: DeserializeOwned> Deserialize<'de> for Decoded<K> {
 
 /// The parts of an object that can always be decoded.
 #[derive(Deserialize)]
-struct Parts {
+struct Envelope {
     metadata: Identity,
     #[serde(default)]
     status: Value,
@@ -85,11 +85,11 @@ struct Identity {
 /// Returns serde's error without line and column, which change with each status update.
 fn cause(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause).chars().take(QUOTED).collect()
+    text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause).chars().take(MAX_ERROR_CHARS).collect()
 }
 
 /// Estimates the number of values in a JSON document, without allocating them.
-fn values(json: &str) -> usize {
+fn count_values(json: &str) -> usize {
     let (mut count, mut is_quoted, mut bytes) = (0, false, json.bytes());
     while let Some(byte) = bytes.next() {
         match byte {
@@ -138,9 +138,9 @@ impl<K: Resource> Resource for Decoded<K> {
 }
 
 /// Lists the objects of a namespace, skipping undecodable objects.
-pub async fn list<K: Watched>(client: &Client, namespace: &str, which: &ListParams) -> kube::Result<Vec<K>> {
+pub async fn list<K: Watched>(client: &Client, namespace: &str, params: &ListParams) -> kube::Result<Vec<K>> {
     let api: Api<Decoded<K>> = Api::namespaced(client.clone(), namespace);
-    Ok(api.list(which).await?.items.into_iter().filter_map(|item| item.0.ok()).collect())
+    Ok(api.list(params).await?.items.into_iter().filter_map(|item| item.0.ok()).collect())
 }
 
 #[cfg(test)]
@@ -176,7 +176,7 @@ mod tests {
             let WatchEvent::<Decoded<EtcdCluster>>::Added(decoded) = event else { unreachable!() };
             decoded.0.map(drop).map_err(|object| object.why)
         };
-        assert!(watched(json!(vec![json!({"name": "a"}); VALUES])).unwrap_err().contains("shorten its lists"));
-        assert_eq!(watched(json!([{"name": "a", "value": "\",{".repeat(VALUES)}])), Ok(()));
+        assert!(watched(json!(vec![json!({"name": "a"}); MAX_JSON_VALUES])).unwrap_err().contains("shorten its lists"));
+        assert_eq!(watched(json!([{"name": "a", "value": "\",{".repeat(MAX_JSON_VALUES)}])), Ok(()));
     }
 }

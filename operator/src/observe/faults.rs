@@ -13,25 +13,25 @@ use super::cache::Watched;
 use super::decode::{Decoded, Undecodable};
 
 /// Number of consecutive errors after which a watch counts as failing. Single errors are normal, such as an expired resource version.
-const LASTING: u32 = 3;
+const FAILURE_THRESHOLD: u32 = 3;
 /// Longest time between two errors of a failing watch: kube's backoff of 30 s, doubled by its jitter. A watch that works again reports
 /// nothing until an object changes.
-const BACKOFF: Duration = Duration::from_secs(65);
+const MAX_BACKOFF: Duration = Duration::from_secs(65);
 
 /// Kind, namespace and name.
-type Key = (String, String, String);
+type ObjectKey = (String, String, String);
 
 #[derive(Default)]
-pub struct Faults {
-    undecodable: Mutex<BTreeMap<Key, (ApiResource, Undecodable)>>,
+pub struct WatchFaults {
+    undecodable: Mutex<BTreeMap<ObjectKey, (ApiResource, Undecodable)>>,
     /// Number of consecutive errors and time of the last one, by kind.
     errors: Mutex<BTreeMap<String, (u32, Instant)>>,
 }
 
-impl Faults {
+impl WatchFaults {
     /// Translates a watch event for the cache. An undecodable object is evicted from the cache and recorded here.
     /// `cached` returns an object's last decoded version.
-    pub fn sort<K: Watched>(
+    pub fn filter_event<K: Watched>(
         &self,
         event: Event<Decoded<K>>,
         cached: impl Fn(&Decoded<K>) -> Option<K>,
@@ -43,14 +43,14 @@ impl Faults {
         }
         match event {
             Event::Init => {
-                self.undecodable.lock().retain(|(of, _, _), _| *of != kind);
+                self.undecodable.lock().retain(|(entry_kind, _, _), _| *entry_kind != kind);
                 Some(Event::Init)
             }
             Event::InitDone => Some(Event::InitDone),
-            Event::InitApply(object) => self.note(object).map(Event::InitApply),
+            Event::InitApply(object) => self.record_decode_result(object).map(Event::InitApply),
             Event::Apply(object) => {
                 let last = object.0.is_err().then(|| cached(&object)).flatten();
-                self.note(object).map(Event::Apply).or(last.map(Event::Delete))
+                self.record_decode_result(object).map(Event::Apply).or(last.map(Event::Delete))
             }
             Event::Delete(object) => {
                 self.undecodable.lock().remove(&key(&object));
@@ -59,7 +59,7 @@ impl Faults {
         }
     }
 
-    fn note<K: Watched>(&self, object: Decoded<K>) -> Option<K> {
+    fn record_decode_result<K: Watched>(&self, object: Decoded<K>) -> Option<K> {
         let (key, mut undecodable) = (key(&object), self.undecodable.lock());
         match object.0 {
             Ok(object) => {
@@ -73,17 +73,17 @@ impl Faults {
         }
     }
 
-    pub fn failed(&self, kind: &str) {
+    pub fn record_error(&self, kind: &str) {
         let (now, mut errors) = (Instant::now(), self.errors.lock());
-        let before = errors.get(kind).filter(|(_, last)| now.duration_since(*last) < BACKOFF);
+        let before = errors.get(kind).filter(|(_, last)| now.duration_since(*last) < MAX_BACKOFF);
         let count = before.map_or(1, |(count, _)| count.saturating_add(1));
         errors.insert(kind.to_owned(), (count, now));
     }
 
     /// Returns the kinds whose watches keep failing.
-    pub fn failing(&self) -> Vec<String> {
+    pub fn failing_kinds(&self) -> Vec<String> {
         let errors = self.errors.lock();
-        let failing = errors.iter().filter(|(_, (count, last))| *count >= LASTING && last.elapsed() < BACKOFF);
+        let failing = errors.iter().filter(|(_, (count, last))| *count >= FAILURE_THRESHOLD && last.elapsed() < MAX_BACKOFF);
         failing.map(|(kind, _)| kind.clone()).collect()
     }
 
@@ -96,7 +96,7 @@ impl Faults {
     }
 }
 
-fn key<K: Watched>(object: &Decoded<K>) -> Key {
+fn key<K: Watched>(object: &Decoded<K>) -> ObjectKey {
     let metadata = object.meta();
     (
         K::kind(&()).into_owned(),
@@ -119,28 +119,28 @@ mod tests {
 
     #[test]
     fn object_is_evicted_from_cache_while_undecodable() {
-        let faults = Faults::default();
+        let faults = WatchFaults::default();
         let cached = |_: &Decoded<EtcdCluster>| cluster(3).0.ok();
-        assert!(faults.sort(Event::InitApply(cluster(i64::MAX)), cached).is_none());
-        assert!(matches!(faults.sort(Event::Apply(cluster(i64::MAX)), cached), Some(Event::Delete(_))));
+        assert!(faults.filter_event(Event::InitApply(cluster(i64::MAX)), cached).is_none());
+        assert!(matches!(faults.filter_event(Event::Apply(cluster(i64::MAX)), cached), Some(Event::Delete(_))));
         assert!(faults.is_undecodable::<EtcdCluster>("ns", "a"));
         for end in [Event::Apply(cluster(3)), Event::Delete(cluster(i64::MAX)), Event::Init] {
-            faults.sort(Event::Apply(cluster(i64::MAX)), cached);
-            faults.sort(end, cached);
+            faults.filter_event(Event::Apply(cluster(i64::MAX)), cached);
+            faults.filter_event(end, cached);
             assert!(faults.undecodable().is_empty());
         }
     }
 
     #[test]
     fn watch_is_failing_after_repeated_errors_until_next_event() {
-        let faults = Faults::default();
-        for _ in 0..LASTING {
-            assert!(faults.failing().is_empty());
-            faults.sort::<EtcdCluster>(Event::Init, |_| None);
-            faults.failed("EtcdCluster");
+        let faults = WatchFaults::default();
+        for _ in 0..FAILURE_THRESHOLD {
+            assert!(faults.failing_kinds().is_empty());
+            faults.filter_event::<EtcdCluster>(Event::Init, |_| None);
+            faults.record_error("EtcdCluster");
         }
-        assert_eq!(faults.failing(), ["EtcdCluster"]);
-        faults.sort::<EtcdCluster>(Event::InitDone, |_| None);
-        assert!(faults.failing().is_empty());
+        assert_eq!(faults.failing_kinds(), ["EtcdCluster"]);
+        faults.filter_event::<EtcdCluster>(Event::InitDone, |_| None);
+        assert!(faults.failing_kinds().is_empty());
     }
 }

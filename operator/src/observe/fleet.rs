@@ -9,11 +9,11 @@ use crate::crd::EtcdCluster;
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
     /// Id of the operator's defaults. It also identifies the update that rolls them out.
-    pub defaults: String,
+    pub defaults_id: String,
     /// Maximum number of clusters that update concurrently.
-    pub at_once: usize,
+    pub max_concurrent: usize,
     /// All clusters, including the one being reconciled. Their cached statuses can be stale.
     pub clusters: Vec<Arc<EtcdCluster>>,
     /// Uids of clusters whose update has just started, which their cached statuses may not show yet.
-    pub begun: HashSet<String>,
+    pub just_started: HashSet<String>,
 }

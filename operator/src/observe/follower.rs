@@ -14,19 +14,19 @@ use serde::Deserialize;
 
 use super::pod;
 use crate::crd::schedule::Gap;
-use crate::desired::backup::follower::PORT;
+use crate::desired::backup::deployment::STATUS_PORT;
 
-const LIMIT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than the mirror's own cut-over timeout of 10 s.
-const CUT_LIMIT: Duration = Duration::from_secs(20);
-const ANSWER_BYTES: usize = 64 << 10;
+const CUT_OVER_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The PITR recorder's response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Recorded {
+pub struct RecorderReport {
     pub revision: i64,
-    pub recorded_to: Option<Extent>,
+    pub recorded_to: Option<RecordedPoint>,
     pub lag_revisions: i64,
     pub gap: Option<Gap>,
     pub trouble: Option<String>,
@@ -34,7 +34,7 @@ pub struct Recorded {
 
 /// The last revision that the recorder has uploaded, and its time.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-pub struct Extent {
+pub struct RecordedPoint {
     pub revision: i64,
     pub time: Option<jiff::Timestamp>,
 }
@@ -42,17 +42,17 @@ pub struct Extent {
 /// The migration mirror's response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Mirrored {
-    /// One of `Waiting`, `Copying`, `Following`, `Cut` and `Diverged`.
+pub struct MirrorReport {
+    /// One of `Waiting`, `Copying`, `Following`, `CutOverResult` and `Diverged`.
     pub phase: String,
     pub lag_revisions: i64,
-    pub cut: Option<Cut>,
+    pub cut: Option<CutOverResult>,
     pub trouble: Option<String>,
 }
 
 /// Result of a cut-over: both clusters have the same data at this revision.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-pub struct Cut {
+pub struct CutOverResult {
     pub revision: i64,
     /// `None` if the mirror has restarted since the cut-over and this cluster was compacted.
     pub hash: Option<i64>,
@@ -60,39 +60,39 @@ pub struct Cut {
 
 /// Response of a mirror that refuses to cut over.
 #[derive(Deserialize)]
-struct Refused {
+struct ErrorResponse {
     message: String,
 }
 
 /// Returns the running pod of a Deployment that has this label.
-pub fn pod_of(store: &Store<Pod>, namespace: &str, key: &str, name: &str) -> Option<Pod> {
-    let is_its = |pod: &&std::sync::Arc<Pod>| {
+pub fn find_pod(store: &Store<Pod>, namespace: &str, key: &str, name: &str) -> Option<Pod> {
+    let is_match = |pod: &&std::sync::Arc<Pod>| {
         pod.namespace().as_deref() == Some(namespace)
             && pod.labels().get(key).is_some_and(|value| value == name)
             && pod.owner_references().iter().any(|owner| owner.kind == "ReplicaSet")
-            && !pod::is_leaving(pod)
-            && !pod::has_ended(pod)
+            && !pod::is_terminating(pod)
+            && !pod::has_terminated(pod)
     };
     store
         .state()
         .iter()
-        .filter(is_its)
+        .filter(is_match)
         .map(|pod| (**pod).clone())
         .max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0))
 }
 
 pub async fn status<T: for<'a> Deserialize<'a>>(pod: &Pod) -> Result<T, String> {
-    let (_, body) = call(pod, Method::GET, "/status", None, LIMIT).await?;
+    let (_, body) = call(pod, Method::GET, "/status", None, STATUS_TIMEOUT).await?;
     serde_json::from_slice(&body).map_err(|error| format!("its status can't be read: {error}"))
 }
 
 /// Requests the cut-over: the mirror copies the remaining writes, so that this cluster can take over. Fails with the
 /// mirror's reason if it refuses.
-pub async fn cut_over(pod: &Pod, token: &str) -> Result<Cut, String> {
-    let (code, body) = call(pod, Method::POST, "/cut-over", Some(token), CUT_LIMIT).await?;
+pub async fn cut_over(pod: &Pod, token: &str) -> Result<CutOverResult, String> {
+    let (code, body) = call(pod, Method::POST, "/cut-over", Some(token), CUT_OVER_TIMEOUT).await?;
     if code != 200 {
-        let said = serde_json::from_slice::<Refused>(&body).map(|refused| refused.message);
-        return Err(said.unwrap_or_else(|_| String::from_utf8_lossy(&body).into_owned()));
+        let message = serde_json::from_slice::<ErrorResponse>(&body).map(|refused| refused.message);
+        return Err(message.unwrap_or_else(|_| String::from_utf8_lossy(&body).into_owned()));
     }
     serde_json::from_slice(&body).map_err(|error| format!("its response can't be read: {error}"))
 }
@@ -102,24 +102,24 @@ async fn call(
     method: Method,
     path: &str,
     token: Option<&str>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<(u16, Bytes), String> {
     let name = pod.name_any();
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
     let address = address.ok_or_else(|| format!("{name} has no address yet"))?;
     let host = if address.contains(':') { format!("[{address}]") } else { address };
-    let mut request = Request::builder().method(method).uri(format!("http://{host}:{PORT}{path}"));
+    let mut request = Request::builder().method(method).uri(format!("http://{host}:{STATUS_PORT}{path}"));
     if let Some(token) = token {
         request = request.header("authorization", format!("Bearer {token}"));
     }
     let request = request.body(Full::<Bytes>::default()).map_err(|error| error.to_string())?;
-    let asked = async {
+    let exchange = async {
         let client = Client::builder(TokioExecutor::new()).build_http::<Full<Bytes>>();
         let response = client.request(request).await.map_err(|error| format!("{name} can't be reached: {error}"))?;
         let code = response.status().as_u16();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES).collect().await;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         let body = body.map_err(|error| format!("the response of {name} can't be read: {error}"))?;
         Ok((code, body.to_bytes()))
     };
-    tokio::time::timeout(limit, asked).await.map_err(|_| format!("{name} doesn't respond"))?
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| format!("{name} doesn't respond"))?
 }

@@ -21,5 +21,5 @@ pub mod secrets;
 pub mod source;
 pub mod world;
 
-pub use members::etcd::{Alarm, Answer, Etcd, Row, Silence, View};
-pub use world::{Member, RestoreRequest, World};
+pub use members::etcd::{Alarm, EndpointStatus, EtcdState, MemberEntry, ProbeFailure, ClusterView};
+pub use world::{Member, ActiveRestore, World};

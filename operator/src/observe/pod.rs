@@ -11,37 +11,37 @@ use crate::desired::backup::worker;
 use crate::desired::pod::CONTAINER;
 
 /// A node counts as dead if a pod on it is still terminating this long after its grace period.
-const NODE_PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+const DEAD_NODE_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
 /// Time allowed for running members to elect a leader.
-const ELECTION: SignedDuration = SignedDuration::from_secs(30);
+const ELECTION_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
 
 /// A server that exited within this time of its start is probably crash-looping.
-const EARLY: SignedDuration = SignedDuration::from_secs(60);
+const MIN_UPTIME: SignedDuration = SignedDuration::from_secs(60);
 
 /// Limit on the length of a server's quoted message, in characters.
-const LINE: usize = 300;
+const MAX_LINE_CHARS: usize = 300;
 
-pub fn is_leaving(pod: &Pod) -> bool {
+pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
 /// Returns whether the pod is in a terminal phase, for example after an eviction or a node shutdown.
-pub fn has_ended(pod: &Pod) -> bool {
+pub fn has_terminated(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, Some("Failed" | "Succeeded"))
 }
 
 /// Returns whether the pod is still terminating long after its grace period, which indicates a dead node.
-pub fn is_out_of_reach(pod: &Pod, now: Timestamp) -> bool {
+pub fn is_on_dead_node(pod: &Pod, now: Timestamp) -> bool {
     let Some(deleted) = &pod.metadata.deletion_timestamp else { return false };
     // Kubernetes sets this time to the end of the grace period.
-    now.duration_since(deleted.0) > NODE_PATIENCE
+    now.duration_since(deleted.0) > DEAD_NODE_TIMEOUT
 }
 
 /// Returns whether the Services send clients to the pod.
 pub fn is_ready(pod: &Pod) -> bool {
-    !is_leaving(pod) && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
+    !is_terminating(pod) && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
 pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
@@ -55,7 +55,7 @@ pub fn unready_since(pod: &Pod) -> Option<Timestamp> {
 
 /// Returns since when the pod has been unschedulable because of its PV's node affinity. That node may be gone,
 /// unreachable or drained. The scheduler reports this only in its message.
-pub fn bound_elsewhere_since(pod: &Pod) -> Option<Timestamp> {
+pub fn pv_affinity_conflict_since(pod: &Pod) -> Option<Timestamp> {
     let unscheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
     let message = unscheduled.message.as_deref()?;
     let is_bound = message.contains("PersistentVolume's node affinity") || message.contains("volume node affinity");
@@ -63,7 +63,7 @@ pub fn bound_elsewhere_since(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// Returns whether the pod is scheduled to a node. From then on it protects its PVC from deletion.
-pub fn has_node(pod: &Pod) -> bool {
+pub fn is_scheduled(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
 }
 
@@ -76,98 +76,98 @@ pub fn has_run(pod: &Pod) -> bool {
     })
 }
 
-/// Returns whether the pod is being created, or its server started recently. `limit` is the longest time that the server may need to read
+/// Returns whether the pod is being created, or its server started recently. `timeout` is the longest time that the server may need to read
 /// its data.
-pub fn is_starting(pod: &Pod, now: Timestamp, limit: SignedDuration) -> bool {
+pub fn is_starting(pod: &Pod, now: Timestamp, timeout: SignedDuration) -> bool {
     let status = container(pod);
-    if is_stuck(pod) || status.is_some_and(ended_early) {
+    if is_stuck(pod) || status.is_some_and(exited_early) {
         return false;
     }
     let running = status.and_then(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref());
     let since = running.or(pod.metadata.creation_timestamp.as_ref());
     let serves = status.is_some_and(|status| status.started == Some(true));
-    let limit = if serves { ELECTION.min(limit) } else { limit };
-    since.is_some_and(|since| now.duration_since(since.0) < limit)
+    let timeout = if serves { ELECTION_GRACE_PERIOD.min(timeout) } else { timeout };
+    since.is_some_and(|since| now.duration_since(since.0) < timeout)
 }
 
 /// Returns whether the server exited soon after its last start. An exit after a long uptime may just be a node reboot.
-fn ended_early(status: &ContainerStatus) -> bool {
+fn exited_early(status: &ContainerStatus) -> bool {
     let Some(last) = status.last_state.as_ref().and_then(|last| last.terminated.as_ref()) else { return false };
     let ran = |(from, to): (&Time, &Time)| to.0.duration_since(from.0);
-    last.started_at.as_ref().zip(last.finished_at.as_ref()).map(ran).is_none_or(|time| time < EARLY)
+    last.started_at.as_ref().zip(last.finished_at.as_ref()).map(ran).is_none_or(|time| time < MIN_UPTIME)
 }
 
 /// Returns the termination message of the init container that fetched the member's initial data.
-pub fn fetched(pod: &Pod) -> Option<String> {
+pub fn fetch_message(pod: &Pod) -> Option<String> {
     let statuses = pod.status.as_ref()?.init_container_statuses.as_ref()?;
-    job::last_message(statuses.iter().find(|status| status.name == worker::CONTAINER)?)
+    job::termination_message(statuses.iter().find(|status| status.name == worker::CONTAINER)?)
 }
 
 /// Returns the server's latest termination message, unless the server is ready again.
-pub fn last_words(pod: &Pod) -> Option<String> {
+pub fn last_exit_message(pod: &Pod) -> Option<String> {
     let status = container(pod)?;
-    if status.ready { None } else { job::last_message(status) }
+    if status.ready { None } else { job::termination_message(status) }
 }
 
 /// Returns the termination message of a server that exited on its own and hasn't restarted. A message from an earlier
 /// run says nothing about the current data.
 pub fn current_exit_message(pod: &Pod) -> Option<String> {
-    let status = container(pod).filter(|_| !is_leaving(pod))?;
+    let status = container(pod).filter(|_| !is_terminating(pod))?;
     let state = status.state.as_ref()?;
     let is_backing_off =
         state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
-    let ended = if is_backing_off { status.last_state.as_ref()? } else { state }.terminated.as_ref()?;
+    let terminated = if is_backing_off { status.last_state.as_ref()? } else { state }.terminated.as_ref()?;
     // After a signal, such as an OOM kill, the message is just the tail of the container log.
-    ended.message.as_deref().filter(|_| ended.exit_code < 128).map(secret::urls)
+    terminated.message.as_deref().filter(|_| terminated.exit_code < 128).map(secret::urls)
 }
 
 /// Returns whether the server is down because its disk is full.
-pub fn lacks_space(pod: &Pod) -> bool {
-    !runs(pod) && last_words(pod).is_some_and(|said| names_full_disk(&said))
+pub fn is_disk_full(pod: &Pod) -> bool {
+    !is_running(pod) && last_exit_message(pod).is_some_and(|output| reports_disk_full(&output))
 }
 
 /// Returns whether a termination message reports ENOSPC. Go and Rust capitalize that error differently.
-pub fn names_full_disk(said: &str) -> bool {
-    said.to_lowercase().contains("no space left on device")
+pub fn reports_disk_full(output: &str) -> bool {
+    output.to_lowercase().contains("no space left on device")
 }
 
 /// Returns what prevents the pod from running, as Kubernetes reports it, with the termination message of the server. Returns `None` while the pod
 /// is starting normally.
-pub fn obstacle(pod: &Pod) -> Option<String> {
-    let why = unstarted(pod)?;
-    Some(cause(pod).map_or_else(|| why.clone(), |said| format!("{why}; termination message: {said}")))
+pub fn blocked_reason(pod: &Pod) -> Option<String> {
+    let why = not_started_reason(pod)?;
+    Some(failure_cause(pod).map_or_else(|| why.clone(), |output| format!("{why}; termination message: {output}")))
 }
 
-/// Returns the termination message within the pod's [`obstacle`]. Pods with the same problem have the same message.
-pub fn cause(pod: &Pod) -> Option<String> {
-    unstarted(pod)?;
-    let fetched = fetched(pod).and_then(|said| job::failure(&said)).map(|failure| failure.message);
-    fetched.or_else(|| last_words(pod).map(|said| last_line(&said))).filter(|said| !said.is_empty())
+/// Returns the termination message within the pod's [`blocked_reason`]. Pods with the same problem have the same message.
+pub fn failure_cause(pod: &Pod) -> Option<String> {
+    not_started_reason(pod)?;
+    let fetched = fetch_message(pod).and_then(|output| job::parse_failure(&output)).map(|failure| failure.message);
+    fetched.or_else(|| last_exit_message(pod).map(|output| last_line(&output))).filter(|output| !output.is_empty())
 }
 
 /// Returns the last line of a log, shortened. It contains the reason if the server wrote no termination message.
 pub fn last_line(text: &str) -> String {
-    text.lines().next_back().unwrap_or_default().chars().take(LINE).collect()
+    text.lines().next_back().unwrap_or_default().chars().take(MAX_LINE_CHARS).collect()
 }
 
-fn unstarted(pod: &Pod) -> Option<String> {
-    statuses(pod).find_map(held_up).or_else(|| inits(pod).find_map(failed)).or_else(|| unscheduled(pod))
+fn not_started_reason(pod: &Pod) -> Option<String> {
+    statuses(pod).find_map(waiting_reason).or_else(|| init_statuses(pod).find_map(init_failure)).or_else(|| unscheduled_reason(pod))
 }
 
 /// Returns whether the server isn't running and won't start without intervention. Sidecar failures and failed probes of
 /// a running server don't count.
 pub fn is_stuck(pod: &Pod) -> bool {
-    let is_held_up = inits(pod).chain(container(pod)).any(|status| held_up(status).is_some());
-    (is_held_up || inits(pod).any(|status| failed(status).is_some())) && !runs(pod) || unscheduled(pod).is_some()
+    let is_waiting = init_statuses(pod).chain(container(pod)).any(|status| waiting_reason(status).is_some());
+    (is_waiting || init_statuses(pod).any(|status| init_failure(status).is_some())) && !is_running(pod) || unscheduled_reason(pod).is_some()
 }
 
 /// Returns whether the pod has a node, but its server can't start because something is missing, such as an image or a Secret. The member's
 /// data is intact.
-pub fn lacks_something(pod: &Pod) -> bool {
-    container(pod).is_some_and(|status| held_up(status).is_some()) && !crashes(pod)
+pub fn lacks_dependency(pod: &Pod) -> bool {
+    container(pod).is_some_and(|status| waiting_reason(status).is_some()) && !is_crashing(pod)
 }
 
-fn runs(pod: &Pod) -> bool {
+fn is_running(pod: &Pod) -> bool {
     container(pod).is_some_and(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()))
 }
 
@@ -177,12 +177,12 @@ fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 }
 
 /// Returns why Kubernetes doesn't start the container.
-fn held_up(status: &ContainerStatus) -> Option<String> {
+fn waiting_reason(status: &ContainerStatus) -> Option<String> {
     let waiting = status.state.as_ref()?.waiting.as_ref()?;
     let reason = waiting.reason.clone()?;
-    let is_on_its_way = matches!(reason.as_str(), "ContainerCreating" | "PodInitializing");
-    let cure = cure(status, &reason).map(|cure| format!("; {cure}")).unwrap_or_default();
-    (!is_on_its_way).then(|| sentence(&reason, waiting.message.as_deref()) + &cure)
+    let is_transient = matches!(reason.as_str(), "ContainerCreating" | "PodInitializing");
+    let remedy = remedy(status, &reason).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+    (!is_transient).then(|| format_reason(&reason, waiting.message.as_deref()) + &remedy)
 }
 
 /// Returns whether the server can't start because its image isn't available.
@@ -192,7 +192,7 @@ pub fn lacks_image(pod: &Pod) -> bool {
 }
 
 /// Returns a remedy for waiting reasons whose Kubernetes message suggests none.
-fn cure(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
+fn remedy(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
     (reason.contains("Image") && status.name == CONTAINER).then_some(
         "correct the image (spec.image, spec.version, or memberImage of the operator's chart), make it available to the node, or create the \
          image pull Secret in this namespace",
@@ -200,26 +200,26 @@ fn cure(status: &ContainerStatus, reason: &str) -> Option<&'static str> {
 }
 
 /// Returns why an init container failed.
-fn failed(status: &ContainerStatus) -> Option<String> {
-    let ended = status.state.as_ref()?.terminated.as_ref().filter(|ended| ended.exit_code != 0)?;
-    let reason = ended.reason.as_deref().unwrap_or("Error");
+fn init_failure(status: &ContainerStatus) -> Option<String> {
+    let terminated = status.state.as_ref()?.terminated.as_ref().filter(|terminated| terminated.exit_code != 0)?;
+    let reason = terminated.reason.as_deref().unwrap_or("Error");
     // Omit a JSON error report here. `obstacle` adds its message.
-    let message = ended.message.as_deref().filter(|said| job::failure(said).is_none());
-    Some(sentence(&format!("{} exited with {reason}", status.name), message))
+    let message = terminated.message.as_deref().filter(|output| job::parse_failure(output).is_none());
+    Some(format_reason(&format!("{} exited with {reason}", status.name), message))
 }
 
-fn inits(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+fn init_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten())
 }
 
-fn unscheduled(pod: &Pod) -> Option<String> {
+fn unscheduled_reason(pod: &Pod) -> Option<String> {
     let unscheduled = condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
-    let cure = if bound_elsewhere_since(pod).is_some() {
+    let remedy = if pv_affinity_conflict_since(pod).is_some() {
         "; its PV is on a node where the pod can't be scheduled: allow scheduling there (`kubectl uncordon`, spec.podTemplate)"
     } else {
         ""
     };
-    Some(sentence(unscheduled.reason.as_deref().unwrap_or("Unscheduled"), unscheduled.message.as_deref()) + cure)
+    Some(format_reason(unscheduled.reason.as_deref().unwrap_or("Unscheduled"), unscheduled.message.as_deref()) + remedy)
 }
 
 /// Returns the image of the server.
@@ -229,11 +229,11 @@ pub fn image(pod: &Pod) -> Option<String> {
 }
 
 /// Returns whether the server has exited and hasn't become ready since.
-pub fn crashes(pod: &Pod) -> bool {
-    let has_ended = |status: &ContainerStatus| {
+pub fn is_crashing(pod: &Pod) -> bool {
+    let has_terminated = |status: &ContainerStatus| {
         !status.ready && status.last_state.as_ref().is_some_and(|last| last.terminated.is_some())
     };
-    container(pod).is_some_and(has_ended)
+    container(pod).is_some_and(has_terminated)
 }
 
 /// Returns whether the member serves clients over TLS.
@@ -247,7 +247,7 @@ pub fn has_peer_certificates(pod: &Pod) -> bool {
 }
 
 /// Returns whether the member's peer listener uses TLS.
-pub fn has_secured_peers(pod: &Pod) -> bool {
+pub fn has_peer_tls(pod: &Pod) -> bool {
     has_argument(pod, "--listen-peer-urls=https://")
 }
 
@@ -257,7 +257,7 @@ fn has_argument(pod: &Pod, start: &str) -> bool {
 }
 
 /// Returns the hash of the settings for which the pod was created.
-pub fn intent(pod: &Pod) -> Option<&str> {
+pub fn spec_hash(pod: &Pod) -> Option<&str> {
     pod.metadata.annotations.as_ref()?.get(label::INTENT).map(String::as_str)
 }
 
@@ -269,7 +269,7 @@ fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodCondition> {
     pod.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == type_)
 }
 
-fn sentence(reason: &str, message: Option<&str>) -> String {
+fn format_reason(reason: &str, message: Option<&str>) -> String {
     let message = secret::urls(message.unwrap_or_default());
     format!("{reason}: {message}").trim_end_matches(": ").chars().take(300).collect()
 }
@@ -297,7 +297,7 @@ mod tests {
             let last = json!({"terminated": {"exitCode": 1, "message": "write 0.tmp: no space left on device"}});
             let container = json!({"name": CONTAINER, "image": "", "imageID": "", "ready": false, "restartCount": 1,
                 "state": state, "lastState": last});
-            lacks_space(&serde_json::from_value(json!({"status": {"containerStatuses": [container]}})).unwrap())
+            is_disk_full(&serde_json::from_value(json!({"status": {"containerStatuses": [container]}})).unwrap())
         };
         assert!(lacks(json!({"waiting": {"reason": "CrashLoopBackOff"}})));
         assert!(!lacks(json!({"running": {"startedAt": "2026-01-01T12:00:00Z"}})));
@@ -305,17 +305,17 @@ mod tests {
 
     #[test]
     fn exit_message_ignores_earlier_runs_and_signals() {
-        let ended = |code: i32, message: &str| json!({"terminated": {"exitCode": code, "message": message}});
+        let terminated = |code: i32, message: &str| json!({"terminated": {"exitCode": code, "message": message}});
         let message = |state: Value| {
             let container = json!({"name": CONTAINER, "image": "", "imageID": "", "ready": false, "restartCount": 1,
-                "state": state, "lastState": ended(1, "earlier")});
+                "state": state, "lastState": terminated(1, "earlier")});
             current_exit_message(
                 &serde_json::from_value(json!({"status": {"containerStatuses": [container]}})).unwrap(),
             )
         };
         assert_eq!(message(json!({"waiting": {"reason": "CrashLoopBackOff"}})).as_deref(), Some("earlier"));
-        assert_eq!(message(ended(1, "now")).as_deref(), Some("now"));
-        for state in [json!({"running": {}}), json!({"terminated": {"exitCode": 0}}), ended(137, "the end of a log")] {
+        assert_eq!(message(terminated(1, "now")).as_deref(), Some("now"));
+        for state in [json!({"running": {}}), json!({"terminated": {"exitCode": 0}}), terminated(137, "the end of a log")] {
             assert_eq!(message(state), None);
         }
     }
@@ -323,18 +323,18 @@ mod tests {
     #[test]
     fn slow_start_counts_as_starting_but_crash_loop_does_not() {
         let running = |from: &str| json!({"running": {"startedAt": format!("2026-01-01T{from}Z")}});
-        let ended = |from: &str, to: &str| {
+        let terminated = |from: &str, to: &str| {
             let time = |time: &str| format!("2026-01-01T{time}Z");
             json!({"terminated": {"exitCode": 1, "startedAt": time(from), "finishedAt": time(to)}})
         };
-        let made = json!({"waiting": {"reason": "ContainerCreating"}});
-        assert!(starts(false, made.clone(), json!({}), 200));
-        assert!(!starts(false, made, json!({}), 400), "stuck in ContainerCreating");
+        let creating = json!({"waiting": {"reason": "ContainerCreating"}});
+        assert!(starts(false, creating.clone(), json!({}), 200));
+        assert!(!starts(false, creating, json!({}), 400), "stuck in ContainerCreating");
         assert!(starts(false, running("12:00:10"), json!({}), 200), "still loading its data");
         assert!(starts(true, running("12:00:10"), json!({}), 20));
         assert!(!starts(true, running("12:00:10"), json!({}), 200), "started, but has no quorum");
-        assert!(!starts(false, running("12:00:10"), ended("12:00:01", "12:00:02"), 20));
-        assert!(starts(false, running("12:00:10"), ended("08:00:00", "11:59:00"), 20), "its node restarted");
+        assert!(!starts(false, running("12:00:10"), terminated("12:00:01", "12:00:02"), 20));
+        assert!(starts(false, running("12:00:10"), terminated("08:00:00", "11:59:00"), 20), "its node restarted");
         let stuck = json!({"waiting": {"reason": "ImagePullBackOff"}});
         assert!(!starts(false, stuck, json!({}), 20));
     }

@@ -13,7 +13,7 @@ use crate::desired::name;
 /// Value of the annotation [`label::SAVED`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Saved {
+pub struct SavedState {
     pub uid: String,
     pub namespace: String,
     pub name: String,
@@ -30,25 +30,25 @@ pub struct Saved {
     pub members: BTreeMap<String, EtcdMemberSpec>,
 }
 
-impl Saved {
+impl SavedState {
     /// Parses the annotation. Ignores it if the name differs, because the original was then only a template for a new
     /// resource.
-    pub fn of(resource: &impl Resource) -> Option<Self> {
+    pub fn from_annotation(resource: &impl Resource) -> Option<Self> {
         let saved: Self = serde_json::from_str(resource.annotations().get(label::SAVED)?).ok()?;
         (saved.name == resource.name_any()).then_some(saved)
     }
 
     /// Returns the state of the original that this resource was restored from. Returns `None` once the resource has
     /// saved its own state.
-    pub fn of_original(resource: &impl Resource) -> Option<Self> {
-        Self::of(resource).filter(|saved| Some(&saved.uid) != resource.meta().uid.as_ref())
+    pub fn from_original(resource: &impl Resource) -> Option<Self> {
+        Self::from_annotation(resource).filter(|saved| Some(&saved.uid) != resource.meta().uid.as_ref())
     }
 
     /// Builds the state to save from the durable fields of `status`.
     pub fn new<K: Durable>(resource: &K, status: &impl Serialize, site: Option<&str>) -> Self {
         let Value::Object(mut status) = json!(status) else { return Self::default() };
-        let has_ended = matches!(status.get("phase").and_then(Value::as_str), Some("Completed" | "Failed"));
-        status.retain(|field, _| K::is_durable(field, has_ended));
+        let is_finished = matches!(status.get("phase").and_then(Value::as_str), Some("Completed" | "Failed"));
+        status.retain(|field, _| K::is_durable(field, is_finished));
         Self {
             uid: resource.uid().unwrap_or_default(),
             namespace: resource.namespace().unwrap_or_default(),
@@ -61,10 +61,10 @@ impl Saved {
     }
 }
 
-/// Returns the resource's [`Saved::branch`] in the Kubernetes cluster `site`. A restored resource gets a new branch,
+/// Returns the resource's [`SavedState::branch`] in the Kubernetes cluster `site`. A restored resource gets a new branch,
 /// unless it provably replaces its original.
 pub fn branch(resource: &impl Resource, site: Option<&str>) -> Option<String> {
-    let saved = Saved::of(resource)?;
+    let saved = SavedState::from_annotation(resource)?;
     let is_in_place =
         site.is_some() && saved.site.as_deref() == site && Some(&saved.namespace) == resource.meta().namespace.as_ref();
     if is_in_place || Some(&saved.uid) == resource.meta().uid.as_ref() {
@@ -80,8 +80,8 @@ pub fn new_branch(resource: &impl Resource) -> String {
 
 /// A kind with status fields that can't be rebuilt by observation.
 pub trait Durable: Resource {
-    /// Returns whether a field of the status is saved. `has_ended` is true in the phases `Completed` and `Failed`.
-    fn is_durable(field: &str, has_ended: bool) -> bool;
+    /// Returns whether a field of the status is saved. `is_finished` is true in the phases `Completed` and `Failed`.
+    fn is_durable(field: &str, is_finished: bool) -> bool;
 }
 
 impl Durable for EtcdCluster {
@@ -100,14 +100,14 @@ impl Durable for EtcdBackupSchedule {
 }
 
 impl Durable for EtcdBackup {
-    fn is_durable(field: &str, has_ended: bool) -> bool {
-        if has_ended { field != "observedGeneration" } else { ["phase", "id"].contains(&field) }
+    fn is_durable(field: &str, is_finished: bool) -> bool {
+        if is_finished { field != "observedGeneration" } else { ["phase", "id"].contains(&field) }
     }
 }
 
 impl Durable for EtcdRestore {
-    fn is_durable(field: &str, has_ended: bool) -> bool {
-        if has_ended { !["observedGeneration", "source"].contains(&field) } else { field == "phase" }
+    fn is_durable(field: &str, is_finished: bool) -> bool {
+        if is_finished { !["observedGeneration", "source"].contains(&field) } else { field == "phase" }
     }
 }
 
@@ -118,15 +118,15 @@ mod tests {
     #[test]
     fn restored_resource_gets_new_branch_unless_restored_in_place() {
         let saved = json!({"uid": "old", "namespace": "ns", "name": "a", "site": "here"});
-        let of = |uid: &str, namespace: &str, name: &str, site: Option<&str>| {
+        let branch_of = |uid: &str, namespace: &str, name: &str, site: Option<&str>| {
             let metadata = json!({"uid": uid, "namespace": namespace, "name": name, "annotations": {label::SAVED: saved.to_string()}});
             branch(&serde_json::from_value::<EtcdCluster>(json!({"metadata": metadata, "spec": {}})).unwrap(), site)
         };
-        assert_eq!(of("old", "ns", "a", None), None);
-        assert_eq!(of("new", "ns", "a", Some("here")), None);
-        assert_eq!(of("new", "ns", "from-template", Some("there")), None);
+        assert_eq!(branch_of("old", "ns", "a", None), None);
+        assert_eq!(branch_of("new", "ns", "a", Some("here")), None);
+        assert_eq!(branch_of("new", "ns", "from-template", Some("there")), None);
         for (namespace, site) in [("ns", Some("there")), ("ns", None), ("other", Some("here"))] {
-            assert_eq!(of("1234-5678-9", namespace, "a", site).as_deref(), Some("12345678"));
+            assert_eq!(branch_of("1234-5678-9", namespace, "a", site).as_deref(), Some("12345678"));
         }
     }
 }

@@ -10,19 +10,19 @@ use crate::crd::bootstrap::Origin;
 use crate::crd::member::Begins;
 use crate::crd::store::{Encryption, Store};
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore};
-use crate::desired::backup::origin::{self, From, Lack, Source};
+use crate::desired::backup::origin::{self, BootstrapSource, MissingSource, RestoreSource};
 
 /// Returns the source of the first member's data. The source is needed only until the first member has served; after that, this returns
-/// [`From::Nothing`].
-pub async fn of(
+/// [`BootstrapSource::Empty`].
+pub async fn resolve(
     client: &Client,
     cluster: &EtcdCluster,
     members: &[Member],
     restore: Option<&EtcdRestore>,
-) -> kube::Result<From> {
-    let begins = |member: &Member| member.object.spec.begins == Begins::Forming;
-    if !members.is_empty() && !members.iter().any(begins) {
-        return Ok(From::Nothing);
+) -> kube::Result<BootstrapSource> {
+    let is_forming = |member: &Member| member.object.spec.begins == Begins::Forming;
+    if !members.is_empty() && !members.iter().any(is_forming) {
+        return Ok(BootstrapSource::Empty);
     }
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
     let origin = match (restore, cluster.spec.origin(), cluster.spec.migrate()) {
@@ -31,33 +31,33 @@ pub async fn of(
         (None, None, Some(migrate)) => {
             let secrets = [("bootstrap.migrate.tlsSecret", migrate.tls_secret.as_deref(), &["ca.crt"][..])];
             return Ok(match missing_secret(client, &namespace, &secrets).await? {
-                Some(missing) => From::Missing(Lack::until_made(missing)),
-                None => From::Etcd(Box::new(migrate.clone())),
+                Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
+                None => BootstrapSource::Etcd(Box::new(migrate.clone())),
             });
         }
-        (None, None, None) => return Ok(From::Nothing),
+        (None, None, None) => return Ok(BootstrapSource::Empty),
     };
-    let backup = backup(client, &namespace, origin, restore).await?;
-    Ok(match Source::of(origin, cluster, backup.as_ref()) {
-        Ok(source) => match missing(client, &source.namespace, &source.store, source.encryption.as_ref()).await? {
-            Some(missing) => From::Missing(Lack::until_made(missing)),
-            None => From::Backup(Box::new(source)),
+    let backup = find_backup(client, &namespace, origin, restore).await?;
+    Ok(match RestoreSource::from_origin(origin, cluster, backup.as_ref()) {
+        Ok(source) => match missing_reference(client, &source.namespace, &source.store, source.encryption.as_ref()).await? {
+            Some(missing) => BootstrapSource::Missing(MissingSource::pending(missing)),
+            None => BootstrapSource::Backup(Box::new(source)),
         },
-        Err(lack) => From::Missing(lack),
+        Err(unavailable) => BootstrapSource::Missing(unavailable),
     })
 }
 
 /// Returns the EtcdBackup that `origin` names. For an EtcdRestore that has started, returns its stored copy, because schedules and users may
 /// delete the EtcdBackup.
-pub async fn backup(
+pub async fn find_backup(
     client: &Client,
     namespace: &str,
     origin: &Origin,
     restore: Option<&EtcdRestore>,
 ) -> kube::Result<Option<EtcdBackup>> {
     let Some(name) = &origin.backup_name else { return Ok(None) };
-    if let Some(noted) = restore.and_then(origin::recalled) {
-        return Ok(Some(noted));
+    if let Some(stored) = restore.and_then(origin::saved_backup) {
+        return Ok(Some(stored));
     }
     let backups: Api<Decoded<EtcdBackup>> = Api::namespaced(client.clone(), namespace);
     let found = named::get(&backups, name).await?;
@@ -66,7 +66,7 @@ pub async fn backup(
 
 /// Describes the first missing Secret or PVC that a backup store references. Without this check, the pod would stay
 /// pending without a useful error.
-pub async fn missing(
+pub async fn missing_reference(
     client: &Client,
     namespace: &str,
     store: &Store,
@@ -88,17 +88,17 @@ pub async fn missing(
         return Ok(Some(missing));
     }
     let Some(volume) = &store.volume else { return Ok(None) };
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let found = named::get(&claims, &volume.claim_name).await?;
+    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
+    let found = named::get(&pvcs, &volume.claim_name).await?;
     Ok(found.is_none().then(|| {
         format!("store.volume.claimName: there is no PersistentVolumeClaim {} in this namespace", volume.claim_name)
     }))
 }
 
 /// A field, the Secret that it names, and the keys that the Secret must have.
-type Named<'a> = (&'a str, Option<&'a str>, &'a [&'a str]);
+type SecretReference<'a> = (&'a str, Option<&'a str>, &'a [&'a str]);
 
-async fn missing_secret(client: &Client, namespace: &str, wanted: &[Named<'_>]) -> kube::Result<Option<String>> {
+async fn missing_secret(client: &Client, namespace: &str, wanted: &[SecretReference<'_>]) -> kube::Result<Option<String>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), namespace);
     for (field, name, keys) in wanted {
         let Some(name) = name else { continue };

@@ -8,7 +8,7 @@ use std::fmt;
 use quorate_format::prefix_end;
 
 use crate::crd::auth::{Access, Auth, AuthPermission, AuthStatus, AuthUserStatus, ROOT};
-use crate::observe::members::auth::{Accounts, Password, Permissions, Range, Text};
+use crate::observe::members::auth::{Accounts, Password, Permissions, KeyRange, Plaintext};
 
 /// Entry in the status for a user without a password.
 pub const NO_PASSWORD: &str = "none";
@@ -30,11 +30,11 @@ pub struct User {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     AddRole { role: String },
-    Allow { role: String, range: Range, access: Access },
-    Disallow { role: String, range: Range },
+    GrantPermission { role: String, range: KeyRange, access: Access },
+    RevokePermission { role: String, range: KeyRange },
     DeleteRole { role: String },
-    AddUser { user: String, password: Option<Text>, from: Option<String> },
-    ChangePassword { user: String, password: Text, from: String },
+    AddUser { user: String, password: Option<Plaintext>, source: Option<String> },
+    ChangePassword { user: String, password: Plaintext, source: String },
     DeleteUser { user: String },
     GrantRole { user: String, role: String },
     RevokeRole { user: String, role: String },
@@ -42,28 +42,28 @@ pub enum Change {
     Disable,
 }
 
-/// Returns the changes that are needed. `spare` is a random password for `root` if its Secret has no password: etcd requires that `root`
+/// Returns the changes that are needed. `fallback` is a random password for `root` if its Secret has no password: etcd requires that `root`
 /// exists, but no client should be able to log in as `root` then.
-pub fn changes(wanted: &DeclaredAccounts, found: &Accounts, known: &AuthStatus, spare: &Text) -> Vec<Change> {
+pub fn changes(wanted: &DeclaredAccounts, actual: &Accounts, known: &AuthStatus, fallback: &Plaintext) -> Vec<Change> {
     let mut changes = Vec::new();
-    if !found.roles.contains_key(ROOT) {
+    if !actual.roles.contains_key(ROOT) {
         changes.push(Change::AddRole { role: ROOT.to_owned() });
     }
     let mut surplus = Vec::new();
     for (role, permissions) in &wanted.roles {
-        role_changes(role, permissions, found.roles.get(role), &mut changes, &mut surplus);
+        role_changes(role, permissions, actual.roles.get(role), &mut changes, &mut surplus);
     }
     for (name, user) in &wanted.users {
-        user_changes(name, user, found.users.get(name), known, spare, &mut changes, &mut surplus);
+        user_changes(name, user, actual.users.get(name), known, fallback, &mut changes, &mut surplus);
     }
     let undeclared = known.users.iter().map(|user| &user.name).filter(|name| !wanted.users.contains_key(*name));
-    let users = undeclared.filter(|name| found.users.contains_key(*name) && *name != ROOT);
+    let users = undeclared.filter(|name| actual.users.contains_key(*name) && *name != ROOT);
     surplus.extend(users.map(|user| Change::DeleteUser { user: user.clone() }));
     let undeclared = known.roles.iter().filter(|role| !wanted.roles.contains_key(*role));
-    let roles = undeclared.filter(|role| found.roles.contains_key(*role) && *role != ROOT);
+    let roles = undeclared.filter(|role| actual.roles.contains_key(*role) && *role != ROOT);
     surplus.extend(roles.map(|role| Change::DeleteRole { role: role.clone() }));
     changes.extend(surplus);
-    if !found.is_enabled {
+    if !actual.is_enabled {
         changes.push(Change::Enable);
     }
     changes
@@ -72,31 +72,31 @@ pub fn changes(wanted: &DeclaredAccounts, found: &Accounts, known: &AuthStatus, 
 fn role_changes(
     role: &str,
     wanted: &Permissions,
-    found: Option<&Permissions>,
+    actual: Option<&Permissions>,
     changes: &mut Vec<Change>,
     surplus: &mut Vec<Change>,
 ) {
     let role = || role.to_owned();
-    if found.is_none() {
+    if actual.is_none() {
         changes.push(Change::AddRole { role: role() });
     }
-    let has = |range: &Range| found.and_then(|found| found.get(range));
+    let has = |range: &KeyRange| actual.and_then(|actual| actual.get(range));
     let missing = wanted.iter().filter(|(range, access)| has(range) != Some(access));
-    changes.extend(missing.map(|(range, access)| Change::Allow {
+    changes.extend(missing.map(|(range, access)| Change::GrantPermission {
         role: role(),
         range: range.clone(),
         access: *access,
     }));
-    let left = found.into_iter().flat_map(BTreeMap::keys).filter(|range| !wanted.contains_key(*range));
-    surplus.extend(left.map(|range| Change::Disallow { role: role(), range: range.clone() }));
+    let extra = actual.into_iter().flat_map(BTreeMap::keys).filter(|range| !wanted.contains_key(*range));
+    surplus.extend(extra.map(|range| Change::RevokePermission { role: role(), range: range.clone() }));
 }
 
 fn user_changes(
     name: &str,
     wanted: &User,
-    found: Option<&BTreeSet<String>>,
+    actual: Option<&BTreeSet<String>>,
     known: &AuthStatus,
-    spare: &Text,
+    fallback: &Plaintext,
     changes: &mut Vec<Change>,
     surplus: &mut Vec<Change>,
 ) {
@@ -108,42 +108,42 @@ fn user_changes(
         Password::None => (before == Some(NO_PASSWORD), false),
         // etcd can't add a password to a user that was created without one, so that user is created again. `root` always has a password,
         // and can't be deleted.
-        Password::Given { from, .. } => (before == Some(from), had_password || name == ROOT),
+        Password::Given { source, .. } => (before == Some(source), had_password || name == ROOT),
         Password::Missing(_) => (true, false),
     };
     let add = match &wanted.password {
-        Password::None => Some(Change::AddUser { user: user(), password: None, from: Some(NO_PASSWORD.to_owned()) }),
-        Password::Given { text, from } => {
-            Some(Change::AddUser { user: user(), password: Some(text.clone()), from: Some(from.clone()) })
+        Password::None => Some(Change::AddUser { user: user(), password: None, source: Some(NO_PASSWORD.to_owned()) }),
+        Password::Given { text, source } => {
+            Some(Change::AddUser { user: user(), password: Some(text.clone()), source: Some(source.clone()) })
         }
         Password::Missing(_) if name == ROOT => {
-            Some(Change::AddUser { user: user(), password: Some(spare.clone()), from: None })
+            Some(Change::AddUser { user: user(), password: Some(fallback.clone()), source: None })
         }
         Password::Missing(_) => None,
     };
     let none = BTreeSet::new();
-    let has = match (found, add, &wanted.password) {
+    let has = match (actual, add, &wanted.password) {
         (Some(has), _, _) if is_same => has,
-        (Some(has), _, Password::Given { text, from }) if may_change => {
-            changes.push(Change::ChangePassword { user: user(), password: text.clone(), from: from.clone() });
+        (Some(has), _, Password::Given { text, source }) if may_change => {
+            changes.push(Change::ChangePassword { user: user(), password: text.clone(), source: source.clone() });
             has
         }
         (None, None, _) => return,
-        (found, add, _) => {
-            changes.extend(found.map(|_| Change::DeleteUser { user: user() }));
+        (actual, add, _) => {
+            changes.extend(actual.map(|_| Change::DeleteUser { user: user() }));
             changes.extend(add);
             &none
         }
     };
     let missing = wanted.roles.difference(has);
     changes.extend(missing.map(|role| Change::GrantRole { user: user(), role: role.clone() }));
-    let left = has.difference(&wanted.roles);
-    surplus.extend(left.map(|role| Change::RevokeRole { user: user(), role: role.clone() }));
+    let extra = has.difference(&wanted.roles);
+    surplus.extend(extra.map(|role| Change::RevokeRole { user: user(), role: role.clone() }));
 }
 
 /// Returns the status to write ahead of any change. It lists all users and roles that are about to be created, so that
 /// the operator knows that it owns them and may delete them later.
-pub fn intend(known: AuthStatus, wanted: &DeclaredAccounts, root_secret: &str, cluster_id: String) -> AuthStatus {
+pub fn write_ahead_status(known: AuthStatus, wanted: &DeclaredAccounts, root_secret: &str, cluster_id: String) -> AuthStatus {
     let is_same = known.cluster_id.as_ref() == Some(&cluster_id);
     let mut users = known.users;
     if !is_same {
@@ -164,10 +164,10 @@ pub fn intend(known: AuthStatus, wanted: &DeclaredAccounts, root_secret: &str, c
 }
 
 /// Updates the status after a change.
-pub fn note(status: &mut AuthStatus, change: &Change) {
-    let (name, from) = match change {
-        Change::AddUser { user, from, .. } => (user, from.clone()),
-        Change::ChangePassword { user, from, .. } => (user, Some(from.clone())),
+pub fn record_change(status: &mut AuthStatus, change: &Change) {
+    let (name, source) = match change {
+        Change::AddUser { user, source, .. } => (user, source.clone()),
+        Change::ChangePassword { user, source, .. } => (user, Some(source.clone())),
         Change::DeleteUser { user } => (user, None),
         Change::Disable => {
             status.enabled = false;
@@ -176,17 +176,17 @@ pub fn note(status: &mut AuthStatus, change: &Change) {
         _ => return,
     };
     let entries = status.users.iter_mut().filter(|entry| entry.name == *name);
-    entries.for_each(|entry| entry.password.clone_from(&from));
+    entries.for_each(|entry| entry.password.clone_from(&source));
 }
 
 /// Removes undeclared users and roles from the status, after all changes were made.
-pub fn settle(status: &mut AuthStatus, wanted: &DeclaredAccounts) {
+pub fn prune_status(status: &mut AuthStatus, wanted: &DeclaredAccounts) {
     status.users.retain(|user| wanted.users.contains_key(&user.name));
     status.roles.retain(|role| wanted.roles.contains_key(role));
 }
 
 /// Returns the roles and users that the spec declares. `password` looks up a key of a Secret.
-pub fn wanted(auth: &Auth, root_secret: &str, password: impl Fn(&str, &str) -> Password) -> DeclaredAccounts {
+pub fn declared_accounts(auth: &Auth, root_secret: &str, password: impl Fn(&str, &str) -> Password) -> DeclaredAccounts {
     let roles = auth.roles.iter().map(|role| {
         let mut permissions = Permissions::new();
         for permission in &role.permissions {
@@ -205,7 +205,7 @@ pub fn wanted(auth: &Auth, root_secret: &str, password: impl Fn(&str, &str) -> P
     DeclaredAccounts { roles: roles.collect(), users: users.chain([(ROOT.to_owned(), root)]).collect() }
 }
 
-fn range(permission: &AuthPermission) -> Range {
+fn range(permission: &AuthPermission) -> KeyRange {
     let bytes = |text: &Option<String>| text.clone().unwrap_or_default().into_bytes();
     match &permission.prefix {
         Some(prefix) if prefix.is_empty() => (vec![0], vec![0]),
@@ -216,13 +216,13 @@ fn range(permission: &AuthPermission) -> Range {
 
 impl fmt::Display for Change {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = |range: &Range| String::from_utf8_lossy(&range.0).into_owned();
+        let key = |range: &KeyRange| String::from_utf8_lossy(&range.0).into_owned();
         match self {
             Self::AddRole { role } => write!(formatter, "role {role} added"),
-            Self::Allow { role, range, access } => {
+            Self::GrantPermission { role, range, access } => {
                 write!(formatter, "role {role} gained {access:?} for the range that begins at {:?}", key(range))
             }
-            Self::Disallow { role, range } => {
+            Self::RevokePermission { role, range } => {
                 write!(formatter, "role {role} lost its permission for the range that begins at {:?}", key(range))
             }
             Self::DeleteRole { role } => write!(formatter, "role {role} deleted"),
@@ -245,27 +245,27 @@ mod tests {
 
     /// Simulated users and roles of the members.
     #[derive(Clone, Debug, Default)]
-    struct Sim {
-        found: Accounts,
+    struct FakeAuthStore {
+        actual: Accounts,
         /// Password of each user. `None` if the user has no password.
         passwords: BTreeMap<String, Option<String>>,
     }
 
-    impl Sim {
-        fn take(&mut self, change: &Change) {
-            let found = &mut self.found;
+    impl FakeAuthStore {
+        fn apply(&mut self, change: &Change) {
+            let actual = &mut self.actual;
             match change.clone() {
-                Change::AddRole { role } => assert!(found.roles.insert(role, Permissions::new()).is_none(), "{change}"),
-                Change::Allow { role, range, access } => {
-                    found.roles.get_mut(&role).unwrap().insert(range, access);
+                Change::AddRole { role } => assert!(actual.roles.insert(role, Permissions::new()).is_none(), "{change}"),
+                Change::GrantPermission { role, range, access } => {
+                    actual.roles.get_mut(&role).unwrap().insert(range, access);
                 }
-                Change::Disallow { role, range } => drop(found.roles.get_mut(&role).unwrap().remove(&range).unwrap()),
+                Change::RevokePermission { role, range } => drop(actual.roles.get_mut(&role).unwrap().remove(&range).unwrap()),
                 Change::DeleteRole { role } => {
-                    found.roles.remove(&role).unwrap();
-                    found.users.values_mut().for_each(|roles| roles.retain(|one| *one != role));
+                    actual.roles.remove(&role).unwrap();
+                    actual.users.values_mut().for_each(|roles| roles.retain(|one| *one != role));
                 }
                 Change::AddUser { user, password, .. } => {
-                    assert!(found.users.insert(user.clone(), BTreeSet::new()).is_none(), "{change}");
+                    assert!(actual.users.insert(user.clone(), BTreeSet::new()).is_none(), "{change}");
                     self.passwords.insert(user, password.map(|text| text.0));
                 }
                 Change::ChangePassword { user, password, .. } => {
@@ -274,54 +274,54 @@ mod tests {
                     *entry = entry.take().map(|_| password.0);
                 }
                 Change::DeleteUser { user } => {
-                    assert!(!(found.is_enabled && user == ROOT), "root stays while authentication is on");
-                    found.users.remove(&user).unwrap();
+                    assert!(!(actual.is_enabled && user == ROOT), "root stays while authentication is on");
+                    actual.users.remove(&user).unwrap();
                 }
                 Change::GrantRole { user, role } => {
-                    assert!(found.roles.contains_key(&role), "{change}: there is no such role");
-                    assert!(found.users.get_mut(&user).unwrap().insert(role), "{change}");
+                    assert!(actual.roles.contains_key(&role), "{change}: there is no such role");
+                    assert!(actual.users.get_mut(&user).unwrap().insert(role), "{change}");
                 }
                 Change::RevokeRole { user, role } => {
-                    assert!(found.users.get_mut(&user).unwrap().remove(&role), "{change}")
+                    assert!(actual.users.get_mut(&user).unwrap().remove(&role), "{change}")
                 }
                 Change::Enable => {
-                    assert!(found.users[ROOT].contains(ROOT), "root would be locked out");
-                    found.is_enabled = true;
+                    assert!(actual.users[ROOT].contains(ROOT), "root would be locked out");
+                    actual.is_enabled = true;
                 }
-                Change::Disable => found.is_enabled = false,
+                Change::Disable => actual.is_enabled = false,
             }
         }
 
         /// Applies at most `limit` changes, as if the operator then crashed. Returns the number of planned changes.
-        fn look(&mut self, auth: &Value, secrets: &[(&str, &str)], known: &mut AuthStatus, limit: usize) -> usize {
-            let wanted = wanted(&serde_json::from_value(auth.clone()).unwrap(), "a-root", |name, _| {
-                let found = secrets.iter().find(|(secret, _)| *secret == name);
-                found.map_or(Password::Missing("it is not there".to_owned()), |(name, text)| Password::Given {
-                    text: Text((*text).to_owned()),
-                    from: format!("{name}/{text}"),
+        fn reconcile(&mut self, auth: &Value, secrets: &[(&str, &str)], known: &mut AuthStatus, limit: usize) -> usize {
+            let wanted = declared_accounts(&serde_json::from_value(auth.clone()).unwrap(), "a-root", |name, _| {
+                let actual = secrets.iter().find(|(secret, _)| *secret == name);
+                actual.map_or(Password::Missing("it is not there".to_owned()), |(name, text)| Password::Given {
+                    text: Plaintext((*text).to_owned()),
+                    source: format!("{name}/{text}"),
                 })
             });
-            let mut status = intend(known.clone(), &wanted, "a-root", "1".to_owned());
-            let changes = changes(&wanted, &self.found, &status, &Text("spare".to_owned()));
+            let mut status = write_ahead_status(known.clone(), &wanted, "a-root", "1".to_owned());
+            let changes = changes(&wanted, &self.actual, &status, &Plaintext("spare".to_owned()));
             for change in changes.iter().take(limit) {
-                self.take(change);
-                note(&mut status, change);
+                self.apply(change);
+                record_change(&mut status, change);
             }
             if changes.len() <= limit {
-                settle(&mut status, &wanted);
+                prune_status(&mut status, &wanted);
             }
             *known = status;
             changes.len()
         }
 
-        fn settle(&mut self, auth: &Value, secrets: &[(&str, &str)], known: &mut AuthStatus) {
-            self.look(auth, secrets, known, usize::MAX);
-            assert_eq!(self.look(auth, secrets, known, usize::MAX), 0, "{self:#?}");
+        fn converge(&mut self, auth: &Value, secrets: &[(&str, &str)], known: &mut AuthStatus) {
+            self.reconcile(auth, secrets, known, usize::MAX);
+            assert_eq!(self.reconcile(auth, secrets, known, usize::MAX), 0, "{self:#?}");
         }
 
-        fn may(&self, role: &str) -> Vec<(String, String, Access)> {
+        fn permissions(&self, role: &str) -> Vec<(String, String, Access)> {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            self.found.roles[role].iter().map(|((key, end), access)| (text(key), text(end), *access)).collect()
+            self.actual.roles[role].iter().map(|((key, end), access)| (text(key), text(end), *access)).collect()
         }
     }
 
@@ -340,33 +340,33 @@ mod tests {
 
     #[test]
     fn users_and_roles_are_created_before_auth_is_enabled() {
-        let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
-        sim.settle(&declared(), &SECRETS, &mut known);
+        let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+        sim.converge(&declared(), &SECRETS, &mut known);
         let text = str::to_owned;
         let wanted = vec![(text("app/"), text("app0"), Access::Read), (text("lock"), text(""), Access::Write)];
-        assert_eq!(sim.may("reader"), wanted);
-        assert_eq!(sim.found.users["robot"], BTreeSet::from([text("reader"), text(ROOT)]));
+        assert_eq!(sim.permissions("reader"), wanted);
+        assert_eq!(sim.actual.users["robot"], BTreeSet::from([text("reader"), text(ROOT)]));
         assert_eq!((sim.passwords["app"].as_deref(), sim.passwords["robot"].as_deref()), (Some("p"), None));
-        assert!(sim.found.is_enabled);
+        assert!(sim.actual.is_enabled);
         assert_eq!(known.users.iter().map(|user| user.name.as_str()).collect::<Vec<_>>(), ["app", "robot", "root"]);
     }
 
     #[test]
     fn interrupted_auth_sync_completes_in_next_reconcile() {
-        let all = Sim::default().look(&declared(), &SECRETS, &mut AuthStatus::default(), 0);
+        let all = FakeAuthStore::default().reconcile(&declared(), &SECRETS, &mut AuthStatus::default(), 0);
         assert!(all > 8, "{all}");
         for limit in 0..all {
-            for forgets in [true, false] {
-                let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
-                sim.look(&declared(), &SECRETS, &mut known, limit);
-                if forgets {
+            for loses_status in [true, false] {
+                let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+                sim.reconcile(&declared(), &SECRETS, &mut known, limit);
+                if loses_status {
                     // The operator stopped before it could record its changes.
                     known.users.iter_mut().for_each(|user| user.password = None);
                 }
-                sim.settle(&declared(), &SECRETS, &mut known);
+                sim.converge(&declared(), &SECRETS, &mut known);
                 assert_eq!(sim.passwords["app"].as_deref(), Some("p"), "{limit}");
-                sim.settle(&json!({"enabled": true}), &SECRETS, &mut known);
-                assert_eq!(sim.found.users.keys().collect::<Vec<_>>(), [ROOT], "{limit}");
+                sim.converge(&json!({"enabled": true}), &SECRETS, &mut known);
+                assert_eq!(sim.actual.users.keys().collect::<Vec<_>>(), [ROOT], "{limit}");
             }
         }
     }
@@ -382,59 +382,59 @@ mod tests {
         by_certificate["users"][0]["passwordSecret"] = Value::Null;
         let mut by_password = declared();
         by_password["users"][1]["passwordSecret"] = json!({"name": "app"});
-        for (what, auth, secrets, is_so) in [
-            ("a narrower role", &narrow, SECRETS, (|sim| sim.may("reader").len() == 1) as fn(&Sim) -> bool),
-            ("nobody else", &without, SECRETS, |sim| sim.found.users.len() == 1 && sim.found.roles.len() == 1),
+        for (what, auth, secrets, is_applied) in [
+            ("a narrower role", &narrow, SECRETS, (|sim| sim.permissions("reader").len() == 1) as fn(&FakeAuthStore) -> bool),
+            ("nobody else", &without, SECRETS, |sim| sim.actual.users.len() == 1 && sim.actual.roles.len() == 1),
             ("another password", &declared(), [("a-root", "r2"), ("app", "p2")], |sim| {
                 (sim.passwords["app"].as_deref(), sim.passwords[ROOT].as_deref()) == (Some("p2"), Some("r2"))
             }),
             ("no password any more", &by_certificate, SECRETS, |sim| sim.passwords["app"].is_none()),
             ("a password at last", &by_password, SECRETS, |sim| sim.passwords["robot"].as_deref() == Some("p")),
         ] {
-            let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
-            sim.settle(&declared(), &SECRETS, &mut known);
-            sim.settle(auth, &secrets, &mut known);
-            assert!(is_so(&sim), "{what}: {sim:#?}");
+            let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+            sim.converge(&declared(), &SECRETS, &mut known);
+            sim.converge(auth, &secrets, &mut known);
+            assert!(is_applied(&sim), "{what}: {sim:#?}");
         }
     }
 
     #[test]
     fn manual_changes_are_reverted_but_unmanaged_users_stay() {
-        let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
-        sim.settle(&declared(), &SECRETS, &mut known);
-        sim.found.is_enabled = false;
-        sim.found.users.remove("robot");
-        sim.found.users.get_mut("app").unwrap().insert("theirs".to_owned());
-        sim.found.roles.get_mut("reader").unwrap().insert((vec![0], vec![0]), Access::ReadWrite);
-        sim.found.roles.insert("theirs".to_owned(), Permissions::new());
-        sim.found.users.insert("somebody".to_owned(), BTreeSet::new());
-        sim.settle(&declared(), &SECRETS, &mut known);
-        assert!(sim.found.is_enabled && sim.found.users.contains_key("robot"));
-        assert_eq!((sim.may("reader").len(), sim.found.users["app"].len()), (2, 1));
-        sim.settle(&json!({"enabled": true}), &SECRETS, &mut known);
-        assert!(sim.found.users.contains_key("somebody") && sim.found.roles.contains_key("theirs"));
+        let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+        sim.converge(&declared(), &SECRETS, &mut known);
+        sim.actual.is_enabled = false;
+        sim.actual.users.remove("robot");
+        sim.actual.users.get_mut("app").unwrap().insert("theirs".to_owned());
+        sim.actual.roles.get_mut("reader").unwrap().insert((vec![0], vec![0]), Access::ReadWrite);
+        sim.actual.roles.insert("theirs".to_owned(), Permissions::new());
+        sim.actual.users.insert("somebody".to_owned(), BTreeSet::new());
+        sim.converge(&declared(), &SECRETS, &mut known);
+        assert!(sim.actual.is_enabled && sim.actual.users.contains_key("robot"));
+        assert_eq!((sim.permissions("reader").len(), sim.actual.users["app"].len()), (2, 1));
+        sim.converge(&json!({"enabled": true}), &SECRETS, &mut known);
+        assert!(sim.actual.users.contains_key("somebody") && sim.actual.roles.contains_key("theirs"));
     }
 
     #[test]
     fn missing_secret_delays_only_its_user_and_never_root() {
-        let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
-        sim.settle(&declared(), &[], &mut known);
-        assert!(sim.found.is_enabled && !sim.found.users.contains_key("app") && sim.found.users.contains_key("robot"));
+        let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+        sim.converge(&declared(), &[], &mut known);
+        assert!(sim.actual.is_enabled && !sim.actual.users.contains_key("app") && sim.actual.users.contains_key("robot"));
         assert_eq!(sim.passwords[ROOT].as_deref(), Some("spare"));
-        sim.settle(&declared(), &SECRETS, &mut known);
+        sim.converge(&declared(), &SECRETS, &mut known);
         assert_eq!((sim.passwords[ROOT].as_deref(), sim.passwords["app"].as_deref()), (Some("r"), Some("p")));
         // If the Secrets disappear later, the passwords stay.
-        sim.settle(&declared(), &[], &mut known);
+        sim.converge(&declared(), &[], &mut known);
         assert_eq!(sim.passwords["app"].as_deref(), Some("p"));
     }
 
     #[test]
     fn passwords_are_reset_from_secrets_after_restore() {
-        let (mut sim, mut known) = (Sim::default(), AuthStatus::default());
-        sim.settle(&declared(), &SECRETS, &mut known);
+        let (mut sim, mut known) = (FakeAuthStore::default(), AuthStatus::default());
+        sim.converge(&declared(), &SECRETS, &mut known);
         sim.passwords = sim.passwords.keys().map(|user| (user.clone(), Some("old".to_owned()))).collect();
         known.cluster_id = Some("2".to_owned());
-        sim.settle(&declared(), &SECRETS, &mut known);
+        sim.converge(&declared(), &SECRETS, &mut known);
         let passwords: Vec<_> = sim.passwords.iter().map(|(user, text)| (user.as_str(), text.as_deref())).collect();
         assert_eq!(passwords, [("app", Some("p")), ("robot", None), (ROOT, Some("r"))]);
     }
@@ -453,13 +453,13 @@ mod tests {
             assert_eq!(range(&serde_json::from_value(permission.clone()).unwrap()), wanted, "{permission}");
         }
         let twice = json!({"roles": [{"name": "r", "permissions": [{"access": "Read", "key": "a"}, {"access": "Write", "key": "a"}]}]});
-        let wanted = wanted(&serde_json::from_value(twice).unwrap(), "s", |_, _| Password::None);
+        let wanted = declared_accounts(&serde_json::from_value(twice).unwrap(), "s", |_, _| Password::None);
         assert_eq!(wanted.roles["r"].values().collect::<Vec<_>>(), [&Access::ReadWrite]);
     }
 
     #[test]
     fn change_formatting_redacts_password() {
-        let change = Change::AddUser { user: "app".to_owned(), password: Some(Text("secret".to_owned())), from: None };
+        let change = Change::AddUser { user: "app".to_owned(), password: Some(Plaintext("secret".to_owned())), source: None };
         assert!(!format!("{change} {change:?}").contains("secret"));
     }
 }

@@ -5,19 +5,19 @@ use croner::parser::{CronParser, Seconds, Year};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
-pub fn zone(field: &str, name: &str) -> Result<TimeZone, String> {
+pub fn parse_zone(field: &str, name: &str) -> Result<TimeZone, String> {
     TimeZone::get(name).map_err(|_| format!("{field}: {name:?} is not a time zone; use a name such as Europe/Berlin"))
 }
 
 /// A valid cron expression.
-pub struct Line<'a> {
+pub struct Expression<'a> {
     /// Path of the spec field, for error messages.
     field: &'a str,
     text: &'a str,
     times: Cron,
 }
 
-impl<'a> Line<'a> {
+impl<'a> Expression<'a> {
     pub fn parse(field: &'a str, text: &'a str) -> Result<Self, String> {
         let bad = |why: String| {
             format!(
@@ -43,7 +43,7 @@ impl<'a> Line<'a> {
     }
 
     /// Returns the latest occurrence at or before `now`.
-    pub fn last(&self, now: &Zoned) -> Option<Timestamp> {
+    pub fn previous(&self, now: &Zoned) -> Option<Timestamp> {
         self.times.find_previous_occurrence(now, true).ok().map(|time| time.timestamp())
     }
 }
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn cron_macros_and_steps_match_kubernetes_cronjob() {
         let monday = "2026-01-05T01:30:00Z".parse::<Timestamp>().unwrap().to_zoned(TimeZone::UTC);
-        let next = |text| Ok::<_, String>(Line::parse("spec.schedule", text)?.next(&monday)?.to_string());
+        let next = |text| Ok::<_, String>(Expression::parse("spec.schedule", text)?.next(&monday)?.to_string());
         for (text, time) in [
             ("@hourly", "01-05T02"),
             ("@daily", "01-06T00"),

@@ -7,14 +7,14 @@
 //! - [`recovery`]: disaster recovery, restores and migration.
 //! - [`backup`]: backups and their [`cron`] schedules.
 //! - [`auth`]: users and roles.
-//! - [`mistake`]: likely misconfigurations.
+//! - [`warnings`]: likely misconfigurations.
 //! - [`readiness`]: the conditions that all kinds share.
 
 pub mod auth;
 pub mod backup;
 pub mod cron;
 pub mod membership;
-pub mod mistake;
+pub mod warnings;
 pub mod readiness;
 pub mod recovery;
 pub mod rollout;
@@ -22,7 +22,7 @@ pub mod step;
 pub mod storage;
 
 pub use membership::next;
-pub use step::{Decision, Situation, Step};
+pub use step::{Decision, Summary, Step};
 
 #[cfg(test)]
 pub(crate) mod fixture;
@@ -33,7 +33,7 @@ mod tests {
 
     use super::fixture::{Fault, Sim};
     use super::step::Step;
-    use crate::observe::Row;
+    use crate::observe::MemberEntry;
 
     /// Returns a cluster with two members in this Kubernetes cluster and one in another.
     fn spanning() -> Sim {
@@ -51,7 +51,7 @@ mod tests {
         let mut sim = spanning();
         for name in ["e-1", "e-2"] {
             let decision = sim.reconcile(Fault::None);
-            let Some(Step::Intend(member)) = decision.step else { panic!("{decision:?}") };
+            let Some(Step::CreateMember(member)) = decision.step else { panic!("{decision:?}") };
             assert_eq!(member.metadata.name.as_deref(), Some(name));
         }
         assert_eq!(sim.reconcile(Fault::None).step, None);
@@ -59,61 +59,61 @@ mod tests {
 
     #[test]
     fn scale_up_waits_for_remote_learner() {
-        let mut sim = Sim::settled(2);
+        let mut sim = Sim::converged(2);
         sim.cluster.spec.bootstrap = spanning().cluster.spec.bootstrap;
-        sim.rows.push(Row {
+        sim.entries.push(MemberEntry {
             id: 77,
             name: "w-1".to_owned(),
             peer_urls: vec!["https://w-1.west.test:2380".to_owned()],
             is_learner: true,
-            ..Row::default()
+            ..MemberEntry::default()
         });
         sim.scale(3);
-        let before = sim.done.len();
+        let before = sim.steps.len();
         for _ in 0..5 {
             sim.reconcile(Fault::None);
-            sim.breathe();
+            sim.tick();
         }
-        assert!(matches!(sim.done[before..], [Step::Intend(_)]), "{:?}", &sim.done[before..]);
-        sim.rows.retain(|row| row.id != 77);
+        assert!(matches!(sim.steps[before..], [Step::CreateMember(_)]), "{:?}", &sim.steps[before..]);
+        sim.entries.retain(|entry| entry.id != 77);
         let decision = sim.reconcile(Fault::None);
-        assert!(matches!(decision.step, Some(Step::Announce { .. })), "{decision:?}");
+        assert!(matches!(decision.step, Some(Step::AddLearner { .. })), "{decision:?}");
     }
 
     #[test]
     fn remote_members_are_neither_removed_nor_counted_as_replicas() {
-        let mut sim = Sim::settled(2);
+        let mut sim = Sim::converged(2);
         sim.cluster.spec.bootstrap = spanning().cluster.spec.bootstrap;
-        sim.rows.push(Row {
+        sim.entries.push(MemberEntry {
             id: 77,
             name: "w-1".to_owned(),
             peer_urls: vec!["https://w-1.west.test:2380".to_owned()],
-            ..Row::default()
+            ..MemberEntry::default()
         });
-        let before = sim.done.len();
+        let before = sim.steps.len();
         // The simulation has no pod for the member in the other Kubernetes cluster, so that member doesn't respond. Two of three voters serve.
-        sim.breathe();
+        sim.tick();
         for _ in 0..5 {
             sim.reconcile(Fault::None);
-            sim.breathe();
+            sim.tick();
         }
         assert!(
-            !sim.done[before..]
+            !sim.steps[before..]
                 .iter()
-                .any(|step| matches!(step, Step::Remove { .. } | Step::Dismiss { .. } | Step::Intend(_))),
+                .any(|step| matches!(step, Step::RemoveMember { .. } | Step::MarkForRemoval { .. } | Step::CreateMember(_))),
             "{:?}",
-            &sim.done[before..]
+            &sim.steps[before..]
         );
         sim.scale(1);
-        let mut dismissed = Vec::new();
+        let mut marked = Vec::new();
         for _ in 0..20 {
             let decision = sim.reconcile(Fault::None);
-            if let Some(Step::Dismiss { member, .. }) = decision.step {
-                dismissed.push(member);
+            if let Some(Step::MarkForRemoval { member, .. }) = decision.step {
+                marked.push(member);
             }
-            sim.breathe();
+            sim.tick();
         }
-        assert!(dismissed.len() <= 1 && !dismissed.contains(&"w-1".to_owned()), "{dismissed:?}");
-        assert!(sim.rows.iter().any(|row| row.id == 77));
+        assert!(marked.len() <= 1 && !marked.contains(&"w-1".to_owned()), "{marked:?}");
+        assert!(sim.entries.iter().any(|entry| entry.id == 77));
     }
 }

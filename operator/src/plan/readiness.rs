@@ -38,7 +38,7 @@ pub fn condition(
 }
 
 /// Returns the conditions of a one-shot resource, such as an EtcdBackup. The condition `type_` becomes true on success.
-pub fn of_work(
+pub fn one_shot_conditions(
     before: &[Condition],
     type_: &str,
     readiness: Readiness,
@@ -101,18 +101,18 @@ pub(crate) mod tests {
     /// Returns the simulated cluster's kstatus after a reconcile.
     fn verdict(sim: &Sim) -> &'static str {
         let world = sim.world();
-        kstatus(sim.cluster.metadata.generation, &status::of(&world, &next(&world)))
+        kstatus(sim.cluster.metadata.generation, &status::compute(&world, &next(&world)))
     }
 
     /// Returns whether the operator reports that it is changing the simulated cluster.
-    fn progresses(sim: &Sim) -> bool {
+    fn is_progressing(sim: &Sim) -> bool {
         let world = sim.world();
-        let conditions = status::of(&world, &next(&world)).conditions;
+        let conditions = status::compute(&world, &next(&world)).conditions;
         conditions.iter().any(|condition| condition.type_ == condition::PROGRESSING && condition.status == "True")
     }
 
-    fn settled() -> Sim {
-        let mut sim = Sim::settled(3);
+    fn converged() -> Sim {
+        let mut sim = Sim::converged(3);
         sim.cluster.metadata.generation = Some(1);
         sim
     }
@@ -120,9 +120,9 @@ pub(crate) mod tests {
     #[test]
     fn unreconciled_resource_is_not_ready() {
         let mut kinds = 0;
-        for (file, definition) in crd::definitions() {
-            let definition = json!(definition);
-            let status = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"];
+        for (file, crd) in crd::definitions() {
+            let crd = json!(crd);
+            let status = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"];
             if !status.is_null() {
                 assert_eq!(kstatus(Some(1), &status["default"]), "InProgress", "{file}");
                 kinds += 1;
@@ -135,27 +135,27 @@ pub(crate) mod tests {
     fn new_cluster_is_ready_when_all_members_serve() {
         let mut sim = Sim::new(3);
         sim.cluster.metadata.generation = Some(1);
-        while sim.rows.iter().filter(|row| !row.is_learner).count() < 3 {
-            assert!(progresses(&sim) && verdict(&sim) == "InProgress", "{:?}", sim.kinds());
-            sim.breathe();
+        while sim.entries.iter().filter(|entry| !entry.is_learner).count() < 3 {
+            assert!(is_progressing(&sim) && verdict(&sim) == "InProgress", "{:?}", sim.step_kinds());
+            sim.tick();
             sim.reconcile(Fault::None);
         }
-        sim.settle();
-        assert!(!progresses(&sim) && verdict(&sim) == "Current");
+        sim.converge();
+        assert!(!is_progressing(&sim) && verdict(&sim) == "Current");
     }
 
     #[test]
     fn cluster_is_not_ready_until_rolling_update_completes() {
-        let mut sim = settled();
+        let mut sim = converged();
         sim.cluster.metadata.generation = Some(2);
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
-        while sim.kinds().iter().filter(|kind| **kind == "DeletePod").count() < 3 {
+        while sim.step_kinds().iter().filter(|kind| **kind == "DeletePod").count() < 3 {
             assert_eq!(verdict(&sim), "InProgress");
-            sim.breathe();
+            sim.tick();
             sim.reconcile(Fault::None);
         }
         assert_eq!(verdict(&sim), "InProgress");
-        sim.settle();
+        sim.converge();
         assert_eq!(verdict(&sim), "Current");
         sim.down = vec![sim.follower()];
         assert_eq!(verdict(&sim), "InProgress");
@@ -163,16 +163,16 @@ pub(crate) mod tests {
 
     #[test]
     fn hibernated_cluster_is_ready_when_pods_are_gone() {
-        let mut sim = settled();
+        let mut sim = converged();
         sim.scale(0);
         assert_eq!(verdict(&sim), "InProgress");
-        sim.settle();
+        sim.converge();
         assert_eq!(verdict(&sim), "Current");
     }
 
     #[test]
     fn paused_cluster_is_ready_without_pending_changes() {
-        let mut sim = settled();
+        let mut sim = converged();
         sim.cluster.spec.paused = true;
         assert_eq!(verdict(&sim), "Current");
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
@@ -181,22 +181,22 @@ pub(crate) mod tests {
 
     #[test]
     fn invalid_version_stalls_cluster_but_rejected_object_does_not() {
-        let mut sim = settled();
+        let mut sim = converged();
         sim.cluster.spec.version = Some("3.9.0".to_owned());
         assert_eq!(verdict(&sim), "Failed");
         // Kubernetes may accept an object later, for example when a quota has been raised.
-        let world = settled().world();
-        let refused = next(&world).despite(&["exceeded quota".to_owned()]);
-        assert_eq!(kstatus(Some(1), &status::of(&world, &refused)), "InProgress");
+        let world = converged().world();
+        let refused = next(&world).with_refusals(&["exceeded quota".to_owned()]);
+        assert_eq!(kstatus(Some(1), &status::compute(&world, &refused)), "InProgress");
     }
 
     #[test]
     fn transient_error_keeps_ready_only_for_observed_generation() {
-        let mut sim = settled();
+        let mut sim = converged();
         let world = sim.world();
-        sim.cluster.status = Some(status::of(&world, &next(&world)));
-        let failed = |sim: &Sim, is_lasting: bool| {
-            let status = status::of_failure(&sim.cluster, "no response", is_lasting, sim.now);
+        sim.cluster.status = Some(status::compute(&world, &next(&world)));
+        let failed = |sim: &Sim, is_persistent: bool| {
+            let status = status::with_error(&sim.cluster, "no response", is_persistent, sim.now);
             kstatus(sim.cluster.metadata.generation, &status)
         };
         assert_eq!((failed(&sim, false), failed(&sim, true)), ("Current", "InProgress"));

@@ -11,35 +11,35 @@ use crate::crd::status::Phase;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// Creates the EtcdMember. This precedes every other step for that member, so that an interrupted join can resume.
-    Intend(Box<EtcdMember>),
+    CreateMember(Box<EtcdMember>),
     /// Calls MemberAdd to add the member as a learner.
-    Announce {
+    AddLearner {
         member: String,
         peer_url: String,
     },
     /// Copies the member's id and initial cluster from etcd's member list into the EtcdMember.
-    Record {
+    RecordMemberId {
         member: String,
         id: u64,
         initial_cluster: String,
     },
     /// Selects the member that restarts with `--force-new-cluster` after quorum loss.
-    Elect {
+    SelectSurvivor {
         member: String,
     },
     /// Records that the member has joined, so that it never bootstraps a cluster again.
-    Disarm {
+    MarkJoined {
         member: String,
     },
     /// Promotes the learner to voter.
-    Promote {
+    PromoteLearner {
         member: String,
         id: u64,
     },
     /// Sets `spec.leaves` on the EtcdMember. This precedes every other step of a removal.
-    Dismiss {
+    MarkForRemoval {
         member: String,
-        why: Leaves,
+        reason: Leaves,
     },
     /// Marks the member as replaced by the EtcdRestore with this uid. It is stopped, but keeps its data.
     Retire {
@@ -52,23 +52,23 @@ pub enum Step {
     },
     /// Completes a migration: the mirror stops, and this cluster starts serving clients.
     CutOver,
-    HandOver {
+    TransferLeadership {
         from: u64,
         to: u64,
     },
-    /// Writes the new peer URL to the EtcdMember. [`Step::Update`] follows.
-    Readdress {
+    /// Writes the new peer URL to the EtcdMember. [`Step::UpdatePeerUrl`] follows.
+    RecordPeerUrl {
         member: String,
         peer_url: String,
     },
     /// Calls MemberUpdate with the new peer URL.
-    Update {
+    UpdatePeerUrl {
         member: String,
         id: u64,
         peer_url: String,
     },
     /// Calls MemberRemove. `member` is the name of the EtcdMember, if there is one.
-    Remove {
+    RemoveMember {
         member: Option<String>,
         id: u64,
     },
@@ -77,13 +77,13 @@ pub enum Step {
         pod: String,
         uid: String,
     },
-    DeleteVolume {
-        volume: String,
+    DeletePvc {
+        pvc: String,
         uid: String,
     },
     /// Raises the PVC's storage request.
-    GrowVolume {
-        volume: String,
+    ExpandPvc {
+        pvc: String,
         size: Quantity,
     },
     /// Records a larger backend quota in the status, which triggers a rolling update.
@@ -102,11 +102,11 @@ pub enum Step {
         revision: i64,
     },
     /// Disarms this member's NOSPACE alarm.
-    ClearAlarm {
+    DisarmAlarm {
         id: u64,
     },
     /// Deletes the EtcdMember. This comes last, so that an interrupted removal can be continued.
-    Forget {
+    DeleteMember {
         member: String,
     },
 }
@@ -116,29 +116,29 @@ impl Step {
     /// some differ from the variant names.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Intend(_) => "Intend",
-            Self::Announce { .. } => "Announce",
-            Self::Record { .. } => "Record",
-            Self::Elect { .. } => "Elect",
-            Self::Disarm { .. } => "Disarm",
-            Self::Promote { .. } => "Promote",
-            Self::Dismiss { .. } => "Dismiss",
+            Self::CreateMember(_) => "Intend",
+            Self::AddLearner { .. } => "Announce",
+            Self::RecordMemberId { .. } => "Record",
+            Self::SelectSurvivor { .. } => "Elect",
+            Self::MarkJoined { .. } => "Disarm",
+            Self::PromoteLearner { .. } => "Promote",
+            Self::MarkForRemoval { .. } => "Dismiss",
             Self::Retire { .. } => "Retire",
             Self::Reinstate { .. } => "Reinstate",
             Self::CutOver => "CutOver",
-            Self::HandOver { .. } => "HandOver",
-            Self::Readdress { .. } => "Readdress",
-            Self::Update { .. } => "Update",
-            Self::Remove { .. } => "Remove",
+            Self::TransferLeadership { .. } => "HandOver",
+            Self::RecordPeerUrl { .. } => "Readdress",
+            Self::UpdatePeerUrl { .. } => "Update",
+            Self::RemoveMember { .. } => "Remove",
             Self::DeletePod { .. } => "DeletePod",
-            Self::DeleteVolume { .. } => "DeleteVolume",
-            Self::GrowVolume { .. } => "GrowVolume",
+            Self::DeletePvc { .. } => "DeleteVolume",
+            Self::ExpandPvc { .. } => "GrowVolume",
             Self::RaiseQuota { .. } => "RaiseQuota",
             Self::AdoptDefaults => "AdoptDefaults",
             Self::Defragment { .. } => "Defragment",
             Self::Compact { .. } => "Compact",
-            Self::ClearAlarm { .. } => "ClearAlarm",
-            Self::Forget { .. } => "Forget",
+            Self::DisarmAlarm { .. } => "ClearAlarm",
+            Self::DeleteMember { .. } => "Forget",
         }
     }
 }
@@ -147,30 +147,30 @@ impl Step {
     /// Returns the name of the EtcdMember that the step affects.
     pub fn member(&self) -> Option<&str> {
         match self {
-            Self::Intend(member) => member.metadata.name.as_deref(),
-            Self::Announce { member, .. }
-            | Self::Record { member, .. }
-            | Self::Elect { member }
-            | Self::Disarm { member }
-            | Self::Promote { member, .. }
-            | Self::Dismiss { member, .. }
+            Self::CreateMember(member) => member.metadata.name.as_deref(),
+            Self::AddLearner { member, .. }
+            | Self::RecordMemberId { member, .. }
+            | Self::SelectSurvivor { member }
+            | Self::MarkJoined { member }
+            | Self::PromoteLearner { member, .. }
+            | Self::MarkForRemoval { member, .. }
             | Self::Retire { member, .. }
             | Self::Reinstate { member }
-            | Self::Readdress { member, .. }
-            | Self::Update { member, .. }
+            | Self::RecordPeerUrl { member, .. }
+            | Self::UpdatePeerUrl { member, .. }
             | Self::Defragment { member, .. }
-            | Self::Forget { member } => Some(member),
-            Self::Remove { member, .. } => member.as_deref(),
+            | Self::DeleteMember { member } => Some(member),
+            Self::RemoveMember { member, .. } => member.as_deref(),
             // A pod has the same name as its member.
             Self::DeletePod { pod, .. } => Some(pod),
             Self::CutOver
-            | Self::HandOver { .. }
-            | Self::DeleteVolume { .. }
-            | Self::GrowVolume { .. }
+            | Self::TransferLeadership { .. }
+            | Self::DeletePvc { .. }
+            | Self::ExpandPvc { .. }
             | Self::RaiseQuota { .. }
             | Self::AdoptDefaults
             | Self::Compact { .. }
-            | Self::ClearAlarm { .. } => None,
+            | Self::DisarmAlarm { .. } => None,
         }
     }
 }
@@ -179,26 +179,26 @@ impl Step {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {
     pub step: Option<Step>,
-    pub situation: Situation,
+    pub summary: Summary,
     /// Replacement for the pod that the step removes. The step is skipped if this pod fails a dry run.
-    pub makes_room_for: Option<Box<Pod>>,
+    pub replacement_pod: Option<Box<Pod>>,
 }
 
 impl Decision {
-    pub fn for_pod(self, pod: Pod) -> Self {
-        Self { makes_room_for: Some(Box::new(pod)), ..self }
+    pub fn with_replacement_pod(self, pod: Pod) -> Self {
+        Self { replacement_pod: Some(Box::new(pod)), ..self }
     }
 
-    pub fn hold(self) -> Self {
-        Self { step: None, makes_room_for: None, ..self }
+    pub fn without_step(self) -> Self {
+        Self { step: None, replacement_pod: None, ..self }
     }
 
     /// Adds rejected PVC expansions to the summary. Other changes continue.
-    pub fn with_small_volumes(mut self, refusals: &[String]) -> Self {
+    pub fn with_refused_expansions(mut self, refusals: &[String]) -> Self {
         if refusals.is_empty() {
             return self;
         }
-        let Situation { phase, reason, message } = &mut self.situation;
+        let Summary { phase, reason, message } = &mut self.summary;
         *message = format!("{message}; {}", refusals.join("; "));
         if *phase == Phase::Running {
             (*phase, *reason) = (Phase::Invalid, Reason::ObjectRefused);
@@ -207,11 +207,11 @@ impl Decision {
     }
 
     /// Adds the API server's rejections to the summary.
-    pub fn despite(mut self, refusals: &[String]) -> Self {
+    pub fn with_refusals(mut self, refusals: &[String]) -> Self {
         if refusals.is_empty() {
             return self;
         }
-        let Situation { phase, reason, message } = &mut self.situation;
+        let Summary { phase, reason, message } = &mut self.summary;
         *message = format!("{message}; Kubernetes refuses: {}", refusals.join("; "));
         match phase {
             Phase::Running => (*phase, *reason) = (Phase::Invalid, Reason::ObjectRefused),
@@ -224,23 +224,23 @@ impl Decision {
 
 /// The phase, condition reason and message for the cluster's status.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Situation {
+pub struct Summary {
     pub phase: Phase,
     pub reason: Reason,
     pub message: String,
 }
 
-impl Situation {
+impl Summary {
     pub fn new(phase: Phase, reason: Reason, message: impl Into<String>) -> Self {
         Self { phase, reason, message: message.into() }
     }
 
-    pub fn with(self, step: Step) -> Decision {
-        Decision { step: Some(step), situation: self, makes_room_for: None }
+    pub fn with_step(self, step: Step) -> Decision {
+        Decision { step: Some(step), summary: self, replacement_pod: None }
     }
 
     /// Returns a decision without a step. The message says what the operator waits for.
     pub fn waiting(self) -> Decision {
-        Decision { step: None, situation: self, makes_room_for: None }
+        Decision { step: None, summary: self, replacement_pod: None }
     }
 }

@@ -10,124 +10,124 @@ use kube::api::{Api, Patch, PatchParams};
 use kube::runtime::events::EventType;
 use serde_json::json;
 
-use super::saved::{recall, save};
-use super::{AFTER_STEP, Context, WAITING, fresh, write_status};
-use crate::act::{self, Objects};
+use super::saved::{original_status, save};
+use super::{STEP_DELAY, Context, POLL_INTERVAL, refetch, write_status};
+use crate::act::{self, NamespacedObject};
 use crate::crd::condition::Reason;
 use crate::crd::status::EtcdClusterStatus;
 use crate::crd::{EtcdCluster, EtcdMember};
 use crate::desired::{member, name};
 use crate::observe::cache;
-use crate::observe::saved::{self, Saved};
-use crate::plan::recovery::adopt::{self, Restored, Return};
+use crate::observe::saved::{self, SavedState};
+use crate::plan::recovery::adopt::{self, RestoredObjects, ResumeDecision};
 use crate::{events, status};
 
 /// Returns a requeue delay if the reconcile must stop here, because objects were adopted or are still missing.
 pub(super) async fn run(cluster: &EtcdCluster, context: &Context) -> kube::Result<Option<Duration>> {
-    let records = cache::of(&context.caches.members, cluster);
+    let etcd_members = cache::for_cluster(&context.caches.members, cluster);
     // The cached cluster may lack the status that the last reconcile has written.
-    if adopt::original(cluster).is_some()
-        && let Some(cluster) = fresh(&context.client, cluster).await?
-        && let Some(saved) = adopt::original(&cluster)
+    if adopt::original_state(cluster).is_some()
+        && let Some(cluster) = refetch(&context.client, cluster).await?
+        && let Some(saved) = adopt::original_state(&cluster)
     {
-        return resume(&cluster, &saved, &records, context).await.map(Some);
+        return resume(&cluster, &saved, &etcd_members, context).await.map(Some);
     }
     if cluster.spec.paused {
         return Ok(None);
     }
-    let orphans = adopt::records(cluster, &records);
+    let orphans = adopt::adoptable_members(cluster, &etcd_members);
     if !orphans.is_empty() {
-        adopt_records(cluster, &orphans, context).await?;
-        return Ok(Some(AFTER_STEP));
+        adopt_members(cluster, &orphans, context).await?;
+        return Ok(Some(STEP_DELAY));
     }
     // A new cluster must not adopt an earlier cluster's CA, whose key that cluster's users may have.
-    if !records.iter().any(|record| member::is_own(cluster, record)) && cluster.spec.kept_volumes().is_none() {
+    if !etcd_members.iter().any(|etcd_member| member::belongs_to(cluster, etcd_member)) && cluster.spec.kept_volumes().is_none() {
         return Ok(None);
     }
     let caches = &context.caches;
     let adopted = [
-        adopt_all(cluster, &records, cache::of(&caches.pods, cluster), context).await?,
-        adopt_all(cluster, &records, cache::of(&caches.services, cluster), context).await?,
-        adopt_all(cluster, &records, cache::of(&caches.budgets, cluster), context).await?,
+        adopt_all(cluster, &etcd_members, cache::for_cluster(&caches.pods, cluster), context).await?,
+        adopt_all(cluster, &etcd_members, cache::for_cluster(&caches.services, cluster), context).await?,
+        adopt_all(cluster, &etcd_members, cache::for_cluster(&caches.pdbs, cluster), context).await?,
         adopt_secrets(cluster, context).await?,
     ];
-    Ok(adopted.contains(&true).then_some(AFTER_STEP))
+    Ok(adopted.contains(&true).then_some(STEP_DELAY))
 }
 
 async fn resume(
     cluster: &EtcdCluster,
-    saved: &Saved,
-    records: &[EtcdMember],
+    saved: &SavedState,
+    etcd_members: &[EtcdMember],
     context: &Context,
 ) -> kube::Result<Duration> {
     let (namespace, now) = (cluster.namespace().unwrap_or_default(), Timestamp::now());
     let secrets: Api<Secret> = Api::namespaced(context.client.clone(), &namespace);
     let has_client_secret = secrets.get_opt(&name::client_secret(&cluster.name_any())).await?.is_some();
-    let claims = cache::of(&context.caches.volumes, cluster);
-    let status = match adopt::resume(cluster, saved, &Restored { records, claims: &claims, has_client_secret, now }) {
-        Return::Wait(message) => status::of_wait(cluster, Reason::Restoring, &message, now),
-        Return::Resume(missing) => {
-            for record in &missing {
-                act::ensure(&context.client, &namespace, record).await?;
+    let pvcs = cache::for_cluster(&context.caches.pvcs, cluster);
+    let status = match adopt::resume(cluster, saved, &RestoredObjects { etcd_members, pvcs: &pvcs, has_client_secret, now }) {
+        ResumeDecision::Wait(message) => status::waiting(cluster, Reason::Restoring, &message, now),
+        ResumeDecision::Resume(missing) => {
+            for etcd_member in &missing {
+                act::ensure(&context.client, &namespace, etcd_member).await?;
             }
-            adopt_records(cluster, &adopt::records(cluster, records), context).await?;
-            let restored = EtcdCluster { status: recall::<EtcdClusterStatus>(cluster), ..cluster.clone() };
-            status::of_wait(&restored, Reason::Restoring, "the restored members are starting", now)
+            adopt_members(cluster, &adopt::adoptable_members(cluster, etcd_members), context).await?;
+            let restored = EtcdCluster { status: original_status::<EtcdClusterStatus>(cluster), ..cluster.clone() };
+            status::waiting(&restored, Reason::Restoring, "the restored members are starting", now)
         }
     };
     write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
-    Ok(WAITING)
+    Ok(POLL_INTERVAL)
 }
 
-async fn adopt_records(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: &Context) -> kube::Result<()> {
+async fn adopt_members(cluster: &EtcdCluster, orphans: &[&EtcdMember], context: &Context) -> kube::Result<()> {
     if orphans.is_empty() {
         return Ok(());
     }
-    if Saved::of(cluster).is_none() {
+    if SavedState::from_annotation(cluster).is_none() {
         // The members' origin is unknown, so treat the cluster as a possible copy.
-        let saved = Saved::new(cluster, &cluster.status.clone().unwrap_or_default(), context.site().await?);
-        save(context, cluster, &Saved { branch: Some(saved::new_branch(cluster)), ..saved }).await?;
+        let saved = SavedState::new(cluster, &cluster.status.clone().unwrap_or_default(), context.kubernetes_id().await?);
+        save(context, cluster, &SavedState { branch: Some(saved::new_branch(cluster)), ..saved }).await?;
     }
-    for record in orphans {
-        set_owner(*record, member::owner(cluster), context).await?;
+    for etcd_member in orphans {
+        set_owner(*etcd_member, member::owner(cluster), context).await?;
     }
-    let names: Vec<String> = orphans.iter().map(|record| record.name_any()).collect();
+    let names: Vec<String> = orphans.iter().map(|etcd_member| etcd_member.name_any()).collect();
     let note = format!("adopted the EtcdMembers {}, which had no owner", names.join(", "));
     context.events.publish(cluster, vec![events::event(EventType::Normal, "Adopted", "Adopt", &note, None)]).await;
     Ok(())
 }
 
 /// Returns whether any object was adopted.
-async fn adopt_all<K: Objects>(
+async fn adopt_all<K: NamespacedObject>(
     cluster: &EtcdCluster,
-    records: &[EtcdMember],
+    etcd_members: &[EtcdMember],
     objects: Vec<K>,
     context: &Context,
 ) -> kube::Result<bool> {
     let mut has_adopted = false;
     for object in &objects {
-        has_adopted |= set_owner(object, adopt::owner(cluster, records, object), context).await?;
+        has_adopted |= set_owner(object, adopt::owner(cluster, etcd_members, object), context).await?;
     }
     Ok(has_adopted)
 }
 
 async fn adopt_secrets(cluster: &EtcdCluster, context: &Context) -> kube::Result<bool> {
-    let cached = context.secrets.of(&context.client, cluster, false).await?;
+    let cached = context.secrets.get(&context.client, cluster, false).await?;
     if !cached.iter().any(|secret| adopt::is_orphan(cluster, secret)) {
         return Ok(false);
     }
     let api: Api<Secret> = Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
-    let mut secrets = context.secrets.of(&context.client, cluster, true).await?;
+    let mut secrets = context.secrets.get(&context.client, cluster, true).await?;
     secrets.extend(api.get_opt(&name::root_secret(&cluster.name_any())).await?);
     adopt_all(cluster, &[], secrets, context).await
 }
 
 /// Sets the owner reference, unless the object has changed since it was read. Returns false if `owner` is `None`.
-async fn set_owner<K: Objects>(object: &K, owner: Option<OwnerReference>, context: &Context) -> kube::Result<bool> {
+async fn set_owner<K: NamespacedObject>(object: &K, owner: Option<OwnerReference>, context: &Context) -> kube::Result<bool> {
     let Some(owner) = owner else { return Ok(false) };
     let api: Api<K> = Api::namespaced(context.client.clone(), &object.namespace().unwrap_or_default());
     let patch = json!({"metadata": {"ownerReferences": [owner], "resourceVersion": object.meta().resource_version}});
     tracing::info!(kind = %K::kind(&()), name = object.name_any(), namespace = object.namespace(), "adopting an orphaned object");
-    act::gone(api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await)?;
+    act::ignore_gone(api.patch_metadata(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await)?;
     Ok(true)
 }

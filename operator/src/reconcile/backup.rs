@@ -10,91 +10,91 @@ use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
-use super::job::{Followed, follow};
-use super::saved::{recall, write_and_save};
-use super::{Context, Error, TROUBLED, WAITING, backups_of, find, fresh};
+use super::job::{TrackedJob, track};
+use super::saved::{original_status, write_and_save};
+use super::{Context, Error, RETRY_INTERVAL, POLL_INTERVAL, backups_of, find, refetch};
 use crate::crd::backup::{EtcdBackup, EtcdBackupStatus, Phase};
 use crate::crd::{EtcdBackupSchedule, label};
 use crate::desired::backup::job;
-use crate::observe::job::Outcome;
+use crate::observe::job::JobOutcome;
 use crate::observe::{cache, source};
-use crate::plan::backup::{self, Act, Decision, FINALIZER, REFERENCE_MISSING, Seen};
+use crate::plan::backup::{self, BackupAction, BackupDecision, FINALIZER, REFERENCE_MISSING, ObservedBackup};
 use crate::{act, events};
 
 pub async fn reconcile(backup: Arc<EtcdBackup>, context: Arc<Context>) -> Result<Action, Error> {
-    if !context.knows_all().await {
+    if !context.caches_synced().await {
         return Ok(Action::await_change());
     }
     let namespace = backup.namespace().unwrap_or_default();
-    let Some(backup) = fresh(&context.client, &*backup).await? else { return Ok(Action::await_change()) };
+    let Some(backup) = refetch(&context.client, &*backup).await? else { return Ok(Action::await_change()) };
     let (name, uid) = (backup.name_any(), backup.uid().unwrap_or_default());
     let phase = backup.status.as_ref().and_then(|status| status.phase);
-    let (saved, schedule) = (recall(&backup), schedule_of(&backup, &context));
+    let (saved, schedule) = (original_status(&backup), schedule_of(&backup, &context));
     if let Some(status) = backup::restored(&backup, saved, schedule.as_deref(), Timestamp::now()) {
         write_and_save(&context, &backup, backup.status.as_ref(), &status).await?;
-        return Ok(Action::requeue(WAITING));
+        return Ok(Action::requeue(POLL_INTERVAL));
     }
-    let is_leaving = backup.metadata.deletion_timestamp.is_some();
+    let is_terminating = backup.metadata.deletion_timestamp.is_some();
     // A finished backup no longer depends on its Job.
-    let take = if is_leaving || !has_ended(&backup) {
-        follow(&context.client, &namespace, &job::name_of_take(&name), &uid).await?
+    let backup_job = if is_terminating || !is_finished(&backup) {
+        track(&context.client, &namespace, &job::backup_job_name(&name), &uid).await?
     } else {
-        Followed::absent()
+        TrackedJob::absent()
     };
-    let seen = observe(&backup, take.outcome.clone(), &context).await?;
-    let Decision { mut act, mut status } = backup::next(&seen);
-    let mut is_held_back = false;
-    match act_on(act, &backup, &namespace, &context).await {
+    let observed = observe(&backup, backup_job.outcome.clone(), &context).await?;
+    let BackupDecision { mut action, mut status } = backup::next(&observed);
+    let mut is_blocked = false;
+    match execute(action, &backup, &namespace, &context).await {
         // Without a status, other backups and the schedule would wait for this one.
-        Err(Error::Kubernetes(error)) if act == Act::Take && act::is_refusal(&error) => {
-            act = Act::Nothing;
-            status = backup::refused(&seen, act::is_invalid(&error), &act::sentence(&error));
+        Err(Error::Kubernetes(error)) if action == BackupAction::StartBackup && act::is_rejection(&error) => {
+            action = BackupAction::Nothing;
+            status = backup::refused(&observed, act::is_invalid(&error), &act::format_error(&error));
         }
-        Err(Error::Kubernetes(error)) if act == Act::Delete && act::is_refusal(&error) => {
-            (act, is_held_back) = (Act::Nothing, true);
-            status = backup::held_back(&seen, &act::sentence(&error));
+        Err(Error::Kubernetes(error)) if action == BackupAction::DeleteData && act::is_rejection(&error) => {
+            (action, is_blocked) = (BackupAction::Nothing, true);
+            status = backup::deletion_blocked(&observed, &act::format_error(&error));
             publish_refusal(&backup, &status, &context).await;
         }
-        done => done?,
+        result => result?,
     }
     if status.phase != phase && status.phase.is_some() {
         publish_event(&backup, status.phase, status.message.as_deref().unwrap_or_default(), &context).await;
     }
-    if let Some(message) = backup::data_left(&seen).filter(|_| act == Act::Release) {
+    if let Some(message) = backup::undeleted_data_warning(&observed).filter(|_| action == BackupAction::RemoveFinalizer) {
         let event = events::event(EventType::Warning, "BackupDataLeft", "Delete", &message, None);
-        context.events.publish_about(&backup.object_ref(&()), vec![event]).await;
+        context.events.publish_for(&backup.object_ref(&()), vec![event]).await;
     }
-    note_pruned(&backup, &seen.take, &context).await?;
-    context.metrics.backup_seen(&backup, &status, phase);
+    handle_pruned(&backup, &observed.backup_job, &context).await?;
+    context.metrics.record_backup(&backup, &status, phase);
     write_and_save(&context, &backup, backup.status.as_ref(), &status).await?;
     if status.phase == Some(Phase::Completed) {
-        take.end(&context.client, &namespace).await?;
+        backup_job.clean_up(&context.client, &namespace).await?;
     }
-    Ok(match (status.phase, act) {
-        (_, Act::Protect | Act::Release | Act::Take | Act::Delete | Act::Stop) => Action::requeue(WAITING),
-        (Some(Phase::Pending), _) => Action::requeue(TROUBLED),
-        (Some(Phase::Running), _) => Action::requeue(WAITING),
-        _ if is_held_back => Action::requeue(TROUBLED),
-        _ if is_leaving => Action::requeue(WAITING),
+    Ok(match (status.phase, action) {
+        (_, BackupAction::AddFinalizer | BackupAction::RemoveFinalizer | BackupAction::StartBackup | BackupAction::DeleteData | BackupAction::CancelBackup) => Action::requeue(POLL_INTERVAL),
+        (Some(Phase::Pending), _) => Action::requeue(RETRY_INTERVAL),
+        (Some(Phase::Running), _) => Action::requeue(POLL_INTERVAL),
+        _ if is_blocked => Action::requeue(RETRY_INTERVAL),
+        _ if is_terminating => Action::requeue(POLL_INTERVAL),
         _ => Action::await_change(),
     })
 }
 
-async fn observe<'a>(backup: &'a EtcdBackup, take: Outcome, context: &Context) -> Result<Seen<'a>, Error> {
+async fn observe<'a>(backup: &'a EtcdBackup, backup_job: JobOutcome, context: &Context) -> Result<ObservedBackup<'a>, Error> {
     let (namespace, uid) = (backup.namespace().unwrap_or_default(), backup.uid().unwrap_or_default());
     let is_copy = context.branch(backup).await?.is_some();
-    let mut seen = Seen { take, is_copy, ..Seen::without_jobs(backup, Timestamp::now()) };
+    let mut observed = ObservedBackup { backup_job, is_copy, ..ObservedBackup::without_jobs(backup, Timestamp::now()) };
     if backup.metadata.deletion_timestamp.is_some() {
-        seen.delete =
-            follow(&context.client, &namespace, &job::name_of_delete(&backup.name_any()), &uid).await?.outcome;
-        seen.is_ending = act::is_ending(&context.client, &namespace).await;
-    } else if !has_ended(backup) && seen.take == Outcome::Absent {
-        seen.obstacle = obstacle(backup, &namespace, context).await?;
+        observed.delete_job =
+            track(&context.client, &namespace, &job::delete_job_name(&backup.name_any()), &uid).await?.outcome;
+        observed.is_namespace_terminating = act::is_namespace_terminating(&context.client, &namespace).await;
+    } else if !is_finished(backup) && observed.backup_job == JobOutcome::Absent {
+        observed.blocker = blocked_reason(backup, &namespace, context).await?;
     }
-    Ok(seen)
+    Ok(observed)
 }
 
-fn has_ended(backup: &EtcdBackup) -> bool {
+fn is_finished(backup: &EtcdBackup) -> bool {
     matches!(backup.status.as_ref().and_then(|status| status.phase), Some(Phase::Completed | Phase::Failed))
 }
 
@@ -104,10 +104,10 @@ fn schedule_of(backup: &EtcdBackup, context: &Context) -> Option<Arc<EtcdBackupS
 
 /// Handles the EtcdBackups whose data the Job has pruned. Scheduled backups are deleted. User-created backups are only
 /// marked as pruned: a GitOps tool would recreate them, which would take a new backup under the old name.
-async fn note_pruned(backup: &EtcdBackup, take: &Outcome, context: &Context) -> kube::Result<()> {
+async fn handle_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, context: &Context) -> kube::Result<()> {
     let namespace = backup.namespace().unwrap_or_default();
     let others = backups_of(context, &namespace, &backup.spec.cluster_name);
-    for other in others.iter().filter(|other| backup::has_pruned(backup, take, other)) {
+    for other in others.iter().filter(|other| backup::has_pruned(backup, backup_job, other)) {
         if other.labels().contains_key(label::SCHEDULE) {
             let uid = other.uid().unwrap_or_default();
             act::delete::<EtcdBackup>(&context.client, &namespace, &other.name_any(), &uid).await?;
@@ -118,48 +118,48 @@ async fn note_pruned(backup: &EtcdBackup, take: &Outcome, context: &Context) -> 
     Ok(())
 }
 
-async fn act_on(act: Act, backup: &EtcdBackup, namespace: &str, context: &Context) -> Result<(), Error> {
+async fn execute(action: BackupAction, backup: &EtcdBackup, namespace: &str, context: &Context) -> Result<(), Error> {
     let api: Api<EtcdBackup> = Api::namespaced(context.client.clone(), namespace);
     let finalizers = |wanted: Vec<String>| {
         let version = backup.metadata.resource_version.clone();
         Patch::Merge(json!({"metadata": {"finalizers": wanted, "resourceVersion": version}}))
     };
     let others = || backup.finalizers().iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
-    match act {
-        Act::Nothing => {}
-        Act::Protect => {
+    match action {
+        BackupAction::Nothing => {}
+        BackupAction::AddFinalizer => {
             let all = others().chain([FINALIZER.to_owned()]).collect();
             api.patch(&backup.name_any(), &PatchParams::default(), &finalizers(all)).await?;
         }
-        Act::Release => {
+        BackupAction::RemoveFinalizer => {
             api.patch(&backup.name_any(), &PatchParams::default(), &finalizers(others().collect())).await?;
         }
-        Act::Delete => {
-            let deletion = context.platform.fit(job::delete(backup, &context.worker_image));
+        BackupAction::DeleteData => {
+            let deletion = context.platform.apply(job::delete(backup, &context.worker_image));
             act::ensure(&context.client, namespace, &deletion).await?;
         }
-        Act::Stop => {
+        BackupAction::CancelBackup => {
             let jobs: Api<Job> = Api::namespaced(context.client.clone(), namespace);
             // With foreground deletion, the Job exists until its pods are gone.
-            act::gone(jobs.delete(&job::name_of_take(&backup.name_any()), &DeleteParams::foreground()).await)?;
+            act::ignore_gone(jobs.delete(&job::backup_job_name(&backup.name_any()), &DeleteParams::foreground()).await)?;
         }
-        Act::Take => {
+        BackupAction::StartBackup => {
             let Some(cluster) = context.cluster(namespace, &backup.spec.cluster_name) else { return Ok(()) };
             let Some(id) = cluster.formed_id() else { return Ok(()) };
             let schedule = schedule_of(backup, context);
             let retention = schedule.as_ref().and_then(|schedule| schedule.spec.retention.as_ref());
-            let members = job::candidates(cache::of(&context.caches.members, &cluster), &cluster);
+            let members = job::candidates(cache::for_cluster(&context.caches.members, &cluster), &cluster);
             let branch = context.branch(&*cluster).await?;
-            let taking =
+            let new_job =
                 job::take(backup, &cluster, (id, branch.as_deref()), &members, retention, &context.worker_image);
-            act::ensure(&context.client, namespace, &context.platform.fit(taking)).await?;
+            act::ensure(&context.client, namespace, &context.platform.apply(new_job)).await?;
         }
     }
     Ok(())
 }
 
 /// Returns what prevents the backup from starting.
-async fn obstacle(
+async fn blocked_reason(
     backup: &EtcdBackup,
     namespace: &str,
     context: &Context,
@@ -178,10 +178,10 @@ async fn obstacle(
         return Ok(Some(("ClusterHibernated", format!("EtcdCluster {} is hibernated", spec.cluster_name))));
     }
     // A cluster gets its id before its first member does, and a Job keeps the endpoints with which it was created.
-    if job::candidates(cache::of(&context.caches.members, &cluster), &cluster).is_empty() {
+    if job::candidates(cache::for_cluster(&context.caches.members, &cluster), &cluster).is_empty() {
         return Ok(Some(("ClusterNotFormed", format!("EtcdCluster {} has no member yet", spec.cluster_name))));
     }
-    if let Some(missing) = source::missing(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await? {
+    if let Some(missing) = source::missing_reference(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await? {
         return Ok(Some((REFERENCE_MISSING, missing)));
     }
     let others = backups_of(context, namespace, &spec.cluster_name);
@@ -196,7 +196,7 @@ async fn publish_refusal(backup: &EtcdBackup, status: &EtcdBackupStatus, context
     if !is_known {
         let message = status.message.as_deref().unwrap_or_default();
         let event = events::event(EventType::Warning, "BackupDeletionHeldUp", "Delete", message, None);
-        context.events.publish_about(&backup.object_ref(&()), vec![event]).await;
+        context.events.publish_for(&backup.object_ref(&()), vec![event]).await;
     }
 }
 
@@ -208,7 +208,7 @@ async fn publish_event(backup: &EtcdBackup, phase: Option<Phase>, message: &str,
         Some(Phase::Pending) | None => (EventType::Normal, "BackupPending"),
     };
     let event = events::event(type_, reason, "Backup", message, None);
-    context.events.publish_about(&backup.object_ref(&()), vec![event]).await;
+    context.events.publish_for(&backup.object_ref(&()), vec![event]).await;
 }
 
 #[cfg(test)]
@@ -224,7 +224,7 @@ mod tests {
         let clusters = fixture::cache(vec![serde_json::from_value(cluster).unwrap()]);
         let context = fixture::context(fixture::api(|_, sent| (200, sent)).0, clusters);
         let backup = json!({"metadata": {}, "spec": {"clusterName": "a", "store": {"s3": {"bucket": "c"}}}});
-        let found = obstacle(&serde_json::from_value(backup).unwrap(), "ns", &context).await.unwrap();
+        let found = blocked_reason(&serde_json::from_value(backup).unwrap(), "ns", &context).await.unwrap();
         assert_eq!(found.map(|(reason, _)| reason), Some("ClusterNotFormed"));
     }
 
@@ -256,8 +256,8 @@ mod tests {
                 _ => (200, stored.clone()),
             });
             let backup: EtcdBackup = serde_json::from_value(object.clone()).unwrap();
-            let done = reconcile(Arc::new(backup), fixture::context(client, fixture::cache(Vec::new()))).await;
-            assert_eq!(done.unwrap(), Action::requeue(TROUBLED));
+            let result = reconcile(Arc::new(backup), fixture::context(client, fixture::cache(Vec::new()))).await;
+            assert_eq!(result.unwrap(), Action::requeue(RETRY_INTERVAL));
             let has_event = requests.lock().iter().any(|line| line.starts_with("POST") && line.ends_with("/events"));
             assert_eq!(has_event, is_new);
             // An unchanged status isn't written again.

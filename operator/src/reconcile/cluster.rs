@@ -11,37 +11,37 @@ use rand::seq::IndexedRandom;
 use serde_json::json;
 
 use super::{
-    AFTER_STEP, Context, Error, TROUBLED, WAITING, active_restore, adopt, auth, backups_of, fresh, migration, saved,
+    STEP_DELAY, Context, Error, RETRY_INTERVAL, POLL_INTERVAL, active_restore, adopt, auth, backups_of, refetch, migration, saved,
     write_status,
 };
 use crate::act::{self, Refusals};
-use crate::certificates::{Certificates, issuer, rotation};
+use crate::certificates::{Certificates, cert_manager, rotation};
 use crate::crd::status::Phase;
 use crate::crd::{EtcdBackup, EtcdCluster, EtcdRestore, backup};
 use crate::desired::name;
-use crate::observe::kubernetes::Objects;
-use crate::observe::members::ask;
-use crate::observe::members::ask::Asked;
-use crate::observe::saved::{Saved, new_branch};
-use crate::observe::{self, Etcd, Member, RestoreRequest, World, decode, source, world};
-use crate::plan::membership::presence;
-use crate::plan::storage::detach;
+use crate::observe::kubernetes::ClusterObjects;
+use crate::observe::members::probe;
+use crate::observe::members::probe::Connections;
+use crate::observe::saved::{SavedState, new_branch};
+use crate::observe::{self, EtcdState, Member, ActiveRestore, World, decode, source, world};
+use crate::plan::membership::pods;
+use crate::plan::storage::offline_expansion;
 use crate::plan::{self, Decision, Step};
 use crate::{events, status};
 
 /// Number of consecutive failures after which the conditions of a cluster count as unknown.
-const LASTING: u32 = 3;
+const UNKNOWN_AFTER_FAILURES: u32 = 3;
 /// Number of consecutive etcd errors that are retried without being reported, at about one per second. etcd rejects
 /// membership changes for a few seconds after a member joins, and during elections.
-const PASSING: u32 = 10;
+const QUIET_RETRIES: u32 = 10;
 /// Resync interval in steady state. Certificates expire, and a member can become unresponsive while its pod looks
 /// healthy.
-const AT_REST: Duration = Duration::from_secs(60);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The observed state of a cluster, the open connections to its members, and the decision.
 struct Observation {
     world: World,
-    asked: Asked,
+    connections: Connections,
     decision: Decision,
 }
 
@@ -52,27 +52,27 @@ pub async fn reconcile(cluster: Arc<EtcdCluster>, context: Arc<Context>) -> Resu
         // Kubernetes garbage-collects the cluster's objects, except for retained PVCs.
         return Ok(Action::await_change());
     }
-    let (is_observed, done) = match adopt::run(&cluster, &context).await {
+    let (is_observed, result) = match adopt::run(&cluster, &context).await {
         Ok(None) => match observe_and_plan(&cluster, &context).await {
             Ok(None) => return Ok(Action::await_change()),
-            Ok(Some(observation)) => (true, carry_out(observation, &context).await),
+            Ok(Some(observation)) => (true, execute(observation, &context).await),
             Err(error) => (false, Err(error)),
         },
         Ok(Some(delay)) => (false, Ok(Action::requeue(delay))),
         Err(error) => (false, Err(error.into())),
     };
-    context.metrics.reconciled(done.is_ok(), started.elapsed());
-    match &done {
+    context.metrics.record_reconcile(result.is_ok(), started.elapsed());
+    match &result {
         Ok(_) => context.backoff.forget(&uid),
         Err(error) => report_error(&cluster, &context, error, is_observed).await,
     }
-    done
+    result
 }
 
 /// Observes the cluster and decides what to do. Returns `None` if the cluster was deleted.
 async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Option<Observation>, Error> {
     match observe(cluster, context.caches.objects(cluster), context, false).await {
-        Ok(observation) if is_at_rest(&observation) => return Ok(Some(observation)),
+        Ok(observation) if is_converged(&observation) => return Ok(Some(observation)),
         // The cache can be stale, so reread everything from the API server before changing anything.
         Ok(_) | Err(Error::Certificates(_)) => {}
         Err(error) => return Err(error),
@@ -82,23 +82,23 @@ async fn observe_and_plan(cluster: &EtcdCluster, context: &Context) -> Result<Op
 }
 
 /// Updates users, roles, objects and the status, and then executes the planned step.
-async fn carry_out(
-    Observation { mut world, asked, decision }: Observation,
+async fn execute(
+    Observation { mut world, connections, decision }: Observation,
     context: &Context,
 ) -> Result<Action, Error> {
-    world.auth = auth::reconcile(&world, &asked, context).await?;
+    world.auth = auth::reconcile(&world, &connections, context).await?;
     let cluster = &world.cluster;
     let namespace = cluster.namespace().unwrap_or_default();
     let (decision, is_refused) =
         if cluster.spec.paused { (decision, false) } else { ensure(&namespace, &world, decision, context).await? };
     // If TLS is being switched off, authentication must be disabled first: the operator can authenticate only to members with TLS.
-    let is_auth_in_the_way = world.auth.as_ref().is_some_and(|auth| !auth.is_ready && !cluster.spec.auth.enabled);
-    let decision = if is_auth_in_the_way { decision.hold() } else { decision };
+    let is_auth_blocking = world.auth.as_ref().is_some_and(|auth| !auth.is_ready && !cluster.spec.auth.enabled);
+    let decision = if is_auth_blocking { decision.without_step() } else { decision };
     report(&world, &decision, context).await?;
     match &decision.step {
         Some(step) => {
-            log(cluster, step, &decision.situation.message);
-            take_step(step, &namespace, &world, &asked, context).await
+            log_step(cluster, step, &decision.summary.message);
+            execute_step(step, &namespace, &world, &connections, context).await
         }
         None => Ok(Action::requeue(delay_without_step(&world, &decision, is_refused))),
     }
@@ -107,49 +107,49 @@ async fn carry_out(
 /// Returns the time until the next reconcile of a cluster that needs no step.
 fn delay_without_step(world: &World, decision: &Decision, is_refused: bool) -> Duration {
     let is_steady =
-        matches!(decision.situation.phase, Phase::Running | Phase::Hibernated | Phase::Paused | Phase::Invalid);
-    let is_troubled =
-        world.certificates.trouble.is_some() || is_refused || world.auth.as_ref().is_some_and(|auth| !auth.is_ready);
-    let delay = match (is_troubled, is_steady) {
-        (true, _) => TROUBLED,
-        (false, true) => AT_REST,
-        (false, false) => WAITING,
+        matches!(decision.summary.phase, Phase::Running | Phase::Hibernated | Phase::Paused | Phase::Invalid);
+    let is_blocked =
+        world.certificates.user_error.is_some() || is_refused || world.auth.as_ref().is_some_and(|auth| !auth.is_ready);
+    let delay = match (is_blocked, is_steady) {
+        (true, _) => RETRY_INTERVAL,
+        (false, true) => RESYNC_INTERVAL,
+        (false, false) => POLL_INTERVAL,
     };
-    let exchange = world.certificates.exchange.as_ref().map(|(_, wait)| wait.unsigned_abs());
+    let exchange = world.certificates.rotation.as_ref().map(|(_, wait)| wait.unsigned_abs());
     exchange.map_or(delay, |wait| wait.min(delay))
 }
 
 /// Executes a step, after protecting the member's PV if the step could lose its data.
-async fn take_step(
+async fn execute_step(
     step: &Step,
     namespace: &str,
     world: &World,
-    asked: &Asked,
+    connections: &Connections,
     context: &Context,
 ) -> Result<Action, Error> {
     if *step == Step::CutOver {
         return migration::cut_over(namespace, world, context).await;
     }
-    if let Some(member) = plan::storage::disk::endangered(world, step)
-        && !act::disk::secure(&context.client, namespace, world, member).await?
+    if let Some(member) = plan::storage::pv::to_retain_before(world, step)
+        && !act::pv::protect_data(&context.client, namespace, world, member).await?
     {
-        return Ok(Action::requeue(TROUBLED));
+        return Ok(Action::requeue(RETRY_INTERVAL));
     }
-    if let Some(member) = plan::storage::disk::released(world, step) {
-        act::disk::release(&context.client, namespace, member).await?;
+    if let Some(member) = plan::storage::pv::to_release_before(world, step) {
+        act::pv::release(&context.client, namespace, member).await?;
     }
     let view = match &world.etcd {
-        Etcd::Seen(view) => Some(view),
-        Etcd::NoMembers | Etcd::Silent(_) => None,
+        EtcdState::Available(view) => Some(view),
+        EtcdState::NoMembers | EtcdState::Unavailable(_) => None,
     };
-    let done = act::perform(step, namespace, &context.client, view, asked).await;
-    context.metrics.stepped(step.kind(), done.is_ok());
-    done?;
-    Ok(Action::requeue(AFTER_STEP))
+    let result = act::execute(step, namespace, &context.client, view, connections).await;
+    context.metrics.record_step(step.kind(), result.is_ok());
+    result?;
+    Ok(Action::requeue(STEP_DELAY))
 }
 
 /// Logs a step. The details are at debug level, because some steps contain whole objects.
-fn log(cluster: &EtcdCluster, step: &Step, why: &str) {
+fn log_step(cluster: &EtcdCluster, step: &Step, why: &str) {
     let (name, namespace) = (cluster.name_any(), cluster.namespace());
     tracing::info!(cluster = name, namespace, step = step.kind(), member = step.member(), "{why}");
     tracing::debug!(cluster = name, namespace, "{step:?}");
@@ -165,27 +165,27 @@ async fn ensure(
 ) -> Result<(Decision, bool), Error> {
     let mut refusals = Refusals::default();
     act::ensure_all(&context.client, namespace, world, &context.caches, &mut refusals).await?;
-    refusals.note(monitor(namespace, world, context).await)?;
-    refusals.note(migration::mirror(namespace, world, context).await)?;
-    let mut small = Refusals::default();
-    let decision = check_growth(namespace, world, decision, context, &mut small).await?;
-    let taken = match &decision.makes_room_for {
+    refusals.record(sync_pod_monitor(namespace, world, context).await)?;
+    refusals.record(migration::sync_mirror(namespace, world, context).await)?;
+    let mut expansion_errors = Refusals::default();
+    let decision = check_expansion(namespace, world, decision, context, &mut expansion_errors).await?;
+    let admitted = match &decision.replacement_pod {
         Some(pod) => {
-            let taken = act::would_take(&context.client, namespace, pod.as_ref()).await;
-            refusals.note_of(&act::of_pod(&pod.name_any()), taken)?.is_some()
+            let admitted = act::dry_run_create(&context.client, namespace, pod.as_ref()).await;
+            refusals.record_for(&act::describe_pod(&pod.name_any()), admitted)?.is_some()
         }
         None => true,
     };
     // Don't bootstrap while objects with other owners occupy names that the cluster needs.
-    let is_in_the_way = world.members.is_empty() && refusals.has_foreign();
-    let decision = if taken && !is_in_the_way { decision } else { decision.hold() };
-    let (words, mut small) = (refusals.into_words(), small.into_words());
-    small.extend(plan::storage::volume::refusal(world));
-    Ok((decision.despite(&words).with_small_volumes(&small), !words.is_empty() || !small.is_empty()))
+    let has_conflict = world.members.is_empty() && refusals.has_name_conflict();
+    let decision = if admitted && !has_conflict { decision } else { decision.without_step() };
+    let (messages, mut expansion_errors) = (refusals.into_messages(), expansion_errors.into_messages());
+    expansion_errors.extend(plan::storage::volume::infeasible_message(world));
+    Ok((decision.with_refusals(&messages).with_refused_expansions(&expansion_errors), !messages.is_empty() || !expansion_errors.is_empty()))
 }
 
 /// Dry-runs a planned PVC expansion, and replans without it if the API server rejects it.
-async fn check_growth(
+async fn check_expansion(
     namespace: &str,
     world: &World,
     mut decision: Decision,
@@ -193,32 +193,32 @@ async fn check_growth(
     refusals: &mut Refusals,
 ) -> Result<Decision, Error> {
     let mut refused = Vec::new();
-    while let Some(Step::GrowVolume { volume, size }) = &decision.step {
-        let (wish, cure) = if world.cluster.spec.storage.size == *size {
+    while let Some(Step::ExpandPvc { pvc, size }) = &decision.step {
+        let (target, remedy) = if world.cluster.spec.storage.size == *size {
             ("spec.storage.size", "set the field back to status.volumeSize")
         } else {
             (size.0.as_str(), "remove spec.storage.maxSize")
         };
-        let class = class_of(world, volume);
+        let class = storage_class_of(world, pvc);
         let what = format!(
-            "{volume} can't grow to {wish}: set allowVolumeExpansion in the storage class {class:?}, or {cure}"
+            "{pvc} can't grow to {target}: set allowVolumeExpansion in the storage class {class:?}, or {remedy}"
         );
-        let tried = act::would_grow(&context.client, namespace, volume, size).await;
-        if refusals.note_of(&what, tried)?.is_some() {
+        let result = act::dry_run_expand(&context.client, namespace, pvc, size).await;
+        if refusals.record_for(&what, result)?.is_some() {
             break;
         }
         refused.push(size.clone());
         let mut without = World { refused_sizes: refused.clone(), ..world.clone() };
-        decision = context.turns.plan(&mut without, true);
+        decision = context.update_gate.plan(&mut without, true);
     }
     Ok(decision)
 }
 
 /// Returns the name of a PVC's storage class.
-fn class_of<'a>(world: &'a World, volume: &str) -> &'a str {
-    let mut claims = world.members.iter().filter_map(|member| member.volume.as_ref());
-    let claim = claims.find(|claim| claim.name_any() == volume);
-    claim.and_then(|claim| claim.spec.as_ref()?.storage_class_name.as_deref()).unwrap_or_default()
+fn storage_class_of<'a>(world: &'a World, volume: &str) -> &'a str {
+    let mut pvcs = world.members.iter().filter_map(|member| member.pvc.as_ref());
+    let pvc = pvcs.find(|pvc| pvc.name_any() == volume);
+    pvc.and_then(|pvc| pvc.spec.as_ref()?.storage_class_name.as_deref()).unwrap_or_default()
 }
 
 /// Returns the EtcdRestore that is changing this cluster.
@@ -226,13 +226,13 @@ async fn find_restore(
     cluster: &EtcdCluster,
     has_retired: bool,
     context: &Context,
-    afresh: bool,
+    bypass_cache: bool,
 ) -> kube::Result<Option<Arc<EtcdRestore>>> {
     let (namespace, name) = (cluster.namespace(), cluster.name_any());
     let all = context.caches.restores.state();
-    let is_its = |restore: &Arc<EtcdRestore>| restore.namespace() == namespace && restore.spec.cluster_name == name;
-    let is_known = all.iter().any(is_its);
-    if !afresh || !(is_known || has_retired) {
+    let is_match = |restore: &Arc<EtcdRestore>| restore.namespace() == namespace && restore.spec.cluster_name == name;
+    let is_known = all.iter().any(is_match);
+    if !bypass_cache || !(is_known || has_retired) {
         return Ok(active_restore(&all, namespace.as_deref(), &name));
     }
     let fresh = decode::list(&context.client, namespace.as_deref().unwrap_or_default(), &ListParams::default()).await?;
@@ -240,8 +240,8 @@ async fn find_restore(
     Ok(active_restore(&fresh, namespace.as_deref(), &name))
 }
 
-fn restore_request(restore: &EtcdRestore) -> Option<RestoreRequest> {
-    Some(RestoreRequest {
+fn restore_request(restore: &EtcdRestore) -> Option<ActiveRestore> {
+    Some(ActiveRestore {
         name: restore.name_any(),
         uid: restore.uid()?,
         replaces: u64::from_str_radix(restore.spec.confirm.as_ref()?, 16).ok()?,
@@ -252,105 +252,105 @@ fn restore_request(restore: &EtcdRestore) -> Option<RestoreRequest> {
 
 async fn observe(
     cluster: &EtcdCluster,
-    objects: Objects,
+    objects: ClusterObjects,
     context: &Context,
-    afresh: bool,
+    bypass_cache: bool,
 ) -> Result<Observation, Error> {
     let now = Timestamp::now();
-    let Objects { members, left, kept } = objects;
+    let ClusterObjects { members, stale_members, retained_pvcs } = objects;
     let (retired, members): (Vec<Member>, Vec<Member>) = members.into_iter().partition(Member::is_retired);
-    let restore = find_restore(cluster, !retired.is_empty(), context, afresh).await?;
-    let from = source::of(&context.client, cluster, &members, restore.as_deref()).await?;
+    let restore = find_restore(cluster, !retired.is_empty(), context, bypass_cache).await?;
+    let bootstrap_source = source::resolve(&context.client, cluster, &members, restore.as_deref()).await?;
     let targets = observe::kubernetes::targets(&members);
-    let issued = if afresh && !cluster.spec.paused { issue(cluster, context).await } else { Ok(()) };
-    let mut secrets = context.secrets.of(&context.client, cluster, afresh).await?;
-    let site = rotation::Site { client: &context.client, cluster, members: &targets, now, is_fresh: afresh };
-    let certificates = match (site.update(&mut secrets).await, issued) {
+    let issued = if bypass_cache && !cluster.spec.paused { apply_certificates(cluster, context).await } else { Ok(()) };
+    let mut secrets = context.secrets.get(&context.client, cluster, bypass_cache).await?;
+    let rotator = rotation::CertReconciler { client: &context.client, cluster, members: &targets, now, is_fresh: bypass_cache };
+    let certificates = match (rotator.update(&mut secrets).await, issued) {
         (Ok(certificates), Ok(())) => certificates,
         // The members keep their current certificates.
-        (Ok(certificates), Err(error)) => Certificates { trouble: Some(act::sentence(&error)), ..certificates },
+        (Ok(certificates), Err(error)) => Certificates { user_error: Some(act::format_error(&error)), ..certificates },
         (Err(_), Err(error)) => return Err(error),
         (Err(error), Ok(())) => return Err(error.into()),
     };
     let tls = rotation::client_tls(cluster, &secrets)?;
     context.secrets.store(cluster, secrets);
-    let (mut etcd, asked) =
-        ask::ask(&targets, tls.clone(), auth::root_password(cluster, context).await?.as_ref()).await;
-    if let Etcd::Seen(view) = &mut etcd {
-        view.leaving = world::leaving(&members, &view.rows);
+    let (mut etcd, connections) =
+        probe::probe_cluster(&targets, tls.clone(), auth::root_password(cluster, context).await?.as_ref()).await;
+    if let EtcdState::Available(view) = &mut etcd {
+        view.terminating = world::terminating_ids(&members, &view.entries);
     }
-    if let (Etcd::Seen(view), true) = (&mut etcd, cluster.spec.spanning().is_some()) {
+    if let (EtcdState::Available(view), true) = (&mut etcd, cluster.spec.spanning().is_some()) {
         let own: Vec<u64> = members.iter().filter_map(Member::id).collect();
-        ask::ask_elsewhere(view, &own, tls).await;
+        probe::probe_remote_members(view, &own, tls).await;
     }
     let mut world = World {
         cluster: cluster.clone(),
-        fresh_name: fresh_name(cluster, members.iter().chain(&retired)),
+        new_member_name: new_member_name(cluster, members.iter().chain(&retired)),
         members,
         retired,
         restore: restore.as_deref().and_then(restore_request),
-        left,
-        kept,
+        stale_members,
+        retained_pvcs,
         fleet: context.fleet(),
-        is_backed_up: is_backed_up(cluster, context),
+        is_backup_running: is_backup_running(cluster, context),
         refused_sizes: Vec::new(),
-        mirrored: migration::mirrored(cluster, context).await,
+        mirror: migration::mirror_status(cluster, context).await,
         worker_image: context.worker_image.clone(),
         platform: context.platform.clone(),
-        from,
+        bootstrap_source,
         etcd,
         now,
         default_image: context.image.clone(),
         certificates,
         auth: None,
     };
-    let decision = context.turns.plan(&mut world, afresh);
-    Ok(Observation { world, asked, decision })
+    let decision = context.update_gate.plan(&mut world, bypass_cache);
+    Ok(Observation { world, connections, decision })
 }
 
 /// Returns whether a pod is taking a backup of the cluster.
-fn is_backed_up(cluster: &EtcdCluster, context: &Context) -> bool {
+fn is_backup_running(cluster: &EtcdCluster, context: &Context) -> bool {
     let backups = backups_of(context, &cluster.namespace().unwrap_or_default(), &cluster.name_any());
     let phase = |backup: &Arc<EtcdBackup>| backup.status.as_ref()?.phase;
     backups.iter().any(|backup| phase(backup) == Some(backup::Phase::Running))
 }
 
 /// Returns whether the cluster needs no change, according to the cached objects.
-fn is_at_rest(Observation { world, decision, .. }: &Observation) -> bool {
-    let lacks_something = |member: &Member| {
-        member.kept_disk().is_some()
-            || member.is_held()
-            || presence::lacks_pod(world, member)
-            || presence::wants_volume(world, member)
-            || presence::could_form_again(member)
-            || !detach::notes(world, member).is_empty()
-            || member.pod.as_ref().is_some_and(|pod| presence::has_old_files(world, pod))
+fn is_converged(Observation { world, decision, .. }: &Observation) -> bool {
+    let needs_work = |member: &Member| {
+        member.retained_pv().is_some()
+            || member.has_pvc_finalizer()
+            || pods::needs_pod(world, member)
+            || pods::needs_pvc(world, member)
+            || pods::could_rebootstrap(member)
+            || !offline_expansion::annotation_changes(world, member).is_empty()
+            || member.pod.as_ref().is_some_and(|pod| pods::has_stale_certificates(world, pod))
     };
     decision.step.is_none()
-        && decision.situation.phase == Phase::Running
-        && world.certificates.exchange.is_none()
-        && world.certificates.trouble.is_none()
+        && decision.summary.phase == Phase::Running
+        && world.certificates.rotation.is_none()
+        && world.certificates.user_error.is_none()
         && world.restore.is_none()
         && world.retired.is_empty()
         // The cached EtcdCluster may lack the saved-state annotation that adoption has just written.
-        && Saved::of(&world.cluster).is_some()
-        && !world.members.iter().any(lacks_something)
+        && SavedState::from_annotation(&world.cluster).is_some()
+        && !world.members.iter().any(needs_work)
 }
 
 /// Returns an unused member name with a random five-character suffix, so that names practically never repeat.
 ///
 /// The first member's name is deterministic, to prevent split brain. Otherwise two concurrent operators or a delayed
 /// API request could create two first members, and each would bootstrap a cluster.
-fn fresh_name<'a>(cluster: &EtcdCluster, members: impl Iterator<Item = &'a Member> + Clone) -> String {
-    const CHARACTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+fn new_member_name<'a>(cluster: &EtcdCluster, members: impl Iterator<Item = &'a Member> + Clone) -> String {
+    const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let cluster_name = cluster.name_any();
     if members.clone().next().is_none() {
-        return name::first_under(&cluster_name, &cluster.uid().unwrap_or_default());
+        return name::bootstrap_member(&cluster_name, &cluster.uid().unwrap_or_default());
     }
     let mut random = rand::rng();
     loop {
         let suffix: String =
-            (0..5).filter_map(|_| CHARACTERS.choose(&mut random).map(|character| char::from(*character))).collect();
+            (0..5).filter_map(|_| ALPHABET.choose(&mut random).map(|character| char::from(*character))).collect();
         let name = format!("{cluster_name}-{suffix}");
         if members.clone().all(|member| member.name() != name) {
             return name;
@@ -358,39 +358,39 @@ fn fresh_name<'a>(cluster: &EtcdCluster, members: impl Iterator<Item = &'a Membe
     }
 }
 
-async fn monitor(namespace: &str, world: &World, context: &Context) -> kube::Result<()> {
+async fn sync_pod_monitor(namespace: &str, world: &World, context: &Context) -> kube::Result<()> {
     let uid = world.cluster.uid().unwrap_or_default();
     let wanted = json!(world.cluster.spec.monitoring.pod_monitor).to_string();
     if context.unwatched.is_due(&uid, "PodMonitor", &wanted) {
-        act::keep_pod_monitor(&context.client, namespace, world).await?;
-        context.unwatched.made(&uid, "PodMonitor", wanted);
+        act::sync_pod_monitor(&context.client, namespace, world).await?;
+        context.unwatched.record_applied(&uid, "PodMonitor", wanted);
     }
     Ok(())
 }
 
 /// Creates the Certificate objects of cert-manager, before their Secrets are read.
-async fn issue(cluster: &EtcdCluster, context: &Context) -> Result<(), Error> {
+async fn apply_certificates(cluster: &EtcdCluster, context: &Context) -> Result<(), Error> {
     let uid = cluster.uid().unwrap_or_default();
-    let wanted = json!(issuer::certificates(cluster)).to_string();
+    let wanted = json!(cert_manager::certificates(cluster)).to_string();
     // If cert-manager's CRD isn't installed, the next reconcile retries.
     if context.unwatched.is_due(&uid, "Certificate", &wanted)
-        && issuer::apply(&context.client, cluster).await.map_err(rotation::Error::from)?
+        && cert_manager::apply(&context.client, cluster).await.map_err(rotation::Error::from)?
     {
-        context.unwatched.made(&uid, "Certificate", wanted);
+        context.unwatched.record_applied(&uid, "Certificate", wanted);
     }
     Ok(())
 }
 
 async fn report(world: &World, decision: &Decision, context: &Context) -> Result<(), Error> {
-    let status = status::of(world, decision);
-    context.metrics.observed(&world.cluster, &status);
-    let mut events = events::of(&world.cluster, decision, &status);
-    events.extend(world.auth.as_ref().and_then(events::of_auth));
-    events.extend(events::of_mistakes(world, decision));
+    let status = status::compute(world, decision);
+    context.metrics.record_cluster(&world.cluster, &status);
+    let mut events = events::find_condition(&world.cluster, decision, &status);
+    events.extend(world.auth.as_ref().and_then(events::for_auth));
+    events.extend(events::for_warnings(world, decision));
     context.events.publish(&world.cluster, events).await;
     let cluster = &world.cluster;
     write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
-    let mut saved = Saved::new(cluster, &status, context.site().await?);
+    let mut saved = SavedState::new(cluster, &status, context.kubernetes_id().await?);
     saved.members =
         world.members.iter().chain(&world.retired).map(|member| (member.name(), member.object.spec.clone())).collect();
     if cluster.spec.kept_volumes().is_some() && cluster.formed_id().is_none() {
@@ -402,23 +402,23 @@ async fn report(world: &World, decision: &Decision, context: &Context) -> Result
 
 /// Reports an error in the status, and which conditions are unknown because of it.
 async fn report_error(cluster: &EtcdCluster, context: &Context, error: &Error, is_observed: bool) {
-    let words = act::sentence(error);
+    let message = act::format_error(error);
     let failures = context.backoff.failures(&cluster.uid().unwrap_or_default());
-    if matches!(error, Error::Act(act::Error::Etcd(_) | act::Error::Unhealthy(_))) && failures < PASSING {
-        tracing::debug!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{words}");
+    if matches!(error, Error::Act(act::Error::Etcd(_) | act::Error::Unhealthy(_))) && failures < QUIET_RETRIES {
+        tracing::debug!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{message}");
         return;
     }
-    tracing::warn!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{words}");
-    let is_lasting = failures >= LASTING;
+    tracing::warn!(cluster = cluster.name_any(), namespace = cluster.namespace(), "{message}");
+    let is_persistent = failures >= UNKNOWN_AFTER_FAILURES;
     // A single failed request doesn't change what is known about the cluster.
-    let unknown = !is_observed && is_lasting;
-    let told = async {
+    let unknown = !is_observed && is_persistent;
+    let update = async {
         // The rest of the status doesn't change.
-        let Some(cluster) = fresh(&context.client, cluster).await? else { return Ok(()) };
-        let status = status::of_failure(&cluster, &words, unknown, Timestamp::now());
+        let Some(cluster) = refetch(&context.client, cluster).await? else { return Ok(()) };
+        let status = status::with_error(&cluster, &message, unknown, Timestamp::now());
         write_status(&context.client, &cluster, cluster.status.as_ref(), &status).await
     };
-    if let Err(error) = told.await {
+    if let Err(error) = update.await {
         tracing::debug!(error = &error as &dyn std::error::Error, "the status could not be written either");
     }
 }
@@ -446,7 +446,7 @@ mod tests {
         let lines = lines.with_writer(move || writer.try_clone().unwrap()).finish();
         let world = Sim::new(3).world();
         let decision = plan::next(&world);
-        let write = || log(&world.cluster, decision.step.as_ref().unwrap(), &decision.situation.message);
+        let write = || log_step(&world.cluster, decision.step.as_ref().unwrap(), &decision.summary.message);
         // With only one subscriber in the process, a thread of another test could switch the logging statement off for all threads.
         let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
         tracing::subscriber::with_default(lines, write);
@@ -458,11 +458,11 @@ mod tests {
 
     #[test]
     fn only_first_member_name_is_deterministic() {
-        let cluster = Sim::settled(1).cluster;
-        let first = || fresh_name(&cluster, std::iter::empty());
+        let cluster = Sim::converged(1).cluster;
+        let first = || new_member_name(&cluster, std::iter::empty());
         assert_eq!(first(), first());
-        let members = Sim::settled(1).world().members;
-        let another = || fresh_name(&cluster, members.iter());
+        let members = Sim::converged(1).world().members;
+        let another = || new_member_name(&cluster, members.iter());
         assert_ne!(another(), another());
     }
 
@@ -471,11 +471,11 @@ mod tests {
     async fn transient_etcd_rejection_is_not_reported() {
         let (client, requests) = fixture::api(|_, _| (404, json!({"status": "Failure", "code": 404})));
         let context = fixture::context(client, fixture::cache(Vec::new()));
-        let cluster = Sim::settled(1).cluster;
+        let cluster = Sim::converged(1).cluster;
         let status = Box::new(tonic::Status::unavailable("etcdserver: unhealthy cluster"));
-        let refusal = etcd_client::Error::Refused { member: "a-1".to_owned(), status };
+        let refusal = etcd_client::Error::Rpc { member: "a-1".to_owned(), status };
         let error = Error::Act(refusal.into());
-        for _ in 0..PASSING {
+        for _ in 0..QUIET_RETRIES {
             report_error(&cluster, &context, &error, true).await;
             context.backoff.next("uid");
         }
@@ -488,7 +488,7 @@ mod tests {
     async fn events_are_aggregated_only_with_identical_message() {
         let (client, requests) = fixture::api(|_, sent| (200, sent));
         let context = fixture::context(client, fixture::cache(Vec::new()));
-        let cluster = Sim::settled(1).cluster;
+        let cluster = Sim::converged(1).cluster;
         for note in ["all 3 members serve", "all 5 members serve", "all 3 members serve"] {
             let event = events::event(EventType::Normal, "AsWanted", "Observe", note, None);
             context.events.publish(&cluster, vec![event]).await;
@@ -505,25 +505,25 @@ mod tests {
         let refusal = json!({"status": "Failure", "code": 403, "reason": "Forbidden", "message": message});
         let (client, _) = fixture::api(move |_, _| (403, refusal.clone()));
         let context = fixture::context(client, fixture::cache(Vec::new()));
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         sim.cluster.spec.storage.max_size = Some(Quantity("64Gi".to_owned()));
-        sim.alarms.insert((sim.leader, Alarm::FullDisk));
+        sim.alarms.insert((sim.leader, Alarm::DiskFull));
         sim.cluster.spec.etcd.snapshot_count = Some(5000);
-        let claims = sim.volumes.values_mut().filter_map(|claim| claim.spec.as_mut());
-        claims.for_each(|spec| spec.storage_class_name = Some("fixed".to_owned()));
+        let pvcs = sim.pvcs.values_mut().filter_map(|pvc| pvc.spec.as_mut());
+        pvcs.for_each(|spec| spec.storage_class_name = Some("fixed".to_owned()));
         for size in ["8Gi", "16Gi"] {
             sim.cluster.spec.storage.size = Quantity(size.to_owned());
             let (world, mut refusals) = (sim.world(), Refusals::default());
             let wanted = plan::next(&world);
-            assert!(matches!(wanted.step, Some(Step::GrowVolume { .. })));
-            let decision = check_growth("ns", &world, wanted, &context, &mut refusals).await.unwrap();
-            let reported = decision.with_small_volumes(&refusals.into_words());
+            assert!(matches!(wanted.step, Some(Step::ExpandPvc { .. })));
+            let decision = check_expansion("ns", &world, wanted, &context, &mut refusals).await.unwrap();
+            let reported = decision.with_refused_expansions(&refusals.into_messages());
             assert!(matches!(reported.step, Some(Step::DeletePod { .. })), "{reported:?}");
-            assert_eq!((reported.situation.phase, reported.situation.reason), (Phase::Changing, Reason::RollingOut));
+            assert_eq!((reported.summary.phase, reported.summary.reason), (Phase::Changing, Reason::RollingOut));
             assert!(
-                reported.situation.message.contains("the storage class \"fixed\""),
+                reported.summary.message.contains("the storage class \"fixed\""),
                 "{}",
-                reported.situation.message
+                reported.summary.message
             );
         }
     }
@@ -533,6 +533,6 @@ mod tests {
         let message = "Internal error occurred: failed calling webhook \"pods.test\": connection refused";
         let refusal = json!({"status": "Failure", "code": 500, "reason": "InternalError", "message": message});
         let (client, _) = fixture::api(move |_, _| (500, refusal.clone()));
-        assert!(act::would_take(&client, "ns", &Pod::default()).await.is_err());
+        assert!(act::dry_run_create(&client, "ns", &Pod::default()).await.is_err());
     }
 }

@@ -15,30 +15,30 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::SetOnce;
 
-use super::{Context, Looks, Turns};
+use super::{Context, AuthChecks, UpdateGate};
 use crate::backoff::Backoffs;
 use crate::crd::EtcdCluster;
 use crate::desired::platform::Platform;
-use crate::events::Events;
+use crate::events::EventPublisher;
 use crate::kubernetes::unwatched::Unwatched;
 use crate::observe::cache::Caches;
-use crate::observe::secrets::Secrets;
+use crate::observe::secrets::SecretCache;
 
 /// Method and path of each request, in order.
 pub(crate) type Requests = Arc<Mutex<Vec<String>>>;
 
-/// Returns a mock client and its request log. `answer` maps a request's method, path and body to the response's status
+/// Returns a mock client and its request log. `handler` maps a request's method, path and body to the response's status
 /// code and body.
-pub(crate) fn api(answer: impl Fn(&str, Value) -> (u16, Value) + Send + Sync + 'static) -> (Client, Requests) {
+pub(crate) fn api(handler: impl Fn(&str, Value) -> (u16, Value) + Send + Sync + 'static) -> (Client, Requests) {
     let requests = Requests::default();
-    let (answer, list) = (Arc::new(answer), requests.clone());
+    let (handler, list) = (Arc::new(handler), requests.clone());
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (answer, list) = (answer.clone(), list.clone());
+        let (handler, list) = (handler.clone(), list.clone());
         async move {
             let line = format!("{} {}", request.method(), request.uri().path());
             let sent = request.into_body().collect_bytes().await?;
             list.lock().push(line.clone());
-            let (code, body) = answer(&line, serde_json::from_slice(&sent).unwrap_or_default());
+            let (code, body) = handler(&line, serde_json::from_slice(&sent).unwrap_or_default());
             let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
             *response.status_mut() = StatusCode::from_u16(code).unwrap();
             Ok::<_, kube::Error>(response)
@@ -61,7 +61,7 @@ pub(super) fn cache<K: Resource<DynamicType = ()> + Clone + 'static>(objects: Ve
 /// Returns a context whose caches have synced.
 pub(super) fn context(client: Client, clusters: Store<EtcdCluster>) -> Arc<Context> {
     let context = starting_context(client, clusters);
-    context.is_complete.set(true).unwrap();
+    context.is_synced.set(true).unwrap();
     context
 }
 
@@ -70,31 +70,31 @@ pub(super) fn starting_context(client: Client, clusters: Store<EtcdCluster>) -> 
     let caches = Caches {
         members: cache(Vec::new()),
         pods: cache(Vec::new()),
-        volumes: cache(Vec::new()),
+        pvcs: cache(Vec::new()),
         services: cache(Vec::new()),
-        budgets: cache(Vec::new()),
+        pdbs: cache(Vec::new()),
         backups: cache(Vec::new()),
         restores: cache(Vec::new()),
         faults: Arc::default(),
     };
     Arc::new(Context {
-        events: Events::new(client.clone(), "test"),
+        events: EventPublisher::new(client.clone(), "test"),
         client,
         image: "image".to_owned(),
         worker_image: "worker".to_owned(),
         platform: Platform::default(),
-        defaults: String::new(),
-        updates_at_once: 1,
-        turns: Turns::default(),
+        defaults_id: String::new(),
+        max_concurrent_updates: 1,
+        update_gate: UpdateGate::default(),
         caches,
         clusters,
         schedules: cache(Vec::new()),
-        is_complete: SetOnce::new(),
-        site: Some("here".to_owned()).into(),
-        secrets: Secrets::default(),
+        is_synced: SetOnce::new(),
+        kubernetes_id: Some("here".to_owned()).into(),
+        secrets: SecretCache::default(),
         backoff: Backoffs::default(),
         metrics: Arc::default(),
         unwatched: Unwatched::default(),
-        auth: Looks::default(),
+        auth: AuthChecks::default(),
     })
 }

@@ -9,47 +9,47 @@ use serde_json::json;
 
 use crate::act;
 use crate::kubernetes::is_owned_by;
-use crate::observe::job::{self, Outcome};
+use crate::observe::job::{self, JobOutcome};
 
-pub(super) struct Followed {
-    pub(super) outcome: Outcome,
+pub(super) struct TrackedJob {
+    pub(super) outcome: JobOutcome,
     /// Name of the Job, if it has succeeded and only a sidecar still runs.
-    lingers: Option<String>,
+    lingering_job: Option<String>,
 }
 
 /// Returns the result of the named Job, if `owner` is its owner's uid. Terminates failed pods that only a sidecar keeps
 /// running, so that the Job retries.
-pub(super) async fn follow(client: &Client, namespace: &str, name: &str, owner: &str) -> kube::Result<Followed> {
+pub(super) async fn track(client: &Client, namespace: &str, name: &str, owner: &str) -> kube::Result<TrackedJob> {
     let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
     let is_ours = |job: &Job| is_owned_by(job, Some(owner));
-    let Some(job) = jobs.get_opt(name).await?.filter(is_ours) else { return Ok(Followed::absent()) };
+    let Some(job) = jobs.get_opt(name).await?.filter(is_ours) else { return Ok(TrackedJob::absent()) };
     let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let pods = api.list(&ListParams::default().labels(&format!("{}={name}", job::LABEL))).await?.items;
-    let mut lingers = None;
+    let pods = api.list(&ListParams::default().labels(&format!("{}={name}", job::JOB_NAME_LABEL))).await?.items;
+    let mut lingering_job = None;
     for pod in &pods {
         let has_deadline = pod.spec.as_ref().is_some_and(|spec| spec.active_deadline_seconds == Some(1));
         match job::exit_code_beside_sidecar(pod) {
-            Some(0) => lingers = Some(name.to_owned()),
+            Some(0) => lingering_job = Some(name.to_owned()),
             // Unlike deleting the pod, a deadline preserves its termination message and log.
             Some(_) if !has_deadline => {
                 let deadline = Patch::Merge(json!({"spec": {"activeDeadlineSeconds": 1}}));
-                act::gone(api.patch(&pod.name_any(), &PatchParams::default(), &deadline).await)?;
+                act::ignore_gone(api.patch(&pod.name_any(), &PatchParams::default(), &deadline).await)?;
             }
             Some(_) | None => {}
         }
     }
-    Ok(Followed { outcome: job::outcome(Some(&job), &pods), lingers })
+    Ok(TrackedJob { outcome: job::outcome(Some(&job), &pods), lingering_job })
 }
 
-impl Followed {
+impl TrackedJob {
     pub(super) fn absent() -> Self {
-        Self { outcome: Outcome::Absent, lingers: None }
+        Self { outcome: JobOutcome::Absent, lingering_job: None }
     }
 
     /// Deletes the Job if only a sidecar still runs. This discards the Job's report, so write it to the status first.
-    pub(super) async fn end(self, client: &Client, namespace: &str) -> kube::Result<()> {
-        let Some(name) = self.lingers else { return Ok(()) };
+    pub(super) async fn clean_up(self, client: &Client, namespace: &str) -> kube::Result<()> {
+        let Some(name) = self.lingering_job else { return Ok(()) };
         let jobs: Api<Job> = Api::namespaced(client.clone(), namespace);
-        act::gone(jobs.delete(&name, &DeleteParams::background()).await)
+        act::ignore_gone(jobs.delete(&name, &DeleteParams::background()).await)
     }
 }

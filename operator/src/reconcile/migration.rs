@@ -8,64 +8,64 @@ use kube::api::Api;
 use kube::runtime::controller::Action;
 use rand::distr::{Alphanumeric, SampleString};
 
-use super::{Context, Error, WAITING, keep_deployment, write_status};
+use super::{Context, Error, POLL_INTERVAL, sync_deployment, write_status};
 use crate::act;
 use crate::crd::member::Begins;
 use crate::crd::status::{EtcdClusterStatus, MigrationPhase, MigrationStatus};
 use crate::crd::{EtcdCluster, label};
-use crate::desired::backup::{follower, job};
+use crate::desired::backup::{deployment, job};
 use crate::observe::{World, follower as observed};
 use crate::plan::Step;
 use crate::plan::recovery::migrate;
 
 /// Length of the token with which the operator authenticates to the mirror.
-const TOKEN_CHARACTERS: usize = 32;
+const TOKEN_LENGTH: usize = 32;
 
 /// Returns the status of the mirror. Returns `None` if the cluster isn't migrating or the mirror has no pod.
-pub async fn mirrored(cluster: &EtcdCluster, context: &Context) -> Option<Result<observed::Mirrored, String>> {
-    if !migrate::is_under_way(cluster) {
+pub async fn mirror_status(cluster: &EtcdCluster, context: &Context) -> Option<Result<observed::MirrorReport, String>> {
+    if !migrate::is_in_progress(cluster) {
         return None;
     }
     let namespace = cluster.namespace().unwrap_or_default();
-    let pod = observed::pod_of(&context.caches.pods, &namespace, label::MIGRATION, &cluster.name_any())?;
+    let pod = observed::find_pod(&context.caches.pods, &namespace, label::MIGRATION, &cluster.name_any())?;
     Some(observed::status(&pod).await)
 }
 
 /// Keeps the mirror's Deployment running until the cut-over.
-pub async fn mirror(namespace: &str, world: &World, context: &Context) -> kube::Result<()> {
+pub async fn sync_mirror(namespace: &str, world: &World, context: &Context) -> kube::Result<()> {
     let cluster = &world.cluster;
-    let Some(asked) = cluster.spec.migrate() else { return Ok(()) };
-    let name = follower::name_of_mirror(&cluster.name_any());
+    let Some(spec) = cluster.spec.migrate() else { return Ok(()) };
+    let name = deployment::mirror_name(&cluster.name_any());
     let members = world.members.iter().map(|member| member.object.clone()).collect();
     // The mirror writes to the oldest member that has served, because newer ones are more likely to be replaced.
-    let to = job::candidates(members, cluster).into_iter().find(|member| member.spec.begins == Begins::Joined);
-    let wanted = to.filter(|_| migrate::is_under_way(&world.cluster));
-    let wanted = wanted.map(|to| context.platform.fit(follower::mirror(cluster, asked, &to, &context.worker_image)));
+    let target = job::candidates(members, cluster).into_iter().find(|member| member.spec.begins == Begins::Joined);
+    let wanted = target.filter(|_| migrate::is_in_progress(&world.cluster));
+    let wanted = wanted.map(|target| context.platform.apply(deployment::mirror(cluster, spec, &target, &context.worker_image)));
     if wanted.is_some() {
-        let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_CHARACTERS);
+        let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_LENGTH);
         let secrets: Api<Secret> = Api::namespaced(context.client.clone(), namespace);
         if secrets.get_opt(&name).await?.is_none() {
-            act::ensure(&context.client, namespace, &follower::token(cluster, &token)).await?;
+            act::ensure(&context.client, namespace, &deployment::token_secret(cluster, &token)).await?;
         }
     }
-    let pod = observed::pod_of(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());
+    let pod = observed::find_pod(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());
     let uid = cluster.uid().unwrap_or_default();
-    keep_deployment(context, &uid, namespace, &name, wanted.as_ref(), pod.is_some()).await
+    sync_deployment(context, &uid, namespace, &name, wanted.as_ref(), pod.is_some()).await
 }
 
 /// Completes the migration: the mirror confirms that this cluster has all of the source's data. The status records that
 /// before the Service routes clients here.
 pub async fn cut_over(namespace: &str, world: &World, context: &Context) -> Result<Action, Error> {
     let cluster = &world.cluster;
-    let pod = observed::pod_of(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());
+    let pod = observed::find_pod(&context.caches.pods, namespace, label::MIGRATION, &cluster.name_any());
     let secrets: Api<Secret> = Api::namespaced(context.client.clone(), namespace);
-    let secret = secrets.get_opt(&follower::name_of_mirror(&cluster.name_any())).await?;
-    let token = secret.and_then(|secret| String::from_utf8(secret.data?.remove(follower::TOKEN_KEY)?.0).ok());
+    let secret = secrets.get_opt(&deployment::mirror_name(&cluster.name_any())).await?;
+    let token = secret.and_then(|secret| String::from_utf8(secret.data?.remove(deployment::TOKEN_KEY)?.0).ok());
     let cut = match (pod, token) {
         (Some(pod), Some(token)) => observed::cut_over(&pod, &token).await,
         _ => Err("the mirror has no running pod, or its Secret is missing".to_owned()),
     };
-    context.metrics.stepped(Step::CutOver.kind(), cut.is_ok());
+    context.metrics.record_step(Step::CutOver.kind(), cut.is_ok());
     let before = cluster.status.clone().unwrap_or_default();
     let migration = match &cut {
         Ok(cut) => MigrationStatus {
@@ -83,5 +83,5 @@ pub async fn cut_over(namespace: &str, world: &World, context: &Context) -> Resu
     };
     let status = EtcdClusterStatus { migration: Some(migration), ..before };
     write_status(&context.client, cluster, cluster.status.as_ref(), &status).await?;
-    Ok(Action::requeue(if cut.is_ok() { Duration::ZERO } else { WAITING }))
+    Ok(Action::requeue(if cut.is_ok() { Duration::ZERO } else { POLL_INTERVAL }))
 }

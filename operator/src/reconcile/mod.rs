@@ -10,11 +10,11 @@ pub mod cluster;
 pub(crate) mod fixture;
 mod job;
 mod migration;
-mod rehearsal;
+mod drill;
 pub mod restore_request;
 mod saved;
 pub mod schedule;
-mod turns;
+mod update_gate;
 pub mod undecodable;
 
 use std::collections::HashSet;
@@ -22,7 +22,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use auth::Looks;
+pub use auth::AuthChecks;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
@@ -32,27 +32,27 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, SetOnce};
-pub use turns::Turns;
+pub use update_gate::UpdateGate;
 
 use crate::backoff::Backoffs;
 use crate::certificates::rotation;
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdRestore, label};
 use crate::desired::platform::Platform;
-use crate::events::Events;
+use crate::events::EventPublisher;
 use crate::kubernetes::is_owned_by;
 use crate::kubernetes::unwatched::Unwatched;
 use crate::metrics::Metrics;
 use crate::observe::cache::Caches;
 use crate::observe::fleet::Fleet;
-use crate::observe::secrets::Secrets;
+use crate::observe::secrets::SecretCache;
 use crate::{act, digest};
 
 /// Retry interval while the user has to fix an unwatched object, such as a Secret.
-pub const TROUBLED: Duration = Duration::from_secs(5);
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Poll interval for changes that trigger no watch event, such as a learner's progress.
-const WAITING: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until the next reconcile after a step. Its effect should be visible by then.
-const AFTER_STEP: Duration = Duration::from_millis(200);
+const STEP_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -77,33 +77,33 @@ pub struct Context {
     pub worker_image: String,
     pub platform: Platform,
     /// Id of the defaults of this operator.
-    pub defaults: String,
+    pub defaults_id: String,
     /// Maximum number of clusters that update concurrently.
-    pub updates_at_once: usize,
-    pub turns: Turns,
+    pub max_concurrent_updates: usize,
+    pub update_gate: UpdateGate,
     pub caches: Caches,
     pub clusters: Store<EtcdCluster>,
     pub schedules: Store<EtcdBackupSchedule>,
     /// Set to true once all caches have synced, or to false if the operator shuts down first.
-    pub is_complete: SetOnce<bool>,
+    pub is_synced: SetOnce<bool>,
     /// Id of this Kubernetes cluster, once it has been read.
-    pub site: OnceCell<Option<String>>,
-    pub secrets: Secrets,
+    pub kubernetes_id: OnceCell<Option<String>>,
+    pub secrets: SecretCache,
     pub backoff: Backoffs,
-    pub events: Events,
+    pub events: EventPublisher,
     pub metrics: Arc<Metrics>,
     pub unwatched: Unwatched,
-    pub auth: Looks,
+    pub auth: AuthChecks,
 }
 
 impl Context {
     /// Drops the in-memory state of deleted resources.
-    pub fn retain(&self) {
+    pub fn prune_deleted(&self) {
         let clusters: HashSet<String> = uids(&self.clusters);
         self.secrets.retain(&clusters);
         self.metrics.retain(&clusters);
         self.auth.retain(&clusters);
-        self.turns.retain(&clusters);
+        self.update_gate.retain(&clusters);
         let schedules: HashSet<String> = uids(&self.schedules);
         self.metrics.retain_schedules(&schedules);
         let all: HashSet<String> = [clusters, schedules, uids(&self.caches.backups), uids(&self.caches.restores)]
@@ -115,45 +115,45 @@ impl Context {
     }
 
     /// Waits for the initial cache sync. Before it, uncached objects would look deleted. Returns false on shutdown.
-    pub async fn knows_all(&self) -> bool {
-        *self.is_complete.wait().await
+    pub async fn caches_synced(&self) -> bool {
+        *self.is_synced.wait().await
     }
 
-    /// Waits for the cache sync on behalf of all callers of [`Context::knows_all`]. Returns false if `stop` resolves
+    /// Waits for the cache sync on behalf of all callers of [`Context::caches_synced`]. Returns false if `stop` resolves
     /// first.
     ///
     /// kube's `wait_until_ready` wakes only the last task that called it, and each reconcile is a task. So reconciles
     /// never call it, and this function runs in the same task as the controllers, which also call it.
     pub async fn await_caches(&self, stop: impl Future<Output = ()>) -> bool {
-        let Caches { members, pods, volumes, services, budgets, backups, restores, faults: _ } = &self.caches;
+        let Caches { members, pods, pvcs, services, pdbs, backups, restores, faults: _ } = &self.caches;
         let all = async {
             tokio::try_join!(
                 self.clusters.wait_until_ready(),
                 self.schedules.wait_until_ready(),
                 members.wait_until_ready(),
                 pods.wait_until_ready(),
-                volumes.wait_until_ready(),
+                pvcs.wait_until_ready(),
                 services.wait_until_ready(),
-                budgets.wait_until_ready(),
+                pdbs.wait_until_ready(),
                 backups.wait_until_ready(),
                 restores.wait_until_ready(),
             )
         };
-        let is_complete = tokio::select! {
+        let is_synced = tokio::select! {
             all = all => all.is_ok(),
             () = stop => false,
         };
         // Fails only if the value is already set.
-        let _ = self.is_complete.set(is_complete);
-        is_complete
+        let _ = self.is_synced.set(is_synced);
+        is_synced
     }
 
     pub fn fleet(&self) -> Fleet {
         Fleet {
-            defaults: self.defaults.clone(),
-            at_once: self.updates_at_once,
+            defaults_id: self.defaults_id.clone(),
+            max_concurrent: self.max_concurrent_updates,
             clusters: self.clusters.state(),
-            begun: HashSet::new(),
+            just_started: HashSet::new(),
         }
     }
 
@@ -172,7 +172,7 @@ fn find<K: Resource<DynamicType = ()> + Clone + 'static>(
 
 /// Rereads an object from the API server, because a stale cached copy could cause an action to be repeated. Returns
 /// `None` if the object was deleted.
-async fn fresh<K>(client: &Client, object: &K) -> kube::Result<Option<K>>
+async fn refetch<K>(client: &Client, object: &K) -> kube::Result<Option<K>>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
 {
@@ -195,7 +195,7 @@ where
     }
     let api: Api<K> = Api::namespaced(client.clone(), &object.namespace().unwrap_or_default());
     let mut value = json!(status);
-    name_what_is_gone(&json!(before), &mut value);
+    null_removed_fields(&json!(before), &mut value);
     let patch = Patch::Merge(json!({"status": value}));
     match api.patch_status(&object.name_any(), &PatchParams::default(), &patch).await {
         Ok(_) => Ok(()),
@@ -205,11 +205,11 @@ where
 }
 
 /// Adds null for every field that only the old status has. A merge patch keeps fields that it doesn't contain.
-fn name_what_is_gone(before: &Value, after: &mut Value) {
+fn null_removed_fields(before: &Value, after: &mut Value) {
     let (Some(before), Some(after)) = (before.as_object(), after.as_object_mut()) else { return };
     for (key, old) in before {
         match after.get_mut(key) {
-            Some(new) => name_what_is_gone(old, new),
+            Some(new) => null_removed_fields(old, new),
             None => drop(after.insert(key.clone(), Value::Null)),
         }
     }
@@ -217,7 +217,7 @@ fn name_what_is_gone(before: &Value, after: &mut Value) {
 
 /// Creates, updates or deletes a Deployment. If the desired Deployment is unchanged, it is only resynced periodically.
 /// `uid` identifies its owner.
-async fn keep_deployment(
+async fn sync_deployment(
     context: &Context,
     uid: &str,
     namespace: &str,
@@ -245,26 +245,26 @@ async fn keep_deployment(
             }
         }
     }
-    context.unwatched.made(uid, "Deployment", hash);
+    context.unwatched.record_applied(uid, "Deployment", hash);
     Ok(())
 }
 
 /// Returns the EtcdRestore that is changing this cluster.
 fn active_restore(restores: &[Arc<EtcdRestore>], namespace: Option<&str>, cluster: &str) -> Option<Arc<EtcdRestore>> {
-    let is_its = |restore: &&Arc<EtcdRestore>| {
+    let is_match = |restore: &&Arc<EtcdRestore>| {
         restore.namespace().as_deref() == namespace
             && restore.spec.cluster_name == cluster
-            && crate::plan::recovery::restore_request::is_at_work(restore)
+            && crate::plan::recovery::restore_request::is_in_progress(restore)
     };
-    restores.iter().find(is_its).cloned()
+    restores.iter().find(is_match).cloned()
 }
 
 /// Returns the EtcdBackups of a cluster.
 fn backups_of(context: &Context, namespace: &str, cluster: &str) -> Vec<Arc<EtcdBackup>> {
-    let is_its = |backup: &Arc<EtcdBackup>| {
+    let is_match = |backup: &Arc<EtcdBackup>| {
         backup.namespace().as_deref() == Some(namespace) && backup.spec.cluster_name == cluster
     };
-    context.caches.backups.state().into_iter().filter(is_its).collect()
+    context.caches.backups.state().into_iter().filter(is_match).collect()
 }
 
 #[cfg(test)]
@@ -278,7 +278,7 @@ mod tests {
         for stops in [false, true] {
             let (clusters, mut writer) = reflector::store();
             let context = fixture::starting_context(fixture::api(|_, sent| (200, sent)).0, clusters);
-            let reconcile = |context: Arc<Context>| tokio::spawn(async move { context.knows_all().await });
+            let reconcile = |context: Arc<Context>| tokio::spawn(async move { context.caches_synced().await });
             let reconciles = [context.clone(), context.clone(), context.clone()].map(reconcile);
             let stop = async {
                 tokio::task::yield_now().await;
@@ -289,8 +289,8 @@ mod tests {
                 }
             };
             assert_eq!(context.await_caches(stop).await, !stops);
-            let answers = tokio::time::timeout(Duration::from_secs(30), futures::future::try_join_all(reconciles));
-            assert_eq!(answers.await.unwrap().unwrap(), [!stops; 3]);
+            let results = tokio::time::timeout(Duration::from_secs(30), futures::future::try_join_all(reconciles));
+            assert_eq!(results.await.unwrap().unwrap(), [!stops; 3]);
         }
     }
 
@@ -298,7 +298,7 @@ mod tests {
     fn status_patch_nulls_removed_fields_recursively() {
         let before = json!({"a": 1, "recorder": {"phase": "Recording", "gap": {"after": 1}}, "list": [{"x": 1}], "gone": {"b": 2}});
         let mut after = json!({"a": 2, "recorder": {"phase": "Recording"}, "list": [{"y": 1}]});
-        name_what_is_gone(&before, &mut after);
+        null_removed_fields(&before, &mut after);
         let wanted = json!({"a": 2, "recorder": {"phase": "Recording", "gap": null}, "list": [{"y": 1}], "gone": null});
         assert_eq!(after, wanted);
     }

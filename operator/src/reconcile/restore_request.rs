@@ -11,26 +11,26 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Client, Resource, ResourceExt};
 
-use super::job::follow;
-use super::saved::{recall, write_and_save};
-use super::{Context, Error, TROUBLED, WAITING, fresh};
+use super::job::track;
+use super::saved::{original_status, write_and_save};
+use super::{Context, Error, RETRY_INTERVAL, POLL_INTERVAL, refetch};
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase};
 use crate::crd::storage::Medium;
 use crate::crd::{EtcdBackup, EtcdCluster};
-use crate::desired::backup::origin::{Lack, Source};
+use crate::desired::backup::origin::{MissingSource, RestoreSource};
 use crate::desired::backup::{job, origin};
 use crate::desired::{member, name, volume};
 use crate::observe::{Member, cache, source};
-use crate::plan::recovery::restore_request::{self, Copy, Decision, Fetch, Seen};
+use crate::plan::recovery::restore_request::{self, TargetPvc, RestoreDecision, FetchAction, ObservedRestore};
 use crate::{act, events};
 
 pub async fn reconcile(restore: Arc<EtcdRestore>, context: Arc<Context>) -> Result<Action, Error> {
-    if restore.metadata.deletion_timestamp.is_some() || !context.knows_all().await {
+    if restore.metadata.deletion_timestamp.is_some() || !context.caches_synced().await {
         return Ok(Action::await_change());
     }
     let namespace = restore.namespace().unwrap_or_default();
-    let Some(restore) = fresh(&context.client, &*restore).await? else { return Ok(Action::await_change()) };
-    if let Some(status) = restore_request::result(&restore, recall(&restore), Timestamp::now()) {
+    let Some(restore) = refetch(&context.client, &*restore).await? else { return Ok(Action::await_change()) };
+    if let Some(status) = restore_request::final_status(&restore, original_status(&restore), Timestamp::now()) {
         write_and_save(&context, &restore, restore.status.as_ref(), &status).await?;
         return Ok(Action::await_change());
     }
@@ -44,59 +44,59 @@ async fn advance(restore: EtcdRestore, namespace: &str, context: &Context) -> Re
     let cluster_name = &restore.spec.cluster_name;
     if context.caches.faults.is_undecodable::<EtcdCluster>(namespace, cluster_name) {
         // The cluster would count as deleted, and the restore would fail.
-        return Ok(Action::requeue(TROUBLED));
+        return Ok(Action::requeue(RETRY_INTERVAL));
     }
     let cluster = context.cluster(namespace, cluster_name);
-    let backup = source::backup(&context.client, namespace, &restore.spec.origin, Some(&restore)).await?;
+    let backup = source::find_backup(&context.client, namespace, &restore.spec.origin, Some(&restore)).await?;
     let (found, missing) = find_source(&restore, cluster.as_deref(), backup.as_ref(), context).await?;
-    let followed = follow(&context.client, namespace, &job::name_of_fetch(&name), &uid).await?;
+    let tracked = track(&context.client, namespace, &job::fetch_job_name(&name), &uid).await?;
     let members = cluster.as_deref().map(|cluster| context.caches.objects(cluster).members).unwrap_or_default();
-    let copy = match &cluster {
+    let target_pvc = match &cluster {
         Some(cluster) if cluster.spec.storage.medium == Medium::Disk => {
-            find_copy(&context.client, namespace, &restore, &members).await?
+            find_target_pvc(&context.client, namespace, &restore, &members).await?
         }
-        _ => Copy::Held,
+        _ => TargetPvc::Present,
     };
     let is_old = |member: &&Member| member.object.spec.incarnation.as_ref() != Some(&uid);
-    let ending = members.iter().filter(is_old).filter(|member| member.would_lose_data());
-    let seen = Seen {
+    let terminating = members.iter().filter(is_old).filter(|member| member.would_lose_data());
+    let observed = ObservedRestore {
         restore: &restore,
         cluster: cluster.as_deref(),
-        other: find_other(&restore, context),
+        other: find_preceding(&restore, context),
         missing,
-        source: backup.as_ref().and_then(origin::noted),
-        fetch: followed.outcome.clone(),
-        copy,
+        source: backup.as_ref().and_then(origin::save_backup),
+        fetch: tracked.outcome.clone(),
+        target_pvc,
         retired: members.iter().filter(|member| member.is_retired()).count(),
-        ending: ending.map(|member| name::volume(&member.name())).collect(),
-        unused: cluster.as_deref().map(|cluster| unused(cluster, &members, context)).unwrap_or_default(),
+        terminating: terminating.map(|member| name::pvc(&member.name())).collect(),
+        unused: cluster.as_deref().map(|cluster| unused_pvcs(cluster, &members, context)).unwrap_or_default(),
         now: Timestamp::now(),
     };
-    let Decision { fetch, mut status } = restore_request::next(&seen);
-    if let (Fetch::Begin, Some(source), Some(cluster)) = (fetch, found, &cluster)
-        && let Err(error) = begin_fetch(&restore, cluster, source, context).await
+    let RestoreDecision { fetch, mut status } = restore_request::next(&observed);
+    if let (FetchAction::Start, Some(source), Some(cluster)) = (fetch, found, &cluster)
+        && let Err(error) = start_fetch(&restore, cluster, source, context).await
     {
-        status = refused(&seen, error)?;
+        status = refused(&observed, error)?;
     }
-    if fetch == Fetch::Discard {
+    if fetch == FetchAction::Discard {
         let jobs: Api<Job> = Api::namespaced(context.client.clone(), namespace);
         // With foreground deletion, the Job exists until its pods are gone, which may hold the volume.
-        act::gone(jobs.delete(&job::name_of_fetch(&name), &DeleteParams::foreground()).await)?;
+        act::ignore_gone(jobs.delete(&job::fetch_job_name(&name), &DeleteParams::foreground()).await)?;
     }
     if status.phase == Some(Phase::Failed) {
-        discard(&context.client, namespace, &name::first_under(cluster_name, &uid)).await?;
+        delete_target_pvc(&context.client, namespace, &name::bootstrap_member(cluster_name, &uid)).await?;
     }
     if status.phase != before {
         publish_event(&restore, status.phase, status.message.as_deref().unwrap_or_default(), context).await;
     }
     write_and_save(context, &restore, restore.status.as_ref(), &status).await?;
     if status.phase == Some(Phase::Restoring) {
-        followed.end(&context.client, namespace).await?;
+        tracked.clean_up(&context.client, namespace).await?;
     }
     Ok(match status.phase {
         Some(Phase::Completed | Phase::Failed) => Action::await_change(),
-        Some(Phase::Pending) | None => Action::requeue(TROUBLED),
-        Some(Phase::Checking | Phase::Restoring) => Action::requeue(WAITING),
+        Some(Phase::Pending) | None => Action::requeue(RETRY_INTERVAL),
+        Some(Phase::Checking | Phase::Restoring) => Action::requeue(POLL_INTERVAL),
     })
 }
 
@@ -106,67 +106,67 @@ async fn find_source(
     cluster: Option<&EtcdCluster>,
     backup: Option<&EtcdBackup>,
     context: &Context,
-) -> kube::Result<(Option<Source>, Option<Lack>)> {
-    let Some(cluster) = cluster else { return Ok((None, Some(Lack::until_made("the cluster is missing".to_owned())))) };
-    let found = match Source::of(&restore.spec.origin, cluster, backup) {
+) -> kube::Result<(Option<RestoreSource>, Option<MissingSource>)> {
+    let Some(cluster) = cluster else { return Ok((None, Some(MissingSource::pending("the cluster is missing".to_owned())))) };
+    let found = match RestoreSource::from_origin(&restore.spec.origin, cluster, backup) {
         Ok(found) => found,
-        Err(lack) => return Ok((None, Some(lack))),
+        Err(unavailable) => return Ok((None, Some(unavailable))),
     };
-    let missing = source::missing(&context.client, &found.namespace, &found.store, found.encryption.as_ref()).await?;
-    Ok((Some(found), missing.map(Lack::until_made)))
+    let missing = source::missing_reference(&context.client, &found.namespace, &found.store, found.encryption.as_ref()).await?;
+    Ok((Some(found), missing.map(MissingSource::pending)))
 }
 
 /// Returns the state of the PVC for the first new member.
-async fn find_copy(client: &Client, namespace: &str, restore: &EtcdRestore, members: &[Member]) -> kube::Result<Copy> {
-    let name = name::first_under(&restore.spec.cluster_name, &restore.uid().unwrap_or_default());
+async fn find_target_pvc(client: &Client, namespace: &str, restore: &EtcdRestore, members: &[Member]) -> kube::Result<TargetPvc> {
+    let name = name::bootstrap_member(&restore.spec.cluster_name, &restore.uid().unwrap_or_default());
     let member = members.iter().find(|member| member.name() == name);
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let claim = claims.get_opt(&name::volume(&name)).await?;
-    Ok(Copy::of(claim.as_ref(), member, restore_request::is_at_work(restore)))
+    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
+    let pvc = pvcs.get_opt(&name::pvc(&name)).await?;
+    Ok(TargetPvc::new(pvc.as_ref(), member, restore_request::is_in_progress(restore)))
 }
 
 /// Returns the name of another EtcdRestore for the same cluster that goes first.
-fn find_other(restore: &EtcdRestore, context: &Context) -> Option<String> {
+fn find_preceding(restore: &EtcdRestore, context: &Context) -> Option<String> {
     let goes_first = |other: &&Arc<EtcdRestore>| {
         other.namespace() == restore.namespace()
             && other.spec.cluster_name == restore.spec.cluster_name
             && other.uid() != restore.uid()
-            && (restore_request::is_at_work(other)
+            && (restore_request::is_in_progress(other)
                 || is_waiting(other) && restore_request::comes_before(other, restore))
     };
     context.caches.restores.state().iter().find(goes_first).map(|other| other.name_any())
 }
 
 /// Creates the PVC for the first new member, and the Job that fetches the backup's data into it.
-async fn begin_fetch(
+async fn start_fetch(
     restore: &EtcdRestore,
     cluster: &EtcdCluster,
-    source: Source,
+    source: RestoreSource,
     context: &Context,
 ) -> kube::Result<()> {
     let namespace = restore.namespace().unwrap_or_default();
-    let member = member::first_under(cluster, &restore.uid().unwrap_or_default());
-    if let Some(claim) = volume::claim_under(restore, cluster, &member) {
-        act::ensure(&context.client, &namespace, &claim).await?;
+    let member = member::first_for_restore(cluster, &restore.uid().unwrap_or_default());
+    if let Some(pvc) = volume::pvc_for_restore(restore, cluster, &member) {
+        act::ensure(&context.client, &namespace, &pvc).await?;
     }
     let job = job::fetch(restore, cluster, &member, source, &context.worker_image);
-    act::ensure(&context.client, &namespace, &context.platform.fit(job)).await
+    act::ensure(&context.client, &namespace, &context.platform.apply(job)).await
 }
 
 /// Converts a rejection by the API server into a status. Propagates other errors.
-fn refused(seen: &Seen<'_>, error: kube::Error) -> kube::Result<EtcdRestoreStatus> {
-    if !act::is_refusal(&error) {
+fn refused(observed: &ObservedRestore<'_>, error: kube::Error) -> kube::Result<EtcdRestoreStatus> {
+    if !act::is_rejection(&error) {
         return Err(error);
     }
-    Ok(restore_request::refused(seen, act::is_invalid(&error), &act::sentence(&error)))
+    Ok(restore_request::refused(observed, act::is_invalid(&error), &act::format_error(&error)))
 }
 
 /// Deletes the PVC for the first new member, if the EtcdRestore still owns it.
-async fn discard(client: &Client, namespace: &str, member: &str) -> kube::Result<()> {
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
-    let found = claims.get_opt(&name::volume(member)).await?;
-    let Some(claim) = found.filter(volume::goes_with_restore) else { return Ok(()) };
-    act::delete::<PersistentVolumeClaim>(client, namespace, &claim.name_any(), &claim.uid().unwrap_or_default()).await
+async fn delete_target_pvc(client: &Client, namespace: &str, member: &str) -> kube::Result<()> {
+    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
+    let found = pvcs.get_opt(&name::pvc(member)).await?;
+    let Some(pvc) = found.filter(volume::is_owned_by_restore) else { return Ok(()) };
+    act::delete::<PersistentVolumeClaim>(client, namespace, &pvc.name_any(), &pvc.uid().unwrap_or_default()).await
 }
 
 fn is_waiting(restore: &EtcdRestore) -> bool {
@@ -175,12 +175,12 @@ fn is_waiting(restore: &EtcdRestore) -> bool {
 }
 
 /// Returns the PVCs of the cluster that no member uses.
-fn unused(cluster: &EtcdCluster, members: &[Member], context: &Context) -> Vec<String> {
-    let names: Vec<String> = members.iter().map(|member| name::volume(&member.name())).collect();
-    let claims = cache::of(&context.caches.volumes, cluster).into_iter();
+fn unused_pvcs(cluster: &EtcdCluster, members: &[Member], context: &Context) -> Vec<String> {
+    let names: Vec<String> = members.iter().map(|member| name::pvc(&member.name())).collect();
+    let pvcs = cache::for_cluster(&context.caches.pvcs, cluster).into_iter();
     let unused =
-        claims.filter(|claim| claim.metadata.deletion_timestamp.is_none() && !names.contains(&claim.name_any()));
-    unused.map(|claim| claim.name_any()).collect()
+        pvcs.filter(|pvc| pvc.metadata.deletion_timestamp.is_none() && !names.contains(&pvc.name_any()));
+    unused.map(|pvc| pvc.name_any()).collect()
 }
 
 async fn publish_event(restore: &EtcdRestore, phase: Option<Phase>, message: &str, context: &Context) {
@@ -192,7 +192,7 @@ async fn publish_event(restore: &EtcdRestore, phase: Option<Phase>, message: &st
         Some(Phase::Pending) | None => (EventType::Normal, "RestorePending"),
     };
     let event = events::event(type_, reason, "Restore", message, None);
-    context.events.publish_about(&restore.object_ref(&()), vec![event]).await;
+    context.events.publish_for(&restore.object_ref(&()), vec![event]).await;
 }
 
 #[cfg(test)]

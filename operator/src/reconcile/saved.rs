@@ -8,22 +8,22 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::Context;
-use crate::act::{self, Objects};
+use crate::act::{self, NamespacedObject};
 use crate::crd::label;
-use crate::observe::saved::{self, Durable, Saved};
+use crate::observe::saved::{self, Durable, SavedState};
 
 impl Context {
     /// Returns the id of this Kubernetes cluster, or `None` if the operator may not read it.
-    pub(super) async fn site(&self) -> kube::Result<Option<&str>> {
+    pub(super) async fn kubernetes_id(&self) -> kube::Result<Option<&str>> {
         let read = async || match Api::<Namespace>::all(self.client.clone()).get_metadata_opt("kube-system").await {
-            Err(error) if act::is_refusal(&error) => Ok(None),
+            Err(error) if act::is_rejection(&error) => Ok(None),
             found => found.map(|found| found?.metadata.uid),
         };
-        Ok(self.site.get_or_try_init(read).await?.as_deref())
+        Ok(self.kubernetes_id.get_or_try_init(read).await?.as_deref())
     }
 
-    pub(super) async fn branch(&self, resource: &impl Objects) -> kube::Result<Option<String>> {
-        Ok(saved::branch(resource, self.site().await?))
+    pub(super) async fn branch(&self, resource: &impl NamespacedObject) -> kube::Result<Option<String>> {
+        Ok(saved::branch(resource, self.kubernetes_id().await?))
     }
 }
 
@@ -35,37 +35,37 @@ pub(super) async fn write_and_save<K, S>(
     status: &S,
 ) -> kube::Result<()>
 where
-    K: Objects + Durable,
+    K: NamespacedObject + Durable,
     S: Serialize + PartialEq,
 {
     super::write_status(&context.client, resource, before, status).await?;
-    save(context, resource, &Saved::new(resource, status, context.site().await?)).await
+    save(context, resource, &SavedState::new(resource, status, context.kubernetes_id().await?)).await
 }
 
 /// Writes the annotation, if it has changed.
-pub(super) async fn save<K: Objects>(context: &Context, resource: &K, saved: &Saved) -> kube::Result<()> {
-    let (uid, text) = (resource.uid().unwrap_or_default(), json!(saved).to_string());
-    if resource.annotations().get(label::SAVED) == Some(&text) {
+pub(super) async fn save<K: NamespacedObject>(context: &Context, resource: &K, saved: &SavedState) -> kube::Result<()> {
+    let (uid, value) = (resource.uid().unwrap_or_default(), json!(saved).to_string());
+    if resource.annotations().get(label::SAVED) == Some(&value) {
         return Ok(());
     }
     let api: Api<K> = Api::namespaced(context.client.clone(), &resource.namespace().unwrap_or_default());
     // With the uid, Kubernetes refuses the patch for another resource of the same name.
-    let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: text}}}));
+    let patch = Patch::Merge(json!({"metadata": {"uid": uid, "annotations": {label::SAVED: value}}}));
     match api.patch_metadata(&resource.name_any(), &PatchParams::default(), &patch).await {
         // Hand-written RBAC rules for an earlier release lack this permission. Everything else still works.
-        Err(error) if act::is_refusal(&error) => {
+        Err(error) if act::is_rejection(&error) => {
             if context.unwatched.is_due(&uid, label::SAVED, "") {
-                let (name, namespace, why) = (resource.name_any(), resource.namespace(), act::sentence(&error));
+                let (name, namespace, why) = (resource.name_any(), resource.namespace(), act::format_error(&error));
                 tracing::warn!(name, namespace, "this resource won't survive a Kubernetes backup: {why}");
-                context.unwatched.made(&uid, label::SAVED, String::new());
+                context.unwatched.record_applied(&uid, label::SAVED, String::new());
             }
             Ok(())
         }
-        done => act::gone(done),
+        result => act::ignore_gone(result),
     }
 }
 
 /// Returns the saved status of the resource from which this one was restored.
-pub(super) fn recall<S: DeserializeOwned>(resource: &impl Objects) -> Option<S> {
-    serde_json::from_value(Saved::of_original(resource)?.status.into()).ok()
+pub(super) fn original_status<S: DeserializeOwned>(resource: &impl NamespacedObject) -> Option<S> {
+    serde_json::from_value(SavedState::from_original(resource)?.status.into()).ok()
 }

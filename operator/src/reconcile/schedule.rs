@@ -9,95 +9,95 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 
-use super::saved::{recall, write_and_save};
-use super::{AFTER_STEP, Context, Error, TROUBLED, WAITING, backups_of, fresh, keep_deployment, rehearsal};
+use super::saved::{original_status, write_and_save};
+use super::{STEP_DELAY, Context, Error, RETRY_INTERVAL, POLL_INTERVAL, backups_of, refetch, sync_deployment, drill};
 use crate::crd::backup::EtcdBackup;
 use crate::crd::schedule::EtcdBackupSchedule;
 use crate::crd::{EtcdCluster, condition, label};
-use crate::desired::backup::follower;
+use crate::desired::backup::deployment;
 use crate::observe::{follower as observed, source};
 use crate::plan::backup::REFERENCE_MISSING;
-use crate::plan::backup::schedule::{self, Decision, Seen};
+use crate::plan::backup::schedule::{self, ScheduleDecision, ObservedSchedule};
 use crate::{act, events};
 
 pub async fn reconcile(schedule: Arc<EtcdBackupSchedule>, context: Arc<Context>) -> Result<Action, Error> {
-    if schedule.metadata.deletion_timestamp.is_some() || !context.knows_all().await {
+    if schedule.metadata.deletion_timestamp.is_some() || !context.caches_synced().await {
         return Ok(Action::await_change());
     }
     let namespace = schedule.namespace().unwrap_or_default();
-    let Some(schedule) = fresh(&context.client, &*schedule).await? else { return Ok(Action::await_change()) };
+    let Some(schedule) = refetch(&context.client, &*schedule).await? else { return Ok(Action::await_change()) };
     let has_status = schedule.status.as_ref().is_some_and(|status| status.phase.is_some());
-    if let Some(saved) = recall(&schedule).filter(|_| !has_status) {
+    if let Some(saved) = original_status(&schedule).filter(|_| !has_status) {
         write_and_save(&context, &schedule, schedule.status.as_ref(), &schedule::restored(saved)).await?;
-        return Ok(Action::requeue(AFTER_STEP));
+        return Ok(Action::requeue(STEP_DELAY));
     }
     let cluster = context.cluster(&namespace, &schedule.spec.cluster_name);
     // A failure to create the PITR recorder or a restore drill must not block backups.
-    let recorder = match record(&schedule, cluster.as_deref(), &namespace, &context).await {
+    let recorder = match sync_recorder(&schedule, cluster.as_deref(), &namespace, &context).await {
         Ok(recorder) => recorder,
-        Err(error) => Some(Err(log(&schedule, &error))),
+        Err(error) => Some(Err(log_error(&schedule, &error))),
     };
-    let backups = made_by(&schedule, &namespace, &context);
-    let (rehearsal, look) = match rehearsal::rehearse(&schedule, cluster.as_deref(), &backups, &context).await {
-        Ok(rehearsed) => rehearsed,
+    let backups = scheduled_backups(&schedule, &namespace, &context);
+    let (drill, drill_delay) = match drill::run(&schedule, cluster.as_deref(), &backups, &context).await {
+        Ok(result) => result,
         Err(error) => {
-            log(&schedule, &error);
-            (schedule.status.as_ref().and_then(|status| status.rehearsal.clone()), Some(TROUBLED))
+            log_error(&schedule, &error);
+            (schedule.status.as_ref().and_then(|status| status.rehearsal.clone()), Some(RETRY_INTERVAL))
         }
     };
-    let seen = Seen {
+    let observed = ObservedSchedule {
         schedule: &schedule,
-        obstacle: obstacle(&schedule, cluster.as_deref(), &namespace, &context).await?,
+        blocker: blocked_reason(&schedule, cluster.as_deref(), &namespace, &context).await?,
         cluster_id: cluster.as_deref().and_then(EtcdCluster::formed_id).map(|id| format!("{id:x}")),
         backups,
         recorder,
-        rehearsal,
+        drill,
         now: Timestamp::now(),
     };
-    let Decision { create, delete, status, wait } = schedule::next(&seen);
-    let wait = look.map_or(wait, |look| look.min(wait));
-    context.metrics.schedule_seen(&schedule, &status, seen.recorder.as_ref().and_then(|told| told.as_ref().ok()));
+    let ScheduleDecision { create, delete, status, wait } = schedule::next(&observed);
+    let wait = drill_delay.map_or(wait, |drill_delay| drill_delay.min(wait));
+    context.metrics.record_schedule(&schedule, &status, observed.recorder.as_ref().and_then(|report| report.as_ref().ok()));
     let backups: Api<EtcdBackup> = Api::namespaced(context.client.clone(), &namespace);
     for name in &delete {
-        act::gone(backups.delete(name, &DeleteParams::default()).await)?;
+        act::ignore_gone(backups.delete(name, &DeleteParams::default()).await)?;
     }
-    let has_begun = create.is_some();
+    let has_started = create.is_some();
     if let Some(backup) = create {
         // The name contains the due time. If the operator stopped before it wrote the status, the EtcdBackup already exists.
         match backups.create(&PostParams::default(), &backup).await {
             Ok(_) => {
                 let note = format!("EtcdBackup {} was created", backup.name_any());
                 let event = events::event(EventType::Normal, "BackupDue", "Schedule", &note, None);
-                context.events.publish_about(&schedule.object_ref(&()), vec![event]).await;
+                context.events.publish_for(&schedule.object_ref(&()), vec![event]).await;
             }
             Err(kube::Error::Api(status)) if status.is_already_exists() => {}
             Err(error) => return Err(error.into()),
         }
     }
-    warn(&schedule, &status, &context).await;
+    publish_warnings(&schedule, &status, &context).await;
     write_and_save(&context, &schedule, schedule.status.as_ref(), &status).await?;
-    Ok(Action::requeue(if has_begun { WAITING } else { wait }))
+    Ok(Action::requeue(if has_started { POLL_INTERVAL } else { wait }))
 }
 
 /// Logs an error of the PITR recorder or a restore drill, and returns its message.
-fn log(schedule: &EtcdBackupSchedule, error: &Error) -> String {
-    let words = act::sentence(error);
-    tracing::warn!(schedule = schedule.name_any(), namespace = schedule.namespace(), "{words}");
-    words
+fn log_error(schedule: &EtcdBackupSchedule, error: &Error) -> String {
+    let message = act::format_error(error);
+    tracing::warn!(schedule = schedule.name_any(), namespace = schedule.namespace(), "{message}");
+    message
 }
 
 /// Keeps the recorder running, and returns its status.
-async fn record(
+async fn sync_recorder(
     schedule: &EtcdBackupSchedule,
     cluster: Option<&EtcdCluster>,
     namespace: &str,
     context: &Context,
-) -> Result<Option<Result<observed::Recorded, String>>, Error> {
+) -> Result<Option<Result<observed::RecorderReport, String>>, Error> {
     let name = schedule.name_any();
     let wanted = match (&schedule.spec.recorder, cluster, cluster.and_then(EtcdCluster::formed_id)) {
         (Some(recorder), Some(cluster), Some(id)) if !schedule.spec.suspend => {
             let branch = context.branch(cluster).await?;
-            Some(context.platform.fit(follower::recorder(
+            Some(context.platform.apply(deployment::recorder(
                 schedule,
                 recorder,
                 cluster,
@@ -107,17 +107,17 @@ async fn record(
         }
         _ => None,
     };
-    let pod = observed::pod_of(&context.caches.pods, namespace, label::SCHEDULE, &name);
+    let pod = observed::find_pod(&context.caches.pods, namespace, label::SCHEDULE, &name);
     let uid = schedule.uid().unwrap_or_default();
-    let deployment = follower::name_of_recorder(&name);
-    keep_deployment(context, &uid, namespace, &deployment, wanted.as_ref(), pod.is_some()).await?;
+    let deployment = deployment::recorder_name(&name);
+    sync_deployment(context, &uid, namespace, &deployment, wanted.as_ref(), pod.is_some()).await?;
     Ok(match (wanted, pod) {
         (Some(_), Some(pod)) => Some(observed::status(&pod).await),
         _ => None,
     })
 }
 
-async fn obstacle(
+async fn blocked_reason(
     schedule: &EtcdBackupSchedule,
     cluster: Option<&EtcdCluster>,
     namespace: &str,
@@ -128,31 +128,31 @@ async fn obstacle(
         let message = format!("there is no EtcdCluster {} in this namespace", spec.cluster_name);
         return Ok(Some(("ClusterMissing", message)));
     }
-    let missing = source::missing(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await?;
+    let missing = source::missing_reference(&context.client, namespace, &spec.store, spec.encryption.as_ref()).await?;
     Ok(missing.map(|missing| (REFERENCE_MISSING, missing)))
 }
 
-fn made_by(schedule: &EtcdBackupSchedule, namespace: &str, context: &Context) -> Vec<EtcdBackup> {
+fn scheduled_backups(schedule: &EtcdBackupSchedule, namespace: &str, context: &Context) -> Vec<EtcdBackup> {
     let name = schedule.name_any();
     let backups = backups_of(context, namespace, &schedule.spec.cluster_name);
-    let made = backups.into_iter().filter(|backup| backup.labels().get(label::SCHEDULE) == Some(&name));
-    made.map(Arc::unwrap_or_clone).collect()
+    let created = backups.into_iter().filter(|backup| backup.labels().get(label::SCHEDULE) == Some(&name));
+    created.map(Arc::unwrap_or_clone).collect()
 }
 
 /// Publishes a warning for each condition that has become false, for example after a recording gap. Skips `Ready`,
 /// which duplicates another condition.
-async fn warn(
+async fn publish_warnings(
     schedule: &EtcdBackupSchedule,
     status: &crate::crd::schedule::EtcdBackupScheduleStatus,
     context: &Context,
 ) {
     let before = schedule.status.as_ref();
-    let is_news = |one: &&Condition| one.status == "False" && one.type_ != condition::READY;
-    for condition in status.conditions.iter().filter(is_news) {
-        let was = before.and_then(|before| before.conditions.iter().find(|one| one.type_ == condition.type_));
-        if was.is_none_or(|was| was.status != condition.status || was.reason != condition.reason) {
+    let is_failing = |one: &&Condition| one.status == "False" && one.type_ != condition::READY;
+    for condition in status.conditions.iter().filter(is_failing) {
+        let previous = before.and_then(|before| before.conditions.iter().find(|one| one.type_ == condition.type_));
+        if previous.is_none_or(|previous| previous.status != condition.status || previous.reason != condition.reason) {
             let event = events::event(EventType::Warning, &condition.reason, "Schedule", &condition.message, None);
-            context.events.publish_about(&schedule.object_ref(&()), vec![event]).await;
+            context.events.publish_for(&schedule.object_ref(&()), vec![event]).await;
         }
     }
 }

@@ -16,14 +16,14 @@ use crate::{act, events};
 
 pub async fn report(context: &Context) {
     let all = context.caches.faults.undecodable();
-    context.metrics.undecodable(all.len());
+    context.metrics.set_undecodable(all.len());
     // Other kinds have no status that the operator may write.
     for (kind, object) in all.iter().filter(|(kind, _)| kind.group == GROUP && kind.kind != "EtcdMember") {
         let Some(status) = status(&kind.kind, object, Timestamp::now()) else { continue };
         let (name, namespace) = (object.metadata.name.as_deref(), object.metadata.namespace.as_deref());
         match write(context, kind, object, status).await {
             Ok(()) => tracing::warn!(kind = kind.kind, name, namespace, "{}", object.message()),
-            Err(error) => tracing::debug!(kind = kind.kind, name, namespace, "{}", act::sentence(&error)),
+            Err(error) => tracing::debug!(kind = kind.kind, name, namespace, "{}", act::format_error(&error)),
         }
     }
 }
@@ -67,7 +67,7 @@ async fn write(context: &Context, kind: &ApiResource, object: &Undecodable, stat
         ..ObjectReference::default()
     };
     let event = events::event(EventType::Warning, Reason::InvalidSpec.text(), "Observe", &object.message(), None);
-    context.events.publish_about(&about, vec![event]).await;
+    context.events.publish_for(&about, vec![event]).await;
     Ok(())
 }
 

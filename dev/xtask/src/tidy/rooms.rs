@@ -118,7 +118,7 @@ mod tests {
             ("server/src/recovery/start.rs", "mod tests {\nuse crate::node::Host;"),
             ("server/src/node.rs", "use crate::{bootstrap, recovery};"),
             ("tools/ctl/src/main.rs", "use crate::node::X;"),
-            ("operator/src/plan/membership/grow.rs", "use crate::observe::View;"),
+            ("operator/src/plan/membership/scale_up.rs", "use crate::observe::View;"),
             ("operator/src/watch.rs", "use crate::reconcile;"),
         ] {
             assert!(breaches(path, allowed).is_empty(), "{path}: {allowed}");

@@ -12,8 +12,8 @@ const QUANTITY: &str = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE
 const OFFSET: &str = r"([Zz]|[+-]([01][0-9]|2[0-3]):[0-5][0-9])$";
 
 /// Adds the bounds to a CRD's `spec`.
-pub(crate) fn add(definition: &mut JSONSchemaProps) {
-    if let Some(spec) = definition.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
+pub(crate) fn add(root: &mut JSONSchemaProps) {
+    if let Some(spec) = root.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
         bound(spec);
     }
 }

@@ -1,6 +1,6 @@
 //! Completes the schemas of the CRDs, and generates documents from them.
 
 pub(crate) mod bounds;
-pub(crate) mod named;
+pub(crate) mod field_info;
 pub mod reference;
 pub mod values;

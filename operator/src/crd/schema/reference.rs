@@ -6,11 +6,11 @@ use std::fmt::Write as _;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::Value;
 
-use super::named::{self, Named};
+use super::field_info::{self, FieldInfo};
 use crate::crd::{EtcdBackup, EtcdBackupSchedule, EtcdCluster, EtcdMember, EtcdRestore, definitions};
 
 /// Version of the Kubernetes API reference to link to.
-const KUBERNETES: &str = "v1.33";
+const KUBERNETES_VERSION: &str = "v1.33";
 
 const INTRODUCTION: &str = "\
 # CRD reference
@@ -22,28 +22,28 @@ link to the Kubernetes API reference.
 
 /// Returns the whole page.
 pub fn markdown() -> String {
-    let named = all_named();
-    let kinds = definitions().into_iter().zip(&named).map(|((_, definition), named)| kind(&definition, named));
+    let infos = all_field_infos();
+    let kinds = definitions().into_iter().zip(&infos).map(|((_, crd), infos)| kind(&crd, infos));
     std::iter::once(INTRODUCTION.to_owned()).chain(kinds).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the details of all fields, in the order of [`definitions`].
-pub(crate) fn all_named() -> [BTreeMap<String, Named>; 5] {
+pub(crate) fn all_field_infos() -> [BTreeMap<String, FieldInfo>; 5] {
     [
-        named::of::<EtcdCluster>(),
-        named::of::<EtcdMember>(),
-        named::of::<EtcdBackup>(),
-        named::of::<EtcdBackupSchedule>(),
-        named::of::<EtcdRestore>(),
+        field_info::by_path::<EtcdCluster>(),
+        field_info::by_path::<EtcdMember>(),
+        field_info::by_path::<EtcdBackup>(),
+        field_info::by_path::<EtcdBackupSchedule>(),
+        field_info::by_path::<EtcdRestore>(),
     ]
 }
 
-fn kind(definition: &CustomResourceDefinition, named: &BTreeMap<String, Named>) -> String {
-    let page = page(definition, named);
-    let names = &definition.spec.names;
+fn kind(crd: &CustomResourceDefinition, infos: &BTreeMap<String, FieldInfo>) -> String {
+    let page = page(crd, infos);
+    let names = &crd.spec.names;
     let short = names.short_names.iter().flatten().map(|name| format!(", short `{name}`")).collect::<String>();
     let schema =
-        definition.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
+        crd.spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
     let about = schema.filter_map(|schema| schema.description.clone()).next().unwrap_or_default();
     let mut text = format!("## {}\n\n{about} In kubectl: `{}`{short}.\n", names.kind, names.plural);
     for part in ["spec", "status"] {
@@ -108,16 +108,16 @@ pub(crate) struct Page {
     pub(crate) rules: Vec<Rule>,
 }
 
-pub(crate) fn page(definition: &CustomResourceDefinition, named: &BTreeMap<String, Named>) -> Page {
+pub(crate) fn page(crd: &CustomResourceDefinition, infos: &BTreeMap<String, FieldInfo>) -> Page {
     let mut page = Page::default();
-    for version in &definition.spec.versions {
+    for version in &crd.spec.versions {
         let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
         let schema = serde_json::to_value(schema).unwrap_or_default();
         rules("metadata", &schema, &mut page);
         for part in ["spec", "status"] {
             if let Some(schema) = schema["properties"].get(part) {
                 rules(part, schema, &mut page);
-                fields(part, schema, named, &mut page);
+                fields(part, schema, infos, &mut page);
             }
         }
     }
@@ -135,37 +135,37 @@ fn rules(path: &str, schema: &Value, page: &mut Page) {
 }
 
 /// Adds all fields below an object. The fields inside of a Kubernetes type are left out.
-fn fields(path: &str, schema: &Value, named: &BTreeMap<String, Named>, page: &mut Page) {
+fn fields(path: &str, schema: &Value, infos: &BTreeMap<String, FieldInfo>, page: &mut Page) {
     let required: Vec<&str> = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
         let path = format!("{path}.{name}");
-        let known = named.get(&path);
-        let foreign = known.and_then(|known| known.foreign.as_deref());
+        let known = infos.get(&path);
+        let builtin_type = known.and_then(|known| known.builtin_type.as_deref());
         let is_required = required.contains(&name.as_str()) && schema.get("default").is_none();
         page.fields.push(Field {
             path: path.clone(),
-            type_: type_of(schema, foreign),
+            type_: type_of(schema, builtin_type),
             default: if is_required { "required".to_owned() } else { default_of(schema) },
             bounds: bounds_of(schema),
             description: schema["description"].as_str().unwrap_or_default().to_owned(),
             values: known.map(|known| known.values.join(" ")).unwrap_or_default(),
         });
         rules(&path, schema, page);
-        if foreign.is_none() {
-            fields(&path, schema, named, page);
+        if builtin_type.is_none() {
+            fields(&path, schema, infos, page);
             rules(&format!("{path}[]"), &schema["items"], page);
-            fields(&format!("{path}[]"), &schema["items"], named, page);
+            fields(&format!("{path}[]"), &schema["items"], infos, page);
         }
     }
 }
 
-fn type_of(schema: &Value, foreign: Option<&str>) -> String {
+fn type_of(schema: &Value, builtin_type: Option<&str>) -> String {
     let kind = schema["type"].as_str().unwrap_or("any");
     if kind == "array" {
-        return format!("list of {}", type_of(&schema["items"], foreign));
+        return format!("list of {}", type_of(&schema["items"], builtin_type));
     }
-    if let Some(foreign) = foreign {
-        return link(foreign);
+    if let Some(builtin_type) = builtin_type {
+        return link(builtin_type);
     }
     if let Some(values) = schema["enum"].as_array() {
         let mut values: Vec<String> =
@@ -186,7 +186,7 @@ fn link(name: &str) -> String {
     let (kind, version, group) = (parts.next(), parts.next(), parts.next());
     let [kind, version, group] = [kind, version, group].map(Option::unwrap_or_default);
     let anchor = format!("{}-{version}-{group}", kind.to_lowercase());
-    format!("[{kind}](https://kubernetes.io/docs/reference/generated/kubernetes-api/{KUBERNETES}/#{anchor})")
+    format!("[{kind}](https://kubernetes.io/docs/reference/generated/kubernetes-api/{KUBERNETES_VERSION}/#{anchor})")
 }
 
 /// Returns the default of a field, or an empty string for objects and lists: the fields inside of an object show their own defaults.
@@ -202,8 +202,8 @@ fn bounds_of(schema: &Value) -> String {
     let number = |key: &str| schema[key].as_f64().map(|number| number.to_string());
     let mut bounds = Vec::new();
     bounds.extend(range(number("minimum"), number("maximum"), ""));
-    bounds.extend(range(number("minLength").filter(|least| least != "0"), number("maxLength"), " characters"));
-    bounds.extend(range(number("minItems").filter(|least| least != "0"), number("maxItems"), " items"));
+    bounds.extend(range(number("minLength").filter(|min| min != "0"), number("maxLength"), " characters"));
+    bounds.extend(range(number("minItems").filter(|min| min != "0"), number("maxItems"), " items"));
     bounds.extend(schema["pattern"].as_str().map(|pattern| format!("`{pattern}`")));
     let items = &schema["items"];
     // The bounds of an object's fields are shown in their own rows.
@@ -214,11 +214,11 @@ fn bounds_of(schema: &Value) -> String {
     bounds.join(", ")
 }
 
-fn range(least: Option<String>, most: Option<String>, unit: &str) -> Option<String> {
-    match (least, most) {
-        (Some(least), Some(most)) => Some(format!("{least} to {most}{unit}")),
-        (Some(least), None) => Some(format!("at least {least}{unit}")),
-        (None, Some(most)) => Some(format!("at most {most}{unit}")),
+fn range(min: Option<String>, max: Option<String>, unit: &str) -> Option<String> {
+    match (min, max) {
+        (Some(min), Some(max)) => Some(format!("{min} to {max}{unit}")),
+        (Some(min), None) => Some(format!("at least {min}{unit}")),
+        (None, Some(max)) => Some(format!("at most {max}{unit}")),
         (None, None) => None,
     }
 }
@@ -227,13 +227,13 @@ fn range(least: Option<String>, most: Option<String>, unit: &str) -> Option<Stri
 mod tests {
     use std::path::Path;
 
-    use super::{Field, Page, all_named, markdown, page};
+    use super::{Field, Page, all_field_infos, markdown, page};
     use crate::crd::*;
 
     fn pages() -> [Page; 5] {
-        let named = all_named();
-        let definitions = definitions();
-        std::array::from_fn(|kind| page(&definitions[kind].1, &named[kind]))
+        let infos = all_field_infos();
+        let crds = definitions();
+        std::array::from_fn(|kind| page(&crds[kind].1, &infos[kind]))
     }
 
     fn field(path: &str) -> Field {
@@ -317,14 +317,14 @@ mod tests {
     #[test]
     fn every_condition_reason_phase_and_step_is_documented() {
         let page = std::fs::read_to_string("../docs/operator/conditions.md").unwrap();
-        let named = |code: &str, before: &str| {
+        let names_in = |code: &str, before: &str| {
             let names = code.lines().filter_map(|line| Some(line.split_once(before)?.1.split_once('"')?.0.to_owned()));
             sorted(names.collect())
         };
         let conditions = include_str!("../condition.rs");
-        assert_eq!(sorted(rows(&page, "Conditions")), named(conditions, ": &str = \""));
-        assert_eq!(sorted(rows(&page, "Reasons")), named(conditions, " => \""));
-        assert_eq!(sorted(rows(&page, "Steps")), named(include_str!("../../plan/step.rs"), " => \""));
+        assert_eq!(sorted(rows(&page, "Conditions")), names_in(conditions, ": &str = \""));
+        assert_eq!(sorted(rows(&page, "Reasons")), names_in(conditions, " => \""));
+        assert_eq!(sorted(rows(&page, "Steps")), names_in(include_str!("../../plan/step.rs"), " => \""));
         let phases = field("status.phase").type_.split(", ").map(|phase| phase.trim_matches('`').to_owned()).collect();
         assert_eq!(sorted(rows(&page, "Phases")), sorted(phases));
     }

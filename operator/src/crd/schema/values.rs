@@ -6,12 +6,12 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 /// Keywords copied from the CRD. They don't apply to null, which means unset. The API server validates everything else.
-const LIMITS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
+const BOUND_KEYWORDS: [&str; 5] = ["minimum", "maximum", "minLength", "maxLength", "pattern"];
 
 pub fn schema() -> Value {
-    let [(_, definition), ..] = crate::crd::definitions();
-    let definition = serde_json::to_value(definition).unwrap_or_default();
-    let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    let [(_, crd), ..] = crate::crd::definitions();
+    let crd = serde_json::to_value(crd).unwrap_or_default();
+    let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     json!({
         "$schema": "https://json-schema.org/draft-07/schema#",
         "type": "object",
@@ -43,7 +43,7 @@ fn client() -> Value {
 
 /// Converts a CRD schema into one that rejects unknown fields.
 fn strict(schema: &Value) -> Value {
-    let limits = LIMITS.iter().filter_map(|limit| Some(((*limit).to_owned(), schema.get(limit)?.clone())));
+    let limits = BOUND_KEYWORDS.iter().filter_map(|limit| Some(((*limit).to_owned(), schema.get(limit)?.clone())));
     let mut strict: Map<String, Value> = limits.collect();
     if let Some(values) = schema["enum"].as_array() {
         let values = values.iter().filter(|value| !value.is_null()).cloned();

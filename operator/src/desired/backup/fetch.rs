@@ -7,31 +7,31 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
-use super::worker::{CONTAINER, Errand};
+use super::worker::{CONTAINER, BackupCommand};
 use crate::crd::label;
 use crate::crd::store::Worker;
 use crate::desired::member;
 
 /// Prefix of the operator's own annotations.
-const OWN: &str = "quorate.io/";
+const ANNOTATION_PREFIX: &str = "quorate.io/";
 
 /// Adds the container to the member's pod, with the labels, identity and scheduling rules that it needs. Settings that the pod already has
 /// take precedence.
-pub fn add(pod: &mut Pod, errand: Errand, worker: Worker, image: &str) {
-    let container = errand.container(image, &worker);
-    fill(pod.labels_mut(), worker.labels);
-    fill(pod.annotations_mut(), worker.annotations);
+pub fn add_init_container(pod: &mut Pod, command: BackupCommand, worker: Worker, image: &str) {
+    let container = command.container(image, &worker);
+    insert_missing(pod.labels_mut(), worker.labels);
+    insert_missing(pod.annotations_mut(), worker.annotations);
     let spec = pod.spec.get_or_insert_default();
     spec.init_containers.get_or_insert_default().push(container);
-    spec.volumes.get_or_insert_default().extend(errand.volumes);
+    spec.volumes.get_or_insert_default().extend(command.volumes);
     spec.image_pull_secrets.get_or_insert_default().extend(worker.image_pull_secrets);
     spec.service_account_name = worker.service_account_name;
-    fill(spec.node_selector.get_or_insert_default(), worker.node_selector);
+    insert_missing(spec.node_selector.get_or_insert_default(), worker.node_selector);
     spec.tolerations.get_or_insert_default().extend(worker.tolerations);
     spec.priority_class_name = spec.priority_class_name.take().or(worker.priority_class_name);
 }
 
-fn fill(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, String>) {
+fn insert_missing(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, String>) {
     for (key, value) in more {
         pairs.entry(key).or_insert(value);
     }
@@ -39,7 +39,7 @@ fn fill(pairs: &mut BTreeMap<String, String>, more: BTreeMap<String, String>) {
 
 /// Turns a member's pod into a standalone pod that runs only the fetch container. `labels` replace the member selector
 /// labels. Anti-affinity is dropped, because all old members stop before the new one starts.
-pub fn alone(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
+pub fn standalone_pod(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
     let Pod { metadata, spec, .. } = member;
     let spec = spec.unwrap_or_default();
     let containers: Vec<_> =
@@ -55,13 +55,13 @@ pub fn alone(member: Pod, labels: BTreeMap<String, String>) -> PodTemplateSpec {
         affinity.pod_anti_affinity = None;
         affinity
     });
-    let of_members = member::labels("", "");
+    let member_labels = member::labels("", "");
     let mut all = metadata.labels.unwrap_or_default();
-    all.retain(|key, _| !of_members.contains_key(key));
+    all.retain(|key, _| !member_labels.contains_key(key));
     all.extend(labels);
     let mut annotations = metadata.annotations.unwrap_or_default();
     // Unlike a member, this pod isn't safe to evict: the download would start over.
-    annotations.retain(|key, value| !key.starts_with(OWN) && (key != label::EVICTABLE || value.as_str() == "false"));
+    annotations.retain(|key, value| !key.starts_with(ANNOTATION_PREFIX) && (key != label::EVICTABLE || value.as_str() == "false"));
     PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(all), annotations: Some(annotations), ..ObjectMeta::default() }),
         spec: Some(PodSpec {

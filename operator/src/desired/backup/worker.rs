@@ -12,27 +12,27 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::crd::label;
 use crate::crd::store::{Encryption, S3, Store, Worker};
-use crate::desired::pod::{confined, restricted, variable};
+use crate::desired::pod::{unprivileged, restricted, variable};
 
 pub const CONTAINER: &str = "quorate-backup";
 /// The kubelet reads the container's termination message from this file.
-pub const REPORT: &str = "/dev/termination-log";
-pub const SPOOL: &str = "/var/lib/quorate/spool";
-const STORE: &str = "/var/lib/quorate/store";
-const AUTHORITY: &str = "/etc/quorate/store-ca";
-const CREDENTIALS: &str = "/etc/quorate/store-credentials";
-const IDENTITY: &str = "/etc/quorate/identity";
+pub const TERMINATION_LOG: &str = "/dev/termination-log";
+pub const SPOOL_DIR: &str = "/var/lib/quorate/spool";
+const STORE_DIR: &str = "/var/lib/quorate/store";
+const STORE_CA_DIR: &str = "/etc/quorate/store-ca";
+const CREDENTIALS_DIR: &str = "/etc/quorate/store-credentials";
+const IDENTITY_DIR: &str = "/etc/quorate/identity";
 
 /// A command line, and the environment and volumes that it needs.
 #[derive(Clone, Debug, Default)]
-pub struct Errand {
+pub struct BackupCommand {
     pub arguments: Vec<String>,
     pub environment: Vec<EnvVar>,
     pub volumes: Vec<Volume>,
     pub mounts: Vec<VolumeMount>,
 }
 
-impl Errand {
+impl BackupCommand {
     pub fn new(command: &str) -> Self {
         Self { arguments: vec![command.to_owned()], ..Self::default() }
     }
@@ -71,13 +71,13 @@ impl Errand {
                 self.secret_variable("AWS_SESSION_TOKEN", secret, "sessionToken", true);
             }
             if let Some(secret) = &s3.ca_secret {
-                self.secret("store-ca", secret, AUTHORITY);
-                self.flag("store-ca-file", format!("{AUTHORITY}/ca.crt"));
+                self.secret("store-ca", secret, STORE_CA_DIR);
+                self.flag("store-ca-file", format!("{STORE_CA_DIR}/ca.crt"));
             }
         }
         if let Some(secret) = store.gcs.as_ref().and_then(|gcs| gcs.credentials_secret.as_ref()) {
-            self.secret("store-credentials", secret, CREDENTIALS);
-            self.variable("GOOGLE_SERVICE_ACCOUNT", format!("{CREDENTIALS}/credentials.json"));
+            self.secret("store-credentials", secret, CREDENTIALS_DIR);
+            self.variable("GOOGLE_SERVICE_ACCOUNT", format!("{CREDENTIALS_DIR}/credentials.json"));
         }
         if let Some(azure) = &store.azure {
             self.option("azure_storage_account_name", &azure.account);
@@ -92,12 +92,12 @@ impl Errand {
             }
         }
         if let Some(volume) = &store.volume {
-            let claim = PersistentVolumeClaimVolumeSource {
+            let pvc = PersistentVolumeClaimVolumeSource {
                 claim_name: volume.claim_name.clone(),
                 ..PersistentVolumeClaimVolumeSource::default()
             };
-            let source = Volume { persistent_volume_claim: Some(claim), ..Volume::default() };
-            self.volume("store", source, STORE, false);
+            let source = Volume { persistent_volume_claim: Some(pvc), ..Volume::default() };
+            self.volume("store", source, STORE_DIR, false);
         }
     }
 
@@ -111,8 +111,8 @@ impl Errand {
     /// Adds the private key that decrypts backups.
     pub fn identity(&mut self, encryption: Option<&Encryption>) {
         if let Some(secret) = encryption.and_then(|encryption| encryption.identity_secret.as_ref()) {
-            self.secret("identity", secret, IDENTITY);
-            self.flag("identity-file", format!("{IDENTITY}/identity"));
+            self.secret("identity", secret, IDENTITY_DIR);
+            self.flag("identity-file", format!("{IDENTITY_DIR}/identity"));
         }
     }
 
@@ -127,20 +127,20 @@ impl Errand {
             Some(class) => {
                 let size = size.unwrap_or_else(|| Quantity("8Gi".to_owned()));
                 let requests = BTreeMap::from([("storage".to_owned(), size)]);
-                let claim = PersistentVolumeClaimSpec {
+                let pvc = PersistentVolumeClaimSpec {
                     access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
                     storage_class_name: Some(class.clone()),
                     resources: Some(VolumeResourceRequirements { requests: Some(requests), limits: None }),
                     ..PersistentVolumeClaimSpec::default()
                 };
-                let template = PersistentVolumeClaimTemplate { metadata: None, spec: claim };
+                let template = PersistentVolumeClaimTemplate { metadata: None, spec: pvc };
                 Volume {
                     ephemeral: Some(EphemeralVolumeSource { volume_claim_template: Some(template) }),
                     ..Volume::default()
                 }
             }
         };
-        self.volume("spool", source, SPOOL, false);
+        self.volume("spool", source, SPOOL_DIR, false);
     }
 
     /// Mounts the files of a Secret.
@@ -195,8 +195,8 @@ impl Errand {
     /// Returns the container that runs the command.
     pub fn container(&self, image: &str, worker: &Worker) -> Container {
         // Server-side apply rejects duplicate variable names. The user's value wins.
-        let is_only = |own: &&EnvVar| worker.extra_env.iter().all(|given| given.name != own.name);
-        let own = self.environment.iter().filter(is_only);
+        let is_not_overridden = |own: &&EnvVar| worker.extra_env.iter().all(|given| given.name != own.name);
+        let own = self.environment.iter().filter(is_not_overridden);
         let environment: Vec<EnvVar> = own.chain(&worker.extra_env).cloned().collect();
         Container {
             name: CONTAINER.to_owned(),
@@ -206,7 +206,7 @@ impl Errand {
             env: Some(environment).filter(|variables| !variables.is_empty()),
             volume_mounts: (!self.mounts.is_empty()).then(|| self.mounts.clone()),
             resources: Some(worker.resources.clone()),
-            security_context: Some(confined()),
+            security_context: Some(unprivileged()),
             termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
             ..Container::default()
         }
@@ -265,7 +265,7 @@ pub fn url(store: &Store, namespace: &str, cluster: &str) -> String {
         (Some(s3), _, _) => format!("s3://{}", s3.bucket),
         (None, Some(gcs), _) => format!("gs://{}", gcs.bucket),
         (None, None, Some(azure)) => format!("az://{}", azure.container),
-        (None, None, None) => format!("file://{STORE}"),
+        (None, None, None) => format!("file://{STORE_DIR}"),
     };
     if prefix.is_empty() { base } else { format!("{base}/{prefix}") }
 }
@@ -274,7 +274,7 @@ pub fn url(store: &Store, namespace: &str, cluster: &str) -> String {
 pub fn location(store: &Store, namespace: &str, cluster: &str, id: &str) -> String {
     let url = url(store, namespace, cluster);
     let url = match &store.volume {
-        Some(volume) => url.replace(&format!("file://{STORE}"), &format!("claim {}:", volume.claim_name)),
+        Some(volume) => url.replace(&format!("file://{STORE_DIR}"), &format!("claim {}:", volume.claim_name)),
         None => url,
     };
     format!("{url}/backups/{id}")
@@ -286,7 +286,7 @@ pub fn labels(key: &str, name: &str) -> BTreeMap<String, String> {
     let pairs = [
         label::MANAGED_BY,
         name_label,
-        (key, &crate::desired::name::shortened(name, crate::desired::name::LABEL_VALUE)),
+        (key, &crate::desired::name::shortened(name, crate::desired::name::MAX_LABEL_LEN)),
     ];
     pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }

@@ -12,16 +12,16 @@ use crate::etcd_client::{Client, Error};
 
 /// A key range as in etcd's API: `key` and the exclusive `range_end`. An empty end means a single key, and `\0` means
 /// unbounded.
-pub type Range = (Vec<u8>, Vec<u8>);
-pub type Permissions = BTreeMap<Range, Access>;
+pub type KeyRange = (Vec<u8>, Vec<u8>);
+pub type Permissions = BTreeMap<KeyRange, Access>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Password {
     None,
     /// A password and its source. Only the source is stored in the status, because a weak password could be guessed even from its digest.
     Given {
-        text: Text,
-        from: String,
+        text: Plaintext,
+        source: String,
     },
     /// The password isn't available. The message says why.
     Missing(String),
@@ -29,9 +29,9 @@ pub enum Password {
 
 /// A password. `Debug` doesn't print it.
 #[derive(Clone, PartialEq)]
-pub struct Text(pub String);
+pub struct Plaintext(pub String);
 
-impl fmt::Debug for Text {
+impl fmt::Debug for Plaintext {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("…")
     }
@@ -47,8 +47,8 @@ pub struct Accounts {
 }
 
 /// Reads all users, roles and permissions from one member.
-pub async fn found(client: &Client, is_enabled: bool) -> Result<Accounts, Error> {
-    let mut found = Accounts { is_enabled, ..Accounts::default() };
+pub async fn read_accounts(client: &Client, is_enabled: bool) -> Result<Accounts, Error> {
+    let mut accounts = Accounts { is_enabled, ..Accounts::default() };
     for role in client.roles().await? {
         let mut permissions = Permissions::new();
         for permission in client.permissions(&role).await? {
@@ -59,17 +59,17 @@ pub async fn found(client: &Client, is_enabled: bool) -> Result<Accounts, Error>
             };
             permissions.insert((permission.key.to_vec(), permission.range_end.to_vec()), access);
         }
-        found.roles.insert(role, permissions);
+        accounts.roles.insert(role, permissions);
     }
     for user in client.users().await? {
         let roles = client.roles_of(&user).await?.into_iter().collect();
-        found.users.insert(user, roles);
+        accounts.users.insert(user, roles);
     }
-    Ok(found)
+    Ok(accounts)
 }
 
 /// Reads a password from a Secret. Removes a line break at the end, because text editors add one.
-pub fn password(secrets: &[Secret], name: &str, key: &str) -> Password {
+pub fn read_password(secrets: &[Secret], name: &str, key: &str) -> Password {
     let Some(secret) = secrets.iter().find(|secret| secret.name_any() == name) else {
         return Password::Missing(format!("there is no Secret {name}; create it with the key {key}"));
     };
@@ -84,6 +84,6 @@ pub fn password(secrets: &[Secret], name: &str, key: &str) -> Password {
         return Password::Missing(format!("Secret {name}: {key} is empty; put the password there"));
     }
     let version = secret.resource_version().unwrap_or_default();
-    let from = format!("{}/{version}/{key}", secret.uid().unwrap_or_default());
-    Password::Given { text: Text(text.to_owned()), from }
+    let source = format!("{}/{version}/{key}", secret.uid().unwrap_or_default());
+    Password::Given { text: Plaintext(text.to_owned()), source }
 }

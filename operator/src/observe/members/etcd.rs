@@ -4,42 +4,42 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Result of probing all members.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Etcd {
+pub enum EtcdState {
     /// No member has a pod to probe.
     NoMembers,
     /// No member served a linearizable MemberList, so the membership is unknown.
-    Silent(Silence),
-    Seen(View),
+    Unavailable(ProbeFailure),
+    Available(ClusterView),
 }
 
 /// What the operator knows when no member serves a linearizable MemberList.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Silence {
+pub struct ProbeFailure {
     /// Errors of the members, in one line.
-    pub why: String,
+    pub errors: String,
     /// Status of each member that responded, by member id.
-    pub answers: BTreeMap<u64, Answer>,
+    pub statuses: BTreeMap<u64, EndpointStatus>,
     /// Whether the operator seems partitioned from all members: every connection failed without being refused. The
     /// members may still serve clients.
-    pub is_cut_off: bool,
-    /// Whether a member denies the operator access because authentication is enabled. Implies `is_cut_off`.
+    pub is_partitioned: bool,
+    /// Whether a member denies the operator access because authentication is enabled. Implies `is_partitioned`.
     pub is_denied: bool,
 }
 
 /// A linearizable member list, and the status of each member.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct View {
+pub struct ClusterView {
     pub cluster_id: u64,
-    pub rows: Vec<Row>,
+    pub entries: Vec<MemberEntry>,
     /// Status of each member that responded, by member id.
-    pub answers: BTreeMap<u64, Answer>,
+    pub statuses: BTreeMap<u64, EndpointStatus>,
     /// Ids of members whose pods are being deleted, or are gone. They may respond for a few more seconds, but don't count as ready.
-    pub leaving: BTreeSet<u64>,
+    pub terminating: BTreeSet<u64>,
 }
 
 /// An entry of the member list.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Row {
+pub struct MemberEntry {
     pub id: u64,
     /// Empty until the member has started for the first time.
     pub name: String,
@@ -48,16 +48,16 @@ pub struct Row {
     pub is_learner: bool,
 }
 
-impl Row {
+impl MemberEntry {
     /// Returns whether the member is listed with this peer URL. The list has host names in lower case.
-    pub fn has(&self, peer_url: &str) -> bool {
+    pub fn has_peer_url(&self, peer_url: &str) -> bool {
         self.peer_urls.iter().any(|url| url.eq_ignore_ascii_case(peer_url))
     }
 }
 
 /// A member's response to the Status RPC.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Answer {
+pub struct EndpointStatus {
     /// Name of the EtcdMember.
     pub member: String,
     pub cluster_id: u64,
@@ -90,7 +90,7 @@ pub enum Alarm {
     NoSpace,
     /// The member's disk is full. Writes are rejected while this is true for a majority. This alarm clears
     /// automatically.
-    FullDisk,
+    DiskFull,
 }
 
 impl Alarm {
@@ -100,63 +100,63 @@ impl Alarm {
         let alarm = match value("alarm:") {
             Some("CORRUPT") => Alarm::Corrupt,
             Some("NOSPACE") => Alarm::NoSpace,
-            None if entry.contains("no space left on the disk") => Alarm::FullDisk,
+            None if entry.contains("no space left on the disk") => Alarm::DiskFull,
             _ => return None,
         };
         Some((value("memberID:")?.parse().ok()?, alarm))
     }
 }
 
-impl View {
+impl ClusterView {
     /// Returns the id of the leader, or 0 if the leader itself didn't respond.
     pub fn leader(&self) -> u64 {
-        self.answers.iter().find(|(id, answer)| **id == answer.leader).map_or(0, |(id, _)| *id)
+        self.statuses.iter().find(|(id, status)| **id == status.leader).map_or(0, |(id, _)| *id)
     }
 
-    pub fn voters(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().filter(|row| !row.is_learner)
+    pub fn voters(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.entries.iter().filter(|entry| !entry.is_learner)
     }
 
-    pub fn learners(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().filter(|row| row.is_learner)
+    pub fn learners(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.entries.iter().filter(|entry| entry.is_learner)
     }
 
-    pub fn row(&self, id: u64) -> Option<&Row> {
-        self.rows.iter().find(|row| row.id == id)
+    pub fn entry(&self, id: u64) -> Option<&MemberEntry> {
+        self.entries.iter().find(|entry| entry.id == id)
     }
 
     /// Returns whether the member responds, follows the current leader, and isn't terminating.
     pub fn is_ready(&self, id: u64) -> bool {
         let leader = self.leader();
         leader != 0
-            && !self.leaving.contains(&id)
-            && self.answers.get(&id).is_some_and(|answer| answer.leader == leader)
+            && !self.terminating.contains(&id)
+            && self.statuses.get(&id).is_some_and(|status| status.leader == leader)
     }
 
     pub fn ready_voters(&self) -> BTreeSet<u64> {
-        self.voters().map(|row| row.id).filter(|id| self.is_ready(*id)).collect()
+        self.voters().map(|entry| entry.id).filter(|id| self.is_ready(*id)).collect()
     }
 
     /// Returns whether the member has applied at least 90% of the leader's log entries. etcd requires this of a learner before its
     /// promotion.
     pub fn has_caught_up(&self, id: u64) -> bool {
-        let applied = |id| self.answers.get(&id).map(|answer| answer.applied);
+        let applied = |id| self.statuses.get(&id).map(|status| status.applied);
         let (Some(own), Some(leader)) = (applied(id), applied(self.leader())) else { return false };
         self.is_ready(id) && own.saturating_mul(100) >= leader.saturating_mul(90)
     }
 
     /// Returns all active alarms, the most serious first.
     pub fn alarms(&self) -> Vec<(Alarm, u64)> {
-        let all = self.answers.values().flat_map(|answer| &answer.alarms);
+        let all = self.statuses.values().flat_map(|status| &status.alarms);
         all.map(|(id, alarm)| (*alarm, *id)).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns the value of `--initial-cluster` for a member. `own_name` is needed because the list has no name for a member that hasn't
     /// started yet.
     pub fn initial_cluster(&self, own_name: &str, own_id: u64) -> String {
-        quorate_format::initial_cluster::print(self.rows.iter().map(|row| {
-            let name = if row.id == own_id { own_name } else { row.name.as_str() };
-            (name, &row.peer_urls)
+        quorate_format::initial_cluster::print(self.entries.iter().map(|entry| {
+            let name = if entry.id == own_id { own_name } else { entry.name.as_str() };
+            (name, &entry.peer_urls)
         }))
     }
 }
@@ -172,7 +172,7 @@ mod tests {
             Some((10501334649042878790, Alarm::NoSpace))
         );
         assert_eq!(Alarm::parse("alarm:CORRUPT memberID:7"), Some((7, Alarm::Corrupt)));
-        assert_eq!(Alarm::parse("memberID:7 no space left on the disk"), Some((7, Alarm::FullDisk)));
+        assert_eq!(Alarm::parse("memberID:7 no space left on the disk"), Some((7, Alarm::DiskFull)));
         for other in ["etcdserver: no leader", "memberID:7 alarm:NONE ", "alarm:NOSPACE", "memberID:x alarm:NOSPACE"] {
             assert_eq!(Alarm::parse(other), None, "{other}");
         }

@@ -1,7 +1,7 @@
-//! Plans the next action for an `EtcdBackup`. [`schedule`] plans for an `EtcdBackupSchedule`, and [`rehearsal`] for its
+//! Plans the next action for an `EtcdBackup`. [`schedule`] plans for an `EtcdBackupSchedule`, and [`drill`] for its
 //! restore drills.
 
-pub mod rehearsal;
+pub mod drill;
 pub mod schedule;
 
 use jiff::civil::DateTime;
@@ -16,16 +16,16 @@ use crate::crd::EtcdBackupSchedule;
 use crate::crd::backup::{COMPLETE, Catalogue, DELETED, DeletionPolicy, EtcdBackup, EtcdBackupStatus, Phase};
 use crate::desired::backup::{job, worker};
 use crate::desired::quantity;
-use crate::observe::job::{Failure, Outcome};
+use crate::observe::job::{Failure, JobOutcome};
 
 /// Condition reason for a backup that is retrying, or whose pod can't run. Other backups don't wait for it.
 const HELD_UP: &str = "HeldUp";
 
 /// Maximum time that a backup waits for another backup to a different store.
-const PATIENCE: SignedDuration = SignedDuration::from_secs(15);
+const OTHER_STORE_WAIT: SignedDuration = SignedDuration::from_secs(15);
 
 /// Tolerated clock skew between the operator and the API server.
-const SKEW: SignedDuration = SignedDuration::from_secs(10);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(10);
 
 /// Condition reason: the store or encryption settings reference a missing object.
 pub const REFERENCE_MISSING: &str = "ReferenceMissing";
@@ -37,83 +37,83 @@ pub const JOB_REFUSED: &str = "JobRefused";
 pub const FINALIZER: &str = "quorate.io/backup-data";
 
 /// Observed state of an EtcdBackup and its Jobs.
-pub struct Seen<'a> {
+pub struct ObservedBackup<'a> {
     pub backup: &'a EtcdBackup,
     /// Why the backup can't start: a condition reason and a message.
-    pub obstacle: Option<(&'static str, String)>,
-    pub take: Outcome,
-    pub delete: Outcome,
+    pub blocker: Option<(&'static str, String)>,
+    pub backup_job: JobOutcome,
+    pub delete_job: JobOutcome,
     /// No Job can be created in a terminating namespace.
-    pub is_ending: bool,
+    pub is_namespace_terminating: bool,
     /// Whether this may be a restored copy of an EtcdBackup that still exists and owns the data.
     pub is_copy: bool,
     pub now: Timestamp,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> ObservedBackup<'a> {
     pub fn without_jobs(backup: &'a EtcdBackup, now: Timestamp) -> Self {
-        let (take, delete) = (Outcome::Absent, Outcome::Absent);
-        Self { backup, obstacle: None, take, delete, is_ending: false, is_copy: false, now }
+        let (backup_job, delete_job) = (JobOutcome::Absent, JobOutcome::Absent);
+        Self { backup, blocker: None, backup_job, delete_job, is_namespace_terminating: false, is_copy: false, now }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum BackupAction {
     Nothing,
-    Protect,
-    Release,
-    Take,
-    Delete,
+    AddFinalizer,
+    RemoveFinalizer,
+    StartBackup,
+    DeleteData,
     /// Deletes the Job that takes the backup.
-    Stop,
+    CancelBackup,
 }
 
-pub struct Decision {
-    pub act: Act,
+pub struct BackupDecision {
+    pub action: BackupAction,
     pub status: EtcdBackupStatus,
 }
 
-pub fn next(seen: &Seen<'_>) -> Decision {
-    let backup = seen.backup;
+pub fn next(observed: &ObservedBackup<'_>) -> BackupDecision {
+    let backup = observed.backup;
     let status = backup.status.clone().unwrap_or_default();
     let is_protected = backup.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
     if backup.metadata.deletion_timestamp.is_some() {
-        return leave(seen, status, is_protected);
+        return finalize(observed, status, is_protected);
     }
     let wants_protection = backup.spec.deletion_policy == DeletionPolicy::Delete;
     if is_protected != wants_protection {
-        let act = if wants_protection { Act::Protect } else { Act::Release };
-        return Decision { act, status };
+        let action = if wants_protection { BackupAction::AddFinalizer } else { BackupAction::RemoveFinalizer };
+        return BackupDecision { action, status };
     }
     if let Some(phase @ (Phase::Completed | Phase::Failed)) = status.phase {
-        return ended(seen, status, phase);
+        return keep_result(observed, status, phase);
     }
-    match (&seen.take, &seen.obstacle) {
-        (Outcome::Absent, Some((reason, message))) => say(seen, status, Phase::Pending, reason, message.clone()),
-        (Outcome::Absent, None) => {
+    match (&observed.backup_job, &observed.blocker) {
+        (JobOutcome::Absent, Some((reason, message))) => set_phase(observed, status, Phase::Pending, reason, message.clone()),
+        (JobOutcome::Absent, None) => {
             let message = "its pod is being created".to_owned();
-            let mut decision = say(seen, status, Phase::Running, "Running", message);
-            decision.act = Act::Take;
+            let mut decision = set_phase(observed, status, Phase::Running, "Running", message);
+            decision.action = BackupAction::StartBackup;
             decision.status.id = Some(job::id(backup));
-            decision.status.started.get_or_insert(Time(seen.now));
+            decision.status.started.get_or_insert(Time(observed.now));
             decision
         }
-        (Outcome::Running { failed, trouble }, _) => {
-            let message = match (failed, trouble) {
+        (JobOutcome::Running { failed, problem }, _) => {
+            let message = match (failed, problem) {
                 (0, None) => "a snapshot is taken, copied to the store and verified".to_owned(),
-                (0, Some(trouble)) => format!("its pod waits: {trouble}"),
-                (failed, Some(trouble)) => format!("trying again, failed attempts: {failed} ({trouble})"),
+                (0, Some(problem)) => format!("its pod waits: {problem}"),
+                (failed, Some(problem)) => format!("trying again, failed attempts: {failed} ({problem})"),
                 (failed, None) => format!("trying again, failed attempts: {failed}"),
             };
-            let is_held_up = *failed > 0 || trouble.is_some();
-            let reason = if is_held_up { HELD_UP } else { "Running" };
-            let mut decision = say(seen, status, Phase::Running, reason, message);
+            let is_blocked = *failed > 0 || problem.is_some();
+            let reason = if is_blocked { HELD_UP } else { "Running" };
+            let mut decision = set_phase(observed, status, Phase::Running, reason, message);
             decision.status.failed_tries = *failed;
             decision
         }
-        (Outcome::Succeeded(report), _) => complete(seen, status, report.as_ref()),
-        (Outcome::Failed(Failure { reason, message, tries }), _) => {
-            let mut decision = say(seen, status, Phase::Failed, reason, message.clone());
+        (JobOutcome::Succeeded(report), _) => complete(observed, status, report.as_ref()),
+        (JobOutcome::Failed(Failure { reason, message, tries }), _) => {
+            let mut decision = set_phase(observed, status, Phase::Failed, reason, message.clone());
             decision.status.failed_tries = *tries;
             decision
         }
@@ -132,40 +132,40 @@ pub fn restored(
     if !matches!(backup.status.as_ref().and_then(|status| status.phase), None | Some(Phase::Pending)) {
         return None;
     }
-    let seen = Seen::without_jobs(backup, now);
+    let observed = ObservedBackup::without_jobs(backup, now);
     let saved = saved.unwrap_or_default();
     let message = match saved.phase {
-        Some(phase @ (Phase::Completed | Phase::Failed)) => return Some(ended(&seen, saved, phase).status),
+        Some(phase @ (Phase::Completed | Phase::Failed)) => return Some(keep_result(&observed, saved, phase).status),
         Some(Phase::Running) => {
             "create another EtcdBackup: this one was restored from a Kubernetes backup while it ran"
         }
-        _ if is_older(backup, schedule?) => {
+        _ if predates_resources(backup, schedule?) => {
             "use `quorate-backup list` to find the data: this EtcdBackup was restored without its saved state, and doesn't run again"
         }
         _ => return None,
     };
-    Some(say(&seen, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
+    Some(set_phase(&observed, saved, Phase::Failed, "ResultUnknown", message.to_owned()).status)
 }
 
 /// Returns whether the backup was due before it and its schedule were created. The name of a scheduled backup ends with its due time.
-fn is_older(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
-    let due = backup.name_any().rsplit('-').next().and_then(|due| utc("%Y%m%d%H%M%S", due));
+fn predates_resources(backup: &EtcdBackup, schedule: &EtcdBackupSchedule) -> bool {
+    let due = backup.name_any().rsplit('-').next().and_then(|due| parse_utc("%Y%m%d%H%M%S", due));
     let created = backup.creation_timestamp().min(schedule.creation_timestamp());
-    due.zip(created).is_some_and(|(due, created)| created.0.duration_since(due) > SKEW)
+    due.zip(created).is_some_and(|(due, created)| created.0.duration_since(due) > MAX_CLOCK_SKEW)
 }
 
 /// Returns the time at which the backup with this id was created.
 pub fn time_of(id: &str) -> Option<Timestamp> {
-    utc("%Y%m%dT%H%M%SZ", id.split('-').next()?)
+    parse_utc("%Y%m%dT%H%M%SZ", id.split('-').next()?)
 }
 
-fn utc(format: &str, text: &str) -> Option<Timestamp> {
+fn parse_utc(format: &str, text: &str) -> Option<Timestamp> {
     TimeZone::UTC.to_timestamp(DateTime::strptime(format, text).ok()?).ok()
 }
 
 /// Returns whether the Job of `backup` has deleted the data of `other`.
-pub fn has_pruned(backup: &EtcdBackup, take: &Outcome, other: &EtcdBackup) -> bool {
-    let Outcome::Succeeded(Some(report)) = take else { return false };
+pub fn has_pruned(backup: &EtcdBackup, backup_job: &JobOutcome, other: &EtcdBackup) -> bool {
+    let JobOutcome::Succeeded(Some(report)) = backup_job else { return false };
     let id = other.status.as_ref().and_then(|status| status.id.as_deref());
     other.spec.store == backup.spec.store
         && report["prunedIds"].as_array().into_iter().flatten().any(|pruned| id.is_some_and(|id| pruned == id))
@@ -174,47 +174,47 @@ pub fn has_pruned(backup: &EtcdBackup, take: &Outcome, other: &EtcdBackup) -> bo
 /// Returns the status of a backup that a schedule's retention policy has pruned.
 pub fn pruned(backup: &EtcdBackup, now: Timestamp) -> EtcdBackupStatus {
     let message = "the retention of a schedule with the same store and prefix has deleted the data".to_owned();
-    say(&Seen::without_jobs(backup, now), backup.status.clone().unwrap_or_default(), Phase::Failed, "Pruned", message)
+    set_phase(&ObservedBackup::without_jobs(backup, now), backup.status.clone().unwrap_or_default(), Phase::Failed, "Pruned", message)
         .status
 }
 
 /// Returns why the data of a deleted EtcdBackup stays in the store despite `deletionPolicy: Delete`.
-pub fn data_left(seen: &Seen<'_>) -> Option<String> {
-    let id = seen.backup.status.as_ref()?.id.as_ref()?;
-    let why = match &seen.delete {
-        _ if seen.backup.spec.deletion_policy == DeletionPolicy::Retain => return None,
-        _ if seen.is_copy => "this EtcdBackup was restored, and its original may still exist",
-        Outcome::Failed(failure) => &failure.message,
+pub fn undeleted_data_warning(observed: &ObservedBackup<'_>) -> Option<String> {
+    let id = observed.backup.status.as_ref()?.id.as_ref()?;
+    let why = match &observed.delete_job {
+        _ if observed.backup.spec.deletion_policy == DeletionPolicy::Retain => return None,
+        _ if observed.is_copy => "this EtcdBackup was restored, and its original may still exist",
+        JobOutcome::Failed(failure) => &failure.message,
         _ => return None,
     };
     Some(format!("the data of backup {id} stays in its store ({why}); `quorate-backup delete` deletes it"))
 }
 
 /// Keeps the result of a finished backup, but updates `observedGeneration`, because some spec fields are mutable.
-fn ended(seen: &Seen<'_>, status: EtcdBackupStatus, phase: Phase) -> Decision {
+fn keep_result(observed: &ObservedBackup<'_>, status: EtcdBackupStatus, phase: Phase) -> BackupDecision {
     let complete = status.conditions.iter().find(|condition| condition.type_ == COMPLETE);
     let reason = complete.map_or_else(|| format!("{phase:?}"), |complete| complete.reason.clone());
     let message = status.message.clone().unwrap_or_default();
-    say(seen, status, phase, &reason, message)
+    set_phase(observed, status, phase, &reason, message)
 }
 
 /// Returns the status of a backup whose Job the API server has rejected. Retrying can't fix an invalid Job, so that
 /// fails the backup.
-pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdBackupStatus {
-    let before = seen.backup.status.clone().unwrap_or_default();
+pub fn refused(observed: &ObservedBackup<'_>, is_invalid: bool, error: &str) -> EtcdBackupStatus {
+    let before = observed.backup.status.clone().unwrap_or_default();
     let (phase, reason) = if is_invalid { (Phase::Failed, JOB_REFUSED) } else { (Phase::Pending, HELD_UP) };
-    say(seen, before, phase, reason, format!("Kubernetes refuses its Job: {words}")).status
+    set_phase(observed, before, phase, reason, format!("Kubernetes refuses its Job: {error}")).status
 }
 
 /// Returns the status of a terminating EtcdBackup whose deletion Job the API server has rejected.
-pub fn held_back(seen: &Seen<'_>, words: &str) -> EtcdBackupStatus {
-    let mut status = seen.backup.status.clone().unwrap_or_default();
+pub fn deletion_blocked(observed: &ObservedBackup<'_>, error: &str) -> EtcdBackupStatus {
+    let mut status = observed.backup.status.clone().unwrap_or_default();
     let message = format!(
-        "Kubernetes refuses the Job that deletes the data from the store: {words}. The operator tries again; if spec.deletionPolicy becomes Retain, \
+        "Kubernetes refuses the Job that deletes the data from the store: {error}. The operator tries again; if spec.deletionPolicy becomes Retain, \
          this resource is deleted at once, and the data stays"
     );
-    let generation = seen.backup.metadata.generation;
-    let held = readiness::condition(&status.conditions, DELETED, ("False", HELD_UP, &message), generation, seen.now);
+    let generation = observed.backup.metadata.generation;
+    let held = readiness::condition(&status.conditions, DELETED, ("False", HELD_UP, &message), generation, observed.now);
     status.conditions.retain(|condition| condition.type_ != DELETED);
     status.conditions.push(held);
     status.observed_generation = generation;
@@ -232,14 +232,14 @@ pub fn is_stuck(backup: &EtcdBackup) -> bool {
 /// all data of a member. A slow backup may only be waiting for its store, so backups to other stores don't wait for it.
 pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> bool {
     let status = other.status.clone().unwrap_or_default();
-    let made = |backup: &EtcdBackup| backup.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    let age = |backup: &EtcdBackup| (made(backup), backup.name_any());
+    let created_at = |backup: &EtcdBackup| backup.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let age = |backup: &EtcdBackup| (created_at(backup), backup.name_any());
     let (is_first, since) = match status.phase {
-        None | Some(Phase::Pending) => (age(other) < age(backup), made(other)),
+        None | Some(Phase::Pending) => (age(other) < age(backup), created_at(other)),
         Some(Phase::Running) => (true, status.started.map(|started| started.0)),
         Some(Phase::Completed | Phase::Failed) => return false,
     };
-    let is_slow = since.is_some_and(|since| now.duration_since(since) > PATIENCE);
+    let is_slow = since.is_some_and(|since| now.duration_since(since) > OTHER_STORE_WAIT);
     is_first
         && (!is_slow || other.spec.store == backup.spec.store)
         && other.uid() != backup.uid()
@@ -249,89 +249,89 @@ pub fn waits_for(backup: &EtcdBackup, other: &EtcdBackup, now: Timestamp) -> boo
 
 /// Finalizes a deleted EtcdBackup: first deletes its data from the store, if the policy requires that and it is
 /// possible.
-fn leave(seen: &Seen<'_>, status: EtcdBackupStatus, is_protected: bool) -> Decision {
-    if is_protected && seen.backup.spec.deletion_policy == DeletionPolicy::Retain {
-        return Decision { act: Act::Release, status };
+fn finalize(observed: &ObservedBackup<'_>, status: EtcdBackupStatus, is_protected: bool) -> BackupDecision {
+    if is_protected && observed.backup.spec.deletion_policy == DeletionPolicy::Retain {
+        return BackupDecision { action: BackupAction::RemoveFinalizer, status };
     }
-    if is_protected && status.id.is_none() && seen.take != Outcome::Absent {
+    if is_protected && status.id.is_none() && observed.backup_job != JobOutcome::Absent {
         // The id is stored before the Job can disappear. Without it, the data couldn't be deleted later.
-        let status = EtcdBackupStatus { id: Some(job::id(seen.backup)), ..status };
-        return Decision { act: Act::Nothing, status };
+        let status = EtcdBackupStatus { id: Some(job::id(observed.backup)), ..status };
+        return BackupDecision { action: BackupAction::Nothing, status };
     }
     let has_data = status.id.is_some();
-    let act = match &seen.delete {
-        _ if !is_protected => Act::Nothing,
-        _ if seen.is_ending || seen.is_copy || !has_data => Act::Release,
+    let action = match &observed.delete_job {
+        _ if !is_protected => BackupAction::Nothing,
+        _ if observed.is_namespace_terminating || observed.is_copy || !has_data => BackupAction::RemoveFinalizer,
         // Stop the backup Job first, or it could upload more data after the deletion.
-        _ if matches!(seen.take, Outcome::Running { .. }) => Act::Stop,
-        Outcome::Absent => Act::Delete,
-        Outcome::Running { .. } => Act::Nothing,
+        _ if matches!(observed.backup_job, JobOutcome::Running { .. }) => BackupAction::CancelBackup,
+        JobOutcome::Absent => BackupAction::DeleteData,
+        JobOutcome::Running { .. } => BackupAction::Nothing,
         // A failed deletion doesn't block the finalizer. An event reports the failure, and a schedule's next pruning can still delete the
         // data.
-        Outcome::Succeeded(_) | Outcome::Failed(_) => Act::Release,
+        JobOutcome::Succeeded(_) | JobOutcome::Failed(_) => BackupAction::RemoveFinalizer,
     };
-    Decision { act, status }
+    BackupDecision { action, status }
 }
 
-fn complete(seen: &Seen<'_>, mut status: EtcdBackupStatus, report: Option<&Value>) -> Decision {
-    let spec = &seen.backup.spec;
-    let namespace = seen.backup.namespace().unwrap_or_default();
-    let id = job::id(seen.backup);
+fn complete(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus, report: Option<&Value>) -> BackupDecision {
+    let spec = &observed.backup.spec;
+    let namespace = observed.backup.namespace().unwrap_or_default();
+    let id = job::id(observed.backup);
     status.location = Some(worker::location(&spec.store, &namespace, &spec.cluster_name, &id));
-    let Some(told) = report.map(|report| &report["backup"]) else {
+    let Some(reported) = report.map(|report| &report["backup"]) else {
         let message =
             "the Job has completed, but its pod was deleted before the operator could read the details".to_owned();
-        status.finished = Some(Time(seen.now));
-        return say(seen, status, Phase::Completed, "Completed", message);
+        status.finished = Some(Time(observed.now));
+        return set_phase(observed, status, Phase::Completed, "Completed", message);
     };
-    let number = |key: &str| told[key].as_i64();
-    let time = |key: &str| told[key].as_str().and_then(|time| time.parse::<Timestamp>().ok()).map(Time);
+    let number = |key: &str| reported[key].as_i64();
+    let time = |key: &str| reported[key].as_str().and_then(|time| time.parse::<Timestamp>().ok()).map(Time);
     status.revision = number("revision");
     status.keys = number("keys");
-    status.cluster_id = told["clusterId"].as_str().map(str::to_owned);
-    status.sha256 = told["sha256"].as_str().map(str::to_owned);
-    status.hash_kv = told["hash"]["hash"].as_i64();
-    status.hash_compact_revision = told["hash"]["compactRevision"].as_i64();
-    status.database_size = number("databaseBytes").map(quantity::shown);
-    status.stored_size = number("storedBytes").map(quantity::shown);
+    status.cluster_id = reported["clusterId"].as_str().map(str::to_owned);
+    status.sha256 = reported["sha256"].as_str().map(str::to_owned);
+    status.hash_kv = reported["hash"]["hash"].as_i64();
+    status.hash_compact_revision = reported["hash"]["compactRevision"].as_i64();
+    status.database_size = number("databaseBytes").map(quantity::format_bytes);
+    status.stored_size = number("storedBytes").map(quantity::format_bytes);
     status.catalogue = report.and_then(catalogue);
-    status.finished = time("finished").or(Some(Time(seen.now)));
+    status.finished = time("finished").or(Some(Time(observed.now)));
     let seconds = |from: &Time, to: &Time| to.0.duration_since(from.0).as_secs();
     status.duration_seconds =
         status.started.as_ref().zip(status.finished.as_ref()).map(|(from, to)| seconds(from, to).max(0));
     let revision = status.revision.unwrap_or_default();
     let message = match report.and_then(|report| report["pruneTrouble"].as_str()) {
         None => format!("all data up to revision {revision} is in the store, and was read back"),
-        Some(trouble) => {
+        Some(problem) => {
             format!(
-                "all data up to revision {revision} is in the store, and was read back; old backups could not be deleted: {trouble}"
+                "all data up to revision {revision} is in the store, and was read back; old backups could not be deleted: {problem}"
             )
         }
     };
-    say(seen, status, Phase::Completed, "Completed", message)
+    set_phase(observed, status, Phase::Completed, "Completed", message)
 }
 
 fn catalogue(report: &Value) -> Option<Catalogue> {
-    let told = &report["catalogue"];
+    let reported = &report["catalogue"];
     Some(Catalogue {
-        count: told["count"].as_i64()?,
-        oldest: told["oldest"].as_str()?.to_owned(),
-        stored_size: quantity::shown(told["storedBytes"].as_i64()?),
+        count: reported["count"].as_i64()?,
+        oldest: reported["oldest"].as_str()?.to_owned(),
+        stored_size: quantity::format_bytes(reported["storedBytes"].as_i64()?),
     })
 }
 
-fn say(seen: &Seen<'_>, mut status: EtcdBackupStatus, phase: Phase, reason: &str, message: String) -> Decision {
+fn set_phase(observed: &ObservedBackup<'_>, mut status: EtcdBackupStatus, phase: Phase, reason: &str, message: String) -> BackupDecision {
     let readiness = match phase {
         Phase::Completed => Readiness::Ready,
         Phase::Failed => Readiness::Stalled,
         Phase::Pending | Phase::Running => Readiness::InProgress,
     };
-    let (before, generation) = (std::mem::take(&mut status.conditions), seen.backup.metadata.generation);
-    status.conditions = readiness::of_work(&before, COMPLETE, readiness, (reason, &message), generation, seen.now);
+    let (before, generation) = (std::mem::take(&mut status.conditions), observed.backup.metadata.generation);
+    status.conditions = readiness::one_shot_conditions(&before, COMPLETE, readiness, (reason, &message), generation, observed.now);
     status.observed_generation = generation;
     status.phase = Some(phase);
     status.message = Some(message);
-    Decision { act: Act::Nothing, status }
+    BackupDecision { action: BackupAction::Nothing, status }
 }
 
 #[cfg(test)]
@@ -353,58 +353,58 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    fn decide(backup: &EtcdBackup, change: impl Fn(&mut Seen<'_>)) -> Decision {
-        let mut seen = Seen {
+    fn decide(backup: &EtcdBackup, change: impl Fn(&mut ObservedBackup<'_>)) -> BackupDecision {
+        let mut observed = ObservedBackup {
             backup,
-            obstacle: None,
-            take: Outcome::Absent,
-            delete: Outcome::Absent,
-            is_ending: false,
+            blocker: None,
+            backup_job: JobOutcome::Absent,
+            delete_job: JobOutcome::Absent,
+            is_namespace_terminating: false,
             is_copy: false,
             now: "2026-11-28T05:00:10Z".parse().unwrap(),
         };
-        change(&mut seen);
-        next(&seen)
+        change(&mut observed);
+        next(&observed)
     }
 
     #[test]
     fn backup_goes_from_pending_to_completed_with_job_report() {
         let new = backup(json!({}));
         let waits =
-            decide(&new, |seen| seen.obstacle = Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())));
-        assert_eq!((waits.act, waits.status.phase), (Act::Nothing, Some(Phase::Pending)));
+            decide(&new, |observed| observed.blocker = Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())));
+        assert_eq!((waits.action, waits.status.phase), (BackupAction::Nothing, Some(Phase::Pending)));
         assert_eq!(waits.status.conditions[0].reason, "ClusterMissing");
-        let begins = decide(&new, |_| {});
-        assert_eq!((begins.act, begins.status.phase), (Act::Take, Some(Phase::Running)));
-        assert_eq!(begins.status.id.as_deref(), Some("20261128T050000Z-4f3a9c1e"));
+        let started = decide(&new, |_| {});
+        assert_eq!((started.action, started.status.phase), (BackupAction::StartBackup, Some(Phase::Running)));
+        assert_eq!(started.status.id.as_deref(), Some("20261128T050000Z-4f3a9c1e"));
         let report = json!({"backup": {"revision": 7, "clusterId": "c1", "keys": 6, "databaseBytes": 20480, "storedBytes": 900,
         "sha256": "ab", "hash": {"hash": 5}, "finished": "2026-11-28T05:00:12Z"}});
-        let running = backup(json!({"status": begins.status}));
-        let done = decide(&running, |seen| seen.take = Outcome::Succeeded(Some(report.clone()))).status;
-        assert_eq!((done.phase, done.revision, done.hash_kv), (Some(Phase::Completed), Some(7), Some(5)));
-        assert_eq!((done.duration_seconds, done.stored_size.as_deref()), (Some(2), Some("900")));
-        assert_eq!(done.location.as_deref(), Some("s3://c/ns/a/backups/20261128T050000Z-4f3a9c1e"));
-        assert_eq!(done.conditions[0].status, "True");
+        let running = backup(json!({"status": started.status}));
+        let completed = decide(&running, |observed| observed.backup_job = JobOutcome::Succeeded(Some(report.clone()))).status;
+        assert_eq!((completed.phase, completed.revision, completed.hash_kv), (Some(Phase::Completed), Some(7), Some(5)));
+        assert_eq!((completed.duration_seconds, completed.stored_size.as_deref()), (Some(2), Some("900")));
+        assert_eq!(completed.location.as_deref(), Some("s3://c/ns/a/backups/20261128T050000Z-4f3a9c1e"));
+        assert_eq!(completed.conditions[0].status, "True");
         // Kubernetes deletes the Job later, which must not change the result.
-        let again = decide(&backup(json!({"status": done})), |_| {});
-        assert_eq!((again.act, again.status), (Act::Nothing, done));
+        let again = decide(&backup(json!({"status": completed})), |_| {});
+        assert_eq!((again.action, again.status), (BackupAction::Nothing, completed));
     }
 
     #[test]
     fn failed_backup_reports_reason_and_is_not_retried() {
         let failure = Failure { reason: "StoreMissing".to_owned(), message: "no bucket c".to_owned(), tries: 2 };
-        let failed = decide(&backup(json!({})), |seen| seen.take = Outcome::Failed(failure.clone())).status;
+        let failed = decide(&backup(json!({})), |observed| observed.backup_job = JobOutcome::Failed(failure.clone())).status;
         assert_eq!((failed.phase, failed.conditions[0].reason.as_str()), (Some(Phase::Failed), "StoreMissing"));
-        assert_eq!(decide(&backup(json!({"status": failed})), |_| {}).act, Act::Nothing);
+        assert_eq!(decide(&backup(json!({"status": failed})), |_| {}).action, BackupAction::Nothing);
     }
 
     #[test]
     fn kstatus_reflects_backup_phase() {
         let new = backup(json!({}));
         assert_eq!(kstatus(None, &decide(&new, |_| {}).status), "InProgress");
-        let done = decide(&new, |seen| seen.take = Outcome::Succeeded(None)).status;
-        let failed = decide(&new, |seen| seen.take = Outcome::Failed(Failure::default())).status;
-        for (mut status, verdict) in [(done, "Current"), (failed, "Failed")] {
+        let completed = decide(&new, |observed| observed.backup_job = JobOutcome::Succeeded(None)).status;
+        let failed = decide(&new, |observed| observed.backup_job = JobOutcome::Failed(Failure::default())).status;
+        for (mut status, verdict) in [(completed, "Current"), (failed, "Failed")] {
             assert_eq!(kstatus(None, &status), verdict);
             // Simulate a status from an earlier operator release, which wrote only the first condition, followed by a
             // spec change.
@@ -422,34 +422,34 @@ mod tests {
             "deletionTimestamp": "2026-11-28T06:00:00Z", "finalizers": finalizers})
         };
         let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Delete"});
-        assert_eq!(decide(&backup(json!({"spec": spec})), |_| {}).act, Act::Protect);
+        assert_eq!(decide(&backup(json!({"spec": spec})), |_| {}).action, BackupAction::AddFinalizer);
         let leaving = backup(json!({"spec": spec, "metadata": metadata(json!([FINALIZER])), "status": {"id": "x"}}));
-        assert_eq!(decide(&leaving, |_| {}).act, Act::Delete);
+        assert_eq!(decide(&leaving, |_| {}).action, BackupAction::DeleteData);
         assert_eq!(
-            decide(&leaving, |seen| seen.delete = Outcome::Running { failed: 0, trouble: None }).act,
-            Act::Nothing
+            decide(&leaving, |observed| observed.delete_job = JobOutcome::Running { failed: 0, problem: None }).action,
+            BackupAction::Nothing
         );
-        assert_eq!(decide(&leaving, |seen| seen.delete = Outcome::Succeeded(None)).act, Act::Release);
-        assert_eq!(decide(&leaving, |seen| seen.is_ending = true).act, Act::Release);
-        assert_eq!(decide(&leaving, |seen| seen.take = Outcome::Running { failed: 0, trouble: None }).act, Act::Stop);
-        let just_begun = backup(json!({"spec": spec, "metadata": metadata(json!([FINALIZER]))}));
-        assert_eq!(decide(&just_begun, |_| {}).act, Act::Release);
-        let noted = decide(&just_begun, |seen| seen.take = Outcome::Running { failed: 0, trouble: None });
-        assert_eq!((noted.act, noted.status.id.is_some()), (Act::Nothing, true));
+        assert_eq!(decide(&leaving, |observed| observed.delete_job = JobOutcome::Succeeded(None)).action, BackupAction::RemoveFinalizer);
+        assert_eq!(decide(&leaving, |observed| observed.is_namespace_terminating = true).action, BackupAction::RemoveFinalizer);
+        assert_eq!(decide(&leaving, |observed| observed.backup_job = JobOutcome::Running { failed: 0, problem: None }).action, BackupAction::CancelBackup);
+        let just_started = backup(json!({"spec": spec, "metadata": metadata(json!([FINALIZER]))}));
+        assert_eq!(decide(&just_started, |_| {}).action, BackupAction::RemoveFinalizer);
+        let recorded = decide(&just_started, |observed| observed.backup_job = JobOutcome::Running { failed: 0, problem: None });
+        assert_eq!((recorded.action, recorded.status.id.is_some()), (BackupAction::Nothing, true));
         // Switching to `Retain` unblocks a deletion whose Job keeps being rejected.
         let given_up = json!({"clusterName": "a", "store": {"s3": {"bucket": "c"}}, "deletionPolicy": "Retain"});
         let given_up = json!({"spec": given_up, "metadata": metadata(json!([FINALIZER])), "status": {"id": "x"}});
-        assert_eq!(decide(&backup(given_up), |_| {}).act, Act::Release);
+        assert_eq!(decide(&backup(given_up), |_| {}).action, BackupAction::RemoveFinalizer);
         let kept = backup(json!({"metadata": metadata(json!([])), "status": {"id": "x"}}));
-        assert_eq!(decide(&kept, |_| {}).act, Act::Nothing);
+        assert_eq!(decide(&kept, |_| {}).action, BackupAction::Nothing);
     }
 
     #[test]
     fn retrying_backup_does_not_block_others() {
-        let after = |failed: i32, trouble: Option<&str>| {
-            let trouble = trouble.map(str::to_owned);
+        let after = |failed: i32, problem: Option<&str>| {
+            let problem = problem.map(str::to_owned);
             let status =
-                decide(&backup(json!({})), |seen| seen.take = Outcome::Running { failed, trouble: trouble.clone() })
+                decide(&backup(json!({})), |observed| observed.backup_job = JobOutcome::Running { failed, problem: problem.clone() })
                     .status;
             is_stuck(&backup(json!({"status": status})))
         };
@@ -465,14 +465,14 @@ mod tests {
                 json!({"metadata": {"name": "a", "uid": "another", "creationTimestamp": "2026-11-28T04:00:00Z"}}),
             );
             let now = "2026-11-28T05:00:10Z".parse().unwrap();
-            let (take, delete) = (Outcome::Absent, Outcome::Absent);
-            let seen = Seen { backup: &new, obstacle: None, take, delete, is_ending: false, is_copy: false, now };
-            let status = refused(&seen, is_invalid, "must be less than or equal to memory limit");
+            let (backup_job, delete_job) = (JobOutcome::Absent, JobOutcome::Absent);
+            let observed = ObservedBackup { backup: &new, blocker: None, backup_job, delete_job, is_namespace_terminating: false, is_copy: false, now };
+            let status = refused(&observed, is_invalid, "must be less than or equal to memory limit");
             assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(phase), reason));
             assert!(status.message.as_ref().unwrap().ends_with("memory limit"));
             assert!(waits_for(&backup(json!({})), &new, now));
-            let told = EtcdBackup { status: Some(status), ..new.clone() };
-            assert!(!waits_for(&backup(json!({})), &told, now));
+            let reported = EtcdBackup { status: Some(status), ..new.clone() };
+            assert!(!waits_for(&backup(json!({})), &reported, now));
         }
     }
 
@@ -521,15 +521,15 @@ mod tests {
         copy.spec.deletion_policy = DeletionPolicy::Delete;
         copy.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
         copy.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
-        assert_eq!(decide(&copy, |_| {}).act, Act::Delete);
-        assert_eq!(decide(&copy, |seen| seen.is_copy = true).act, Act::Release);
+        assert_eq!(decide(&copy, |_| {}).action, BackupAction::DeleteData);
+        assert_eq!(decide(&copy, |observed| observed.is_copy = true).action, BackupAction::RemoveFinalizer);
         assert!(json!(job::delete(&copy, "image")).to_string().contains("\"--id=x\""));
     }
 
     #[test]
     fn pruned_backup_is_detected_and_marked_failed() {
-        let take = Outcome::Succeeded(Some(json!({"prunedIds": ["x"]})));
-        let is_pruned = |id: Value| has_pruned(&backup(json!({})), &take, &backup(json!({"status": {"id": id}})));
+        let backup_job = JobOutcome::Succeeded(Some(json!({"prunedIds": ["x"]})));
+        let is_pruned = |id: Value| has_pruned(&backup(json!({})), &backup_job, &backup(json!({"status": {"id": id}})));
         assert!(is_pruned(json!("x")) && !is_pruned(json!("y")) && !is_pruned(Value::Null));
         let status = pruned(&backup(json!({"status": {"phase": "Completed", "id": "x"}})), Timestamp::UNIX_EPOCH);
         assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(Phase::Failed), "Pruned"));
@@ -541,6 +541,6 @@ mod tests {
         long.metadata.name = Some("b".repeat(77));
         let metadata = job::delete(&long, "image").metadata;
         assert!(metadata.labels.unwrap().into_values().chain(metadata.name).all(|text| text.len() <= 63));
-        assert_ne!(job::name_of_take(&"b".repeat(77)), job::name_of_take(&"b".repeat(78)));
+        assert_ne!(job::backup_job_name(&"b".repeat(77)), job::backup_job_name(&"b".repeat(78)));
     }
 }

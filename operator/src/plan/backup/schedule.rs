@@ -15,36 +15,36 @@ use crate::crd::schedule::{
     BACKED_UP, ConcurrencyPolicy, EtcdBackupSchedule, EtcdBackupScheduleStatus, Failure, Gap, Phase, RECORDING,
     RecorderPhase, RecorderStatus, SCHEDULED, Success,
 };
-use crate::observe::follower::Recorded;
+use crate::observe::follower::RecorderReport;
 use crate::plan::cron;
 use crate::plan::readiness::{self, Readiness};
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+const RECORDER_POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// Requeue interval without a PITR recorder. A finishing backup triggers a reconcile anyway.
-const SELDOM: Duration = Duration::from_secs(600);
+const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Poll interval for a missing cluster or Secret, whose creation triggers no reconcile.
-const OBSTRUCTED: Duration = Duration::from_secs(5);
+const BLOCKED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of revisions by which the recorder may lag before the status reports it. Revisions that wait for the next upload count too.
-const LAG: i64 = 100_000;
+const MAX_RECORDER_LAG: i64 = 100_000;
 
 /// Observed state of a schedule, its backups and its PITR recorder.
-pub struct Seen<'a> {
+pub struct ObservedSchedule<'a> {
     pub schedule: &'a EtcdBackupSchedule,
     /// Why no backup can start: a condition reason and a message.
-    pub obstacle: Option<(&'static str, String)>,
+    pub blocker: Option<(&'static str, String)>,
     /// Id of the cluster that exists now, in hexadecimal. `None` until it has formed.
     pub cluster_id: Option<String>,
     /// Existing EtcdBackups that this schedule has created.
     pub backups: Vec<EtcdBackup>,
     /// Status of the recorder, or why it isn't available.
-    pub recorder: Option<Result<Recorded, String>>,
+    pub recorder: Option<Result<RecorderReport, String>>,
     /// Status of the last restore drill.
-    pub rehearsal: Option<RehearsalStatus>,
+    pub drill: Option<RehearsalStatus>,
     pub now: Timestamp,
 }
 
 #[derive(Debug, Default)]
-pub struct Decision {
+pub struct ScheduleDecision {
     pub create: Option<EtcdBackup>,
     /// Names of EtcdBackups to delete.
     pub delete: Vec<String>,
@@ -53,19 +53,19 @@ pub struct Decision {
     pub wait: Duration,
 }
 
-pub fn next(seen: &Seen<'_>) -> Decision {
-    let schedule = seen.schedule;
-    let mut decision = Decision { status: schedule.status.clone().unwrap_or_default(), ..Decision::default() };
+pub fn next(observed: &ObservedSchedule<'_>) -> ScheduleDecision {
+    let schedule = observed.schedule;
+    let mut decision = ScheduleDecision { status: schedule.status.clone().unwrap_or_default(), ..ScheduleDecision::default() };
     decision.status.observed_generation = schedule.metadata.generation;
-    decision.status.rehearsal.clone_from(&seen.rehearsal);
-    history(seen, &mut decision);
-    recording(seen, &mut decision);
-    decision.wait = if schedule.spec.recorder.is_some() { CHECK_INTERVAL } else { SELDOM };
-    let times = match times(seen) {
+    decision.status.rehearsal.clone_from(&observed.drill);
+    update_history(observed, &mut decision);
+    update_recorder_status(observed, &mut decision);
+    decision.wait = if schedule.spec.recorder.is_some() { RECORDER_POLL_INTERVAL } else { IDLE_INTERVAL };
+    let times = match due_times(observed) {
         Ok(times) => times,
         Err(message) => {
             decision.status.next_time = None;
-            return end(seen, decision, Phase::Invalid, ("False", "InvalidSchedule"), message);
+            return finish(observed, decision, Phase::Invalid, ("False", "InvalidSchedule"), message);
         }
     };
     if schedule.spec.suspend {
@@ -73,77 +73,77 @@ pub fn next(seen: &Seen<'_>) -> Decision {
         // Backups that were due while the schedule was suspended aren't taken later.
         decision.status.last_time = times.due.map(Time).or(decision.status.last_time);
         let message = "spec.suspend is set: no backups are taken".to_owned();
-        return end(seen, decision, Phase::Suspended, ("False", "Suspended"), message);
+        return finish(observed, decision, Phase::Suspended, ("False", "Suspended"), message);
     }
     decision.status.next_time = Some(times.next.to_string());
-    if let Some((reason, message)) = &seen.obstacle {
-        decision.wait = OBSTRUCTED;
-        return end(seen, decision, Phase::Waiting, ("False", reason), message.clone());
+    if let Some((reason, message)) = &observed.blocker {
+        decision.wait = BLOCKED_RETRY_INTERVAL;
+        return finish(observed, decision, Phase::Waiting, ("False", reason), message.clone());
     }
-    let note = restart_stuck(seen, &mut decision).or_else(|| begin(seen, &times, &mut decision));
-    let until_next = times.next.duration_since(seen.now).unsigned_abs();
+    let note = restart_stuck(observed, &mut decision).or_else(|| start_if_due(observed, &times, &mut decision));
+    let until_next = times.next.duration_since(observed.now).unsigned_abs();
     decision.wait = decision.wait.min(until_next + Duration::from_millis(200));
-    let is_running = decision.create.is_some() || seen.backups.iter().any(is_unfinished);
+    let is_running = decision.create.is_some() || observed.backups.iter().any(is_unfinished);
     let failed = decision.status.last_failure.as_ref().filter(|_| decision.status.consecutive_failures > 0);
     let failed = failed.map(|failure| format!("{} failed: {}", failure.name, failure.message));
-    let (phase, message) = match (is_running, held_up(&seen.backups).or_else(|| failed.clone()), failed) {
-        (true, Some(trouble), _) => (Phase::Running, format!("a backup is running; {trouble}")),
+    let (phase, message) = match (is_running, stuck_reason(&observed.backups).or_else(|| failed.clone()), failed) {
+        (true, Some(problem), _) => (Phase::Running, format!("a backup is running; {problem}")),
         (true, None, _) => (Phase::Running, "a backup is running".to_owned()),
         (false, _, Some(failed)) => (Phase::Failing, failed),
         _ => (Phase::Waiting, format!("the next backup is due at {}", times.next)),
     };
     let message = note.map_or(message.clone(), |note| format!("{message}; {note}"));
-    end(seen, decision, phase, ("True", "AsWanted"), message)
+    finish(observed, decision, phase, ("True", "AsWanted"), message)
 }
 
 /// Returns the status of a schedule that was restored from a Kubernetes backup. Drops a running restore drill, whose
 /// cluster is gone.
 pub fn restored(mut saved: EtcdBackupScheduleStatus) -> EtcdBackupScheduleStatus {
-    saved.rehearsal.take_if(|rehearsal| rehearsal.phase == RehearsalPhase::Running);
+    saved.rehearsal.take_if(|drill| drill.phase == RehearsalPhase::Running);
     EtcdBackupScheduleStatus { phase: Some(Phase::Waiting), ..saved }
 }
 
 /// Due times of backups.
-struct Times {
+struct DueTimes {
     /// The last due time, if it hasn't been handled yet.
     due: Option<Timestamp>,
     next: Timestamp,
 }
 
-fn times(seen: &Seen<'_>) -> Result<Times, String> {
-    let schedule = seen.schedule;
-    if let Some(rehearsal) = &schedule.spec.rehearsal {
-        times_of(schedule, "spec.rehearsal.schedule", &rehearsal.schedule, None, seen.now)?;
+fn due_times(observed: &ObservedSchedule<'_>) -> Result<DueTimes, String> {
+    let schedule = observed.schedule;
+    if let Some(drill) = &schedule.spec.rehearsal {
+        due_times_of(schedule, "spec.rehearsal.schedule", &drill.schedule, None, observed.now)?;
     }
-    let dealt = schedule.status.as_ref().and_then(|status| status.last_time.as_ref());
-    times_of(schedule, "spec.schedule", &schedule.spec.schedule, dealt, seen.now)
+    let handled = schedule.status.as_ref().and_then(|status| status.last_time.as_ref());
+    due_times_of(schedule, "spec.schedule", &schedule.spec.schedule, handled, observed.now)
 }
 
 /// Returns the last time at which a restore drill was due. [`next`] reports an invalid cron expression.
-pub fn rehearsal_due(schedule: &EtcdBackupSchedule, now: Timestamp) -> Option<Timestamp> {
-    let line = &schedule.spec.rehearsal.as_ref()?.schedule;
-    times_of(schedule, "spec.rehearsal.schedule", line, None, now).ok()?.due
+pub fn drill_due(schedule: &EtcdBackupSchedule, now: Timestamp) -> Option<Timestamp> {
+    let expression = &schedule.spec.rehearsal.as_ref()?.schedule;
+    due_times_of(schedule, "spec.rehearsal.schedule", expression, None, now).ok()?.due
 }
 
-/// Returns the due times of the cron expression `text` in this field. `dealt` is the last due time that was handled.
-fn times_of(
+/// Returns the due times of the cron expression `text` in this field. `handled` is the last due time that was handled.
+fn due_times_of(
     schedule: &EtcdBackupSchedule,
     field: &str,
     text: &str,
-    dealt: Option<&Time>,
+    handled: Option<&Time>,
     now: Timestamp,
-) -> Result<Times, String> {
-    let zoned = now.to_zoned(cron::zone("spec.timeZone", &schedule.spec.time_zone)?);
-    let line = cron::Line::parse(field, text)?;
-    let next = line.next(&zoned)?;
-    let made = schedule.metadata.creation_timestamp.as_ref();
+) -> Result<DueTimes, String> {
+    let zoned = now.to_zoned(cron::parse_zone("spec.timeZone", &schedule.spec.time_zone)?);
+    let expression = cron::Expression::parse(field, text)?;
+    let next = expression.next(&zoned)?;
+    let created_at = schedule.metadata.creation_timestamp.as_ref();
     // A restored schedule doesn't catch up on runs from before its creation.
-    let dealt = dealt.max(made).map_or(now, |time| time.0);
-    Ok(Times { due: line.last(&zoned).filter(|last| *last > dealt), next })
+    let handled = handled.max(created_at).map_or(now, |time| time.0);
+    Ok(DueTimes { due: expression.previous(&zoned).filter(|last| *last > handled), next })
 }
 
 /// Returns why a backup is stuck, such as a missing Secret.
-fn held_up(backups: &[EtcdBackup]) -> Option<String> {
+fn stuck_reason(backups: &[EtcdBackup]) -> Option<String> {
     let backup = backups.iter().find(|backup| is_unfinished(backup) && is_stuck(backup))?;
     Some(format!("{}: {}", backup.name_any(), backup.status.as_ref()?.message.as_ref()?))
 }
@@ -155,48 +155,48 @@ fn is_unfinished(backup: &EtcdBackup) -> bool {
 }
 
 /// Recreates a stuck backup after a change to the schedule, which may have fixed the cause.
-fn restart_stuck(seen: &Seen<'_>, decision: &mut Decision) -> Option<String> {
-    let schedule = seen.schedule;
+fn restart_stuck(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) -> Option<String> {
+    let schedule = observed.schedule;
     let is_changed = schedule.status.as_ref()?.observed_generation != schedule.metadata.generation;
-    let stuck = seen.backups.iter().find(|backup| is_changed && is_unfinished(backup) && is_stuck(backup))?;
-    let anew = Some(new_backup(schedule, stuck.name_any())).filter(|anew| anew.spec != stuck.spec)?;
+    let stuck = observed.backups.iter().find(|backup| is_changed && is_unfinished(backup) && is_stuck(backup))?;
+    let replacement = Some(new_backup(schedule, stuck.name_any())).filter(|replacement| replacement.spec != stuck.spec)?;
     decision.delete.push(stuck.name_any());
-    decision.create = Some(anew);
+    decision.create = Some(replacement);
     Some(format!("{} was started again with the changed settings", stuck.name_any()))
 }
 
 /// Starts a backup if one is due. Returns a note for the status message, if there is one.
-fn begin(seen: &Seen<'_>, times: &Times, decision: &mut Decision) -> Option<String> {
-    let spec = &seen.schedule.spec;
-    let name = seen.schedule.name_any();
-    let made = seen.schedule.metadata.creation_timestamp.as_ref().map(|time| time.0);
+fn start_if_due(observed: &ObservedSchedule<'_>, times: &DueTimes, decision: &mut ScheduleDecision) -> Option<String> {
+    let spec = &observed.schedule.spec;
+    let name = observed.schedule.name_any();
+    let created_at = observed.schedule.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let is_first = spec.immediate && decision.status.last_time.is_none();
     let unfinished: Vec<String> =
-        seen.backups.iter().filter(|one| is_unfinished(one)).map(ResourceExt::name_any).collect();
+        observed.backups.iter().filter(|one| is_unfinished(one)).map(ResourceExt::name_any).collect();
     let gap = uncovered_gap(decision).map(|gap| {
         (format!("{name}-gap-{}", gap.resumed_at), format!("revisions after {} were not recorded", gap.after))
     });
-    let at_once = gap.or_else(|| {
+    let unscheduled = gap.or_else(|| {
         let why = "the last backup is of an earlier cluster with another id".to_owned();
         // With the whole id, the names of the backup's Jobs could be longer than the 63 characters that Kubernetes allows.
-        another_cluster(seen, decision).map(|id| (format!("{name}-of-{}", id.get(..12).unwrap_or(id)), why))
+        changed_cluster_id(observed, decision).map(|id| (format!("{name}-of-{}", id.get(..12).unwrap_or(id)), why))
     });
-    if let Some((name, why)) = at_once
+    if let Some((name, why)) = unscheduled
         && unfinished.is_empty()
         && decision.status.consecutive_failures == 0
         // If this extra backup already exists and didn't help, fall back to the regular schedule.
-        && seen.backups.iter().all(|backup| backup.name_any() != name)
+        && observed.backups.iter().all(|backup| backup.name_any() != name)
     {
-        decision.create = Some(new_backup(seen.schedule, name));
+        decision.create = Some(new_backup(observed.schedule, name));
         return Some(format!("it was started at once, because {why}"));
     }
-    let due = match (times.due, made) {
+    let due = match (times.due, created_at) {
         (Some(due), _) => due,
-        (None, Some(made)) if is_first => made,
+        (None, Some(created_at)) if is_first => created_at,
         _ => return None,
     };
     decision.status.last_time = Some(Time(due));
-    let late = seen.now.duration_since(due);
+    let late = observed.now.duration_since(due);
     if late > SignedDuration::from_secs(spec.starting_deadline_seconds) && !is_first {
         return Some(format!(
             "the backup that was due at {due} was skipped, because it was {} s late, see spec.startingDeadlineSeconds",
@@ -213,22 +213,22 @@ fn begin(seen: &Seen<'_>, times: &Times, decision: &mut Decision) -> Option<Stri
         ConcurrencyPolicy::Replace => decision.delete.extend(unfinished),
         ConcurrencyPolicy::Forbid => {}
     }
-    decision.create = Some(new_backup(seen.schedule, format!("{name}-{}", due.strftime("%Y%m%d%H%M%S"))));
+    decision.create = Some(new_backup(observed.schedule, format!("{name}-{}", due.strftime("%Y%m%d%H%M%S"))));
     None
 }
 
 /// Returns the range of revisions that were neither recorded nor backed up.
-fn uncovered_gap(decision: &Decision) -> Option<&Gap> {
+fn uncovered_gap(decision: &ScheduleDecision) -> Option<&Gap> {
     let gap = decision.status.recorder.as_ref()?.gap.as_ref()?;
     let covered = decision.status.last_success.as_ref().map_or(0, |success| success.revision);
     (gap.resumed_at > covered).then_some(gap)
 }
 
 /// Returns the id of the current cluster, if the last backup was taken from an earlier cluster of the same name.
-fn another_cluster<'a>(seen: &'a Seen<'_>, decision: &Decision) -> Option<&'a String> {
+fn changed_cluster_id<'a>(observed: &'a ObservedSchedule<'_>, decision: &ScheduleDecision) -> Option<&'a String> {
     let last = decision.status.last_success.as_ref()?;
-    let of = seen.backups.iter().find(|backup| backup.name_any() == last.name)?.status.as_ref()?.cluster_id.as_ref()?;
-    seen.cluster_id.as_ref().filter(|now| *now != of)
+    let backed_up_id = observed.backups.iter().find(|backup| backup.name_any() == last.name)?.status.as_ref()?.cluster_id.as_ref()?;
+    observed.cluster_id.as_ref().filter(|now| *now != backed_up_id)
 }
 
 /// Builds an EtcdBackup from the schedule. The names of regular backups contain their due time, which prevents
@@ -262,45 +262,45 @@ pub fn new_backup(schedule: &EtcdBackupSchedule, name: String) -> EtcdBackup {
 
 /// Records the results of finished backups, and selects EtcdBackups for deletion: pruned backups, and failed backups
 /// beyond `failedHistoryLimit`.
-fn history(seen: &Seen<'_>, decision: &mut Decision) {
+fn update_history(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) {
     let status = &mut decision.status;
     let ended = |phase: backup::Phase| {
-        let mut ended: Vec<(&Time, &EtcdBackup)> = seen
+        let mut ended: Vec<(&Time, &EtcdBackup)> = observed
             .backups
             .iter()
             .filter(|backup| backup.status.as_ref().is_some_and(|status| status.phase == Some(phase)))
-            .filter_map(|backup| Some((ended_at(backup)?, backup)))
+            .filter_map(|backup| Some((finished_at(backup)?, backup)))
             .collect();
         ended.sort_by_key(|(time, _)| time.0);
         ended
     };
-    let (good, failed) = (ended(backup::Phase::Completed), ended(backup::Phase::Failed));
-    if let Some((finished, newest)) = good.last()
-        && let Some(told) = &newest.status
+    let (completed, failed) = (ended(backup::Phase::Completed), ended(backup::Phase::Failed));
+    if let Some((finished, newest)) = completed.last()
+        && let Some(reported) = &newest.status
         && status.last_success.as_ref().is_none_or(|last| last.finished.0 < finished.0)
     {
         status.successes += 1;
         status.last_success = Some(Success {
             name: newest.name_any(),
-            id: told.id.clone().unwrap_or_default(),
-            revision: told.revision.unwrap_or_default(),
+            id: reported.id.clone().unwrap_or_default(),
+            revision: reported.revision.unwrap_or_default(),
             finished: (*finished).clone(),
-            duration_seconds: told.duration_seconds.unwrap_or_default(),
-            stored_size: told.stored_size.clone().unwrap_or_default(),
+            duration_seconds: reported.duration_seconds.unwrap_or_default(),
+            stored_size: reported.stored_size.clone().unwrap_or_default(),
         });
-        if let Some(catalogue) = &told.catalogue {
+        if let Some(catalogue) = &reported.catalogue {
             status.backups = catalogue.count;
             status.stored_size = Some(catalogue.stored_size.clone());
             // The catalogue lists the backups of one cluster in one store. A restore changes the cluster's id, so older backups aren't in
             // this list. An id has the time at which its resource was created, and a backup can be taken much later.
             let oldest = time_of(&catalogue.oldest);
             let is_gone = |backup: &&EtcdBackup| {
-                let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == told.cluster_id;
+                let is_listed = |status: &&EtcdBackupStatus| status.cluster_id == reported.cluster_id;
                 let finished = backup.status.as_ref().filter(is_listed).and_then(|status| status.finished.as_ref());
                 backup.spec.store == newest.spec.store
                     && finished.zip(oldest).is_some_and(|(finished, oldest)| finished.0 < oldest)
             };
-            decision.delete.extend(good.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
+            decision.delete.extend(completed.iter().map(|(_, backup)| *backup).filter(is_gone).map(ResourceExt::name_any));
         }
     }
     let since = status.last_success.as_ref().map(|success| success.finished.0);
@@ -311,48 +311,48 @@ fn history(seen: &Seen<'_>, decision: &mut Decision) {
         let message = newest.status.as_ref().and_then(|status| status.message.clone()).unwrap_or_default();
         status.last_failure = Some(Failure { name: newest.name_any(), time: (*time).clone(), message });
     }
-    let limit = usize::try_from(seen.schedule.spec.failed_history_limit).unwrap_or_default();
+    let limit = usize::try_from(observed.schedule.spec.failed_history_limit).unwrap_or_default();
     let surplus = failed.len().saturating_sub(limit);
     decision.delete.extend(failed.iter().take(surplus).map(|(_, backup)| backup.name_any()));
 }
 
 /// Returns the time at which the backup completed or failed.
-fn ended_at(backup: &EtcdBackup) -> Option<&Time> {
+fn finished_at(backup: &EtcdBackup) -> Option<&Time> {
     let status = backup.status.as_ref()?;
     let failed = status.conditions.iter().find(|one| one.type_ == backup::COMPLETE);
     status.finished.as_ref().or_else(|| failed.map(|one| &one.last_transition_time))
 }
 
-fn recording(seen: &Seen<'_>, decision: &mut Decision) {
+fn update_recorder_status(observed: &ObservedSchedule<'_>, decision: &mut ScheduleDecision) {
     let status = &mut decision.status;
-    if seen.schedule.spec.recorder.is_none() || seen.schedule.spec.suspend {
+    if observed.schedule.spec.recorder.is_none() || observed.schedule.spec.suspend {
         status.recorder = None;
         return;
     }
     let before = status.recorder.take();
-    let kept = before.as_ref().and_then(|before| before.gap.clone());
-    let of = |phase, message, gap| Some(RecorderStatus { phase, message, gap });
-    status.recorder = match &seen.recorder {
-        None => of(RecorderPhase::Starting, None, kept),
+    let previous_gap = before.as_ref().and_then(|before| before.gap.clone());
+    let new_status = |phase, message, gap| Some(RecorderStatus { phase, message, gap });
+    status.recorder = match &observed.recorder {
+        None => new_status(RecorderPhase::Starting, None, previous_gap),
         Some(Err(why)) => match before {
             Some(before) if before.phase != RecorderPhase::Starting => {
-                of(RecorderPhase::Behind, Some(why.clone()), kept)
+                new_status(RecorderPhase::Behind, Some(why.clone()), previous_gap)
             }
-            _ => of(RecorderPhase::Starting, None, kept),
+            _ => new_status(RecorderPhase::Starting, None, previous_gap),
         },
-        Some(Ok(told)) => {
-            let gap = told.gap.clone().or(kept);
-            match &told.trouble {
-                Some(trouble) => of(RecorderPhase::Behind, Some(trouble.clone()), gap),
-                None if told.lag_revisions > LAG => {
-                    of(RecorderPhase::Behind, Some("the recorder is catching up".to_owned()), gap)
+        Some(Ok(reported)) => {
+            let gap = reported.gap.clone().or(previous_gap);
+            match &reported.trouble {
+                Some(problem) => new_status(RecorderPhase::Behind, Some(problem.clone()), gap),
+                None if reported.lag_revisions > MAX_RECORDER_LAG => {
+                    new_status(RecorderPhase::Behind, Some("the recorder is catching up".to_owned()), gap)
                 }
-                None if status.last_success.is_none() => of(
+                None if status.last_success.is_none() => new_status(
                     RecorderPhase::Waiting,
                     Some("changes are recorded as soon as there is a first backup".to_owned()),
                     gap,
                 ),
-                None => of(RecorderPhase::Recording, None, gap),
+                None => new_status(RecorderPhase::Recording, None, gap),
             }
         }
     };
@@ -363,52 +363,52 @@ fn recording(seen: &Seen<'_>, decision: &mut Decision) {
     }
 }
 
-fn end(
-    seen: &Seen<'_>,
-    mut decision: Decision,
+fn finish(
+    observed: &ObservedSchedule<'_>,
+    mut decision: ScheduleDecision,
     phase: Phase,
     (scheduled, reason): (&str, &str),
     message: String,
-) -> Decision {
+) -> ScheduleDecision {
     let status = &mut decision.status;
-    let (generation, now) = (seen.schedule.metadata.generation, seen.now);
+    let (generation, now) = (observed.schedule.metadata.generation, observed.now);
     let before = std::mem::take(&mut status.conditions);
-    let mut say = |type_, what: (&str, &str, &str)| {
+    let mut set_condition = |type_, what: (&str, &str, &str)| {
         status.conditions.push(readiness::condition(&before, type_, what, generation, now));
     };
-    say(SCHEDULED, (scheduled, reason, &message));
+    set_condition(SCHEDULED, (scheduled, reason, &message));
     match (&status.last_success, &status.last_failure, status.consecutive_failures) {
-        (_, Some(failure), 1..) => say(BACKED_UP, ("False", "BackupFailed", &failure.message)),
+        (_, Some(failure), 1..) => set_condition(BACKED_UP, ("False", "BackupFailed", &failure.message)),
         (Some(success), _, _) => {
-            let words = format!("{} has all data up to revision {}", success.name, success.revision);
-            say(BACKED_UP, ("True", "Completed", &words));
+            let detail = format!("{} has all data up to revision {}", success.name, success.revision);
+            set_condition(BACKED_UP, ("True", "Completed", &detail));
         }
-        (None, _, _) => say(BACKED_UP, ("Unknown", "NoBackupYet", "no backup has finished yet")),
+        (None, _, _) => set_condition(BACKED_UP, ("Unknown", "NoBackupYet", "no backup has finished yet")),
     }
-    if let Some(rehearsal) = &status.rehearsal {
-        let words = rehearsal.message.clone().unwrap_or_default();
-        match (rehearsal.phase, &rehearsal.last_passed) {
-            (RehearsalPhase::Passed, _) => say(REHEARSED, ("True", "Passed", &words)),
-            (RehearsalPhase::Failed, _) => say(REHEARSED, ("False", "RehearsalFailed", &words)),
-            (RehearsalPhase::Running, Some(_)) => say(REHEARSED, ("True", "Running", "another restore drill is running")),
+    if let Some(drill) = &status.rehearsal {
+        let detail = drill.message.clone().unwrap_or_default();
+        match (drill.phase, &drill.last_passed) {
+            (RehearsalPhase::Passed, _) => set_condition(REHEARSED, ("True", "Passed", &detail)),
+            (RehearsalPhase::Failed, _) => set_condition(REHEARSED, ("False", "RehearsalFailed", &detail)),
+            (RehearsalPhase::Running, Some(_)) => set_condition(REHEARSED, ("True", "Running", "another restore drill is running")),
             (RehearsalPhase::Running, None) => {
-                say(REHEARSED, ("Unknown", "Running", "the first restore drill is running"))
+                set_condition(REHEARSED, ("Unknown", "Running", "the first restore drill is running"))
             }
         }
     }
     if let Some(recorder) = &status.recorder {
-        let words = recorder.message.clone().unwrap_or_default();
+        let detail = recorder.message.clone().unwrap_or_default();
         match (&recorder.gap, recorder.phase) {
             (Some(gap), _) => {
-                let words = format!("revisions {} to {} were not recorded: {}", gap.after + 1, gap.resumed_at, gap.why);
-                say(RECORDING, ("False", "Gap", &words));
+                let detail = format!("revisions {} to {} were not recorded: {}", gap.after + 1, gap.resumed_at, gap.why);
+                set_condition(RECORDING, ("False", "Gap", &detail));
             }
-            (None, RecorderPhase::Recording) => say(RECORDING, ("True", "Recording", "changes are recorded")),
-            (None, RecorderPhase::Behind) => say(RECORDING, ("False", "Behind", &words)),
+            (None, RecorderPhase::Recording) => set_condition(RECORDING, ("True", "Recording", "changes are recorded")),
+            (None, RecorderPhase::Behind) => set_condition(RECORDING, ("False", "Behind", &detail)),
             (None, RecorderPhase::Starting) => {
-                say(RECORDING, ("Unknown", "Starting", "the pod of the recorder is starting"))
+                set_condition(RECORDING, ("Unknown", "Starting", "the pod of the recorder is starting"))
             }
-            (None, RecorderPhase::Waiting) => say(RECORDING, ("Unknown", "NoBackupYet", &words)),
+            (None, RecorderPhase::Waiting) => set_condition(RECORDING, ("Unknown", "NoBackupYet", &detail)),
         }
     }
     let readiness = match (phase, scheduled) {
@@ -450,7 +450,7 @@ mod tests {
         .unwrap()
     }
 
-    fn good(name: &str, finished: &str, revision: i64) -> EtcdBackup {
+    fn completed(name: &str, finished: &str, revision: i64) -> EtcdBackup {
         let catalogue = json!({"count": 2, "oldest": "20261128T040000Z", "storedSize": "3.0Ki"});
         let status = json!({"phase": "Completed", "id": finished.replace(['-', ':'], ""), "revision": revision, "finished": finished,
         "storedSize": "1.5Ki", "catalogue": catalogue});
@@ -462,42 +462,42 @@ mod tests {
         backup(name, json!({"phase": "Failed", "message": "no bucket", "conditions": [condition]}))
     }
 
-    fn at(schedule: &EtcdBackupSchedule, now: &str, backups: Vec<EtcdBackup>) -> Decision {
-        next(&Seen {
+    fn decide_at(schedule: &EtcdBackupSchedule, now: &str, backups: Vec<EtcdBackup>) -> ScheduleDecision {
+        next(&ObservedSchedule {
             schedule,
-            obstacle: None,
+            blocker: None,
             cluster_id: None,
             backups,
             recorder: None,
-            rehearsal: None,
+            drill: None,
             now: now.parse().unwrap(),
         })
     }
 
-    fn created(decision: &Decision) -> Option<String> {
+    fn created(decision: &ScheduleDecision) -> Option<String> {
         decision.create.as_ref().map(ResourceExt::name_any)
     }
 
     #[test]
     fn backup_is_created_once_when_due() {
         let new = schedule(json!({}), json!({}));
-        let early = at(&new, "2026-11-28T04:59:59Z", Vec::new());
+        let early = decide_at(&new, "2026-11-28T04:59:59Z", Vec::new());
         assert_eq!((created(&early), early.status.next_time.as_deref()), (None, Some("2026-11-28T05:00:00Z")));
         assert!(early.wait < Duration::from_secs(2));
-        let due = at(&new, "2026-11-28T05:00:01Z", Vec::new());
+        let due = decide_at(&new, "2026-11-28T05:00:01Z", Vec::new());
         assert_eq!(created(&due).as_deref(), Some("s-20261128050000"));
-        let dealt = schedule(json!({}), json!({"lastTime": due.status.last_time}));
-        assert_eq!(created(&at(&dealt, "2026-11-28T05:00:02Z", Vec::new())), None);
+        let handled = schedule(json!({}), json!({"lastTime": due.status.last_time}));
+        assert_eq!(created(&decide_at(&handled, "2026-11-28T05:00:02Z", Vec::new())), None);
         let immediate = schedule(json!({"immediate": true}), json!({}));
-        assert_eq!(created(&at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(), Some("s-20261128043000"));
+        assert_eq!(created(&decide_at(&immediate, "2026-11-28T04:30:01Z", Vec::new())).as_deref(), Some("s-20261128043000"));
     }
 
     #[test]
     fn only_latest_missed_backup_runs_within_starting_deadline() {
         let new = schedule(json!({}), json!({}));
-        assert_eq!(created(&at(&new, "2026-11-28T09:10:00Z", Vec::new())).as_deref(), Some("s-20261128090000"));
+        assert_eq!(created(&decide_at(&new, "2026-11-28T09:10:00Z", Vec::new())).as_deref(), Some("s-20261128090000"));
         let strict = schedule(json!({"startingDeadlineSeconds": 60}), json!({}));
-        let late = at(&strict, "2026-11-28T09:10:00Z", Vec::new());
+        let late = decide_at(&strict, "2026-11-28T09:10:00Z", Vec::new());
         assert_eq!(created(&late), None);
         assert!(late.status.message.unwrap().contains("was skipped, because it was 600 s late"));
         assert_eq!(late.status.last_time.unwrap().0.to_string(), "2026-11-28T09:00:00Z");
@@ -506,44 +506,44 @@ mod tests {
     #[test]
     fn concurrency_policy_skips_or_replaces_backup() {
         let runs = || vec![backup("s-1", json!({"phase": "Running"}))];
-        let left_out = at(&schedule(json!({}), json!({})), "2026-11-28T05:00:01Z", runs());
+        let left_out = decide_at(&schedule(json!({}), json!({})), "2026-11-28T05:00:01Z", runs());
         assert_eq!(created(&left_out), None);
         assert!(left_out.status.message.unwrap().contains("was skipped, because s-1 is not finished"));
         let replaced =
-            at(&schedule(json!({"concurrencyPolicy": "Replace"}), json!({})), "2026-11-28T05:00:01Z", runs());
+            decide_at(&schedule(json!({"concurrencyPolicy": "Replace"}), json!({})), "2026-11-28T05:00:01Z", runs());
         assert_eq!((created(&replaced).is_some(), replaced.delete), (true, vec!["s-1".to_owned()]));
     }
 
     #[test]
     fn invalid_cron_expression_or_time_zone_is_reported() {
-        for (spec, words) in [
+        for (spec, detail) in [
             (json!({"schedule": "0 3 * *"}), "it has 4 fields"),
             (json!({"schedule": "0 3 * * * *"}), "it has 6 fields"),
             (json!({"schedule": "61 3 * * *"}), "spec.schedule: \"61 3 * * *\" is not a cron expression"),
             (json!({"schedule": "0 3 31 2 *"}), "matches no date"),
             (json!({"timeZone": "Europe/Nowhere"}), "spec.timeZone: \"Europe/Nowhere\" is not a time zone"),
         ] {
-            let told = at(&schedule(spec, json!({})), "2026-11-28T05:00:01Z", Vec::new());
-            assert_eq!((created(&told), told.status.phase), (None, Some(Phase::Invalid)));
-            assert!(told.status.message.as_ref().unwrap().contains(words), "{:?}", told.status.message);
+            let reported = decide_at(&schedule(spec, json!({})), "2026-11-28T05:00:01Z", Vec::new());
+            assert_eq!((created(&reported), reported.status.phase), (None, Some(Phase::Invalid)));
+            assert!(reported.status.message.as_ref().unwrap().contains(detail), "{:?}", reported.status.message);
         }
     }
 
     #[test]
     fn schedule_readiness_ignores_backup_failures() {
         let verdict = |spec: Value, backups: Vec<EtcdBackup>| {
-            kstatus(None, &at(&schedule(spec, json!({})), "2026-11-28T04:59:59Z", backups).status)
+            kstatus(None, &decide_at(&schedule(spec, json!({})), "2026-11-28T04:59:59Z", backups).status)
         };
         assert_eq!(verdict(json!({}), vec![failed("f", "2026-11-28T04:50:00Z")]), "Current");
         assert_eq!(verdict(json!({"suspend": true}), Vec::new()), "Current");
         assert_eq!(verdict(json!({"schedule": "0 3 * *"}), Vec::new()), "Failed");
-        let alone = next(&Seen {
+        let alone = next(&ObservedSchedule {
             schedule: &schedule(json!({}), json!({})),
-            obstacle: Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())),
+            blocker: Some(("ClusterMissing", "there is no EtcdCluster a".to_owned())),
             cluster_id: None,
             backups: Vec::new(),
             recorder: None,
-            rehearsal: None,
+            drill: None,
             now: "2026-11-28T04:59:59Z".parse().unwrap(),
         });
         assert_eq!(kstatus(None, &alone.status), "InProgress");
@@ -553,7 +553,7 @@ mod tests {
     fn due_times_follow_daylight_saving_time() {
         let berlin = |now: &str| {
             let schedule = schedule(json!({"schedule": "30 3 * * *", "timeZone": "Europe/Berlin"}), json!({}));
-            at(&schedule, now, Vec::new()).status.next_time.unwrap()
+            decide_at(&schedule, now, Vec::new()).status.next_time.unwrap()
         };
         assert_eq!(berlin("2026-11-28T05:00:00Z"), "2026-11-29T02:30:00Z");
         assert_eq!(berlin("2027-06-28T05:00:00Z"), "2027-06-29T01:30:00Z");
@@ -561,18 +561,18 @@ mod tests {
 
     #[test]
     fn backups_missed_while_suspended_are_skipped() {
-        let paused = at(&schedule(json!({"suspend": true}), json!({})), "2026-11-28T09:10:00Z", Vec::new());
+        let paused = decide_at(&schedule(json!({"suspend": true}), json!({})), "2026-11-28T09:10:00Z", Vec::new());
         assert_eq!((created(&paused), paused.status.phase), (None, Some(Phase::Suspended)));
         let resumed = schedule(json!({}), json!({"lastTime": paused.status.last_time}));
-        assert_eq!(created(&at(&resumed, "2026-11-28T09:11:00Z", Vec::new())), None);
+        assert_eq!(created(&decide_at(&resumed, "2026-11-28T09:11:00Z", Vec::new())), None);
     }
 
     #[test]
     fn history_reports_results_and_deletes_stale_resources() {
         let backups = || {
             vec![
-                good("old", "2026-11-28T03:00:05Z", 3),
-                good("new", "2026-11-28T05:00:05Z", 9),
+                completed("old", "2026-11-28T03:00:05Z", 3),
+                completed("new", "2026-11-28T05:00:05Z", 9),
                 failed("f1", "2026-11-28T05:10:00Z"),
                 failed("f2", "2026-11-28T05:20:00Z"),
             ]
@@ -581,28 +581,28 @@ mod tests {
             json!({"failedHistoryLimit": 1, "schedule": "0 0 * * *"}),
             json!({"lastTime": "2026-11-28T05:00:00Z"}),
         );
-        let told = at(&one, "2026-11-28T05:30:00Z", backups());
-        let status = told.status;
-        assert_eq!(told.delete, ["old", "f1"]);
+        let reported = decide_at(&one, "2026-11-28T05:30:00Z", backups());
+        let status = reported.status;
+        assert_eq!(reported.delete, ["old", "f1"]);
         assert_eq!((status.backups, status.consecutive_failures, status.successes), (2, 2, 1));
         assert_eq!(status.last_success.as_ref().unwrap().name, "new");
         assert_eq!((status.phase, status.message.as_deref()), (Some(Phase::Failing), Some("f2 failed: no bucket")));
         let again = schedule(json!({}), json!(status));
-        assert_eq!(at(&again, "2026-11-28T05:30:01Z", backups()).status.successes, 1);
+        assert_eq!(decide_at(&again, "2026-11-28T05:30:01Z", backups()).status.successes, 1);
     }
 
     #[test]
     fn backups_of_other_cluster_ids_or_stores_are_kept() {
-        let in_other_place = |change: fn(&mut EtcdBackup)| {
-            let mut backup = good("old", "2026-11-28T03:00:05Z", 3);
+        let deleted_after = |change: fn(&mut EtcdBackup)| {
+            let mut backup = completed("old", "2026-11-28T03:00:05Z", 3);
             change(&mut backup);
-            let all = vec![backup, good("new", "2026-11-28T05:00:05Z", 9)];
-            at(&schedule(json!({}), json!({})), "2026-11-28T05:30:00Z", all).delete
+            let all = vec![backup, completed("new", "2026-11-28T05:00:05Z", 9)];
+            decide_at(&schedule(json!({}), json!({})), "2026-11-28T05:30:00Z", all).delete
         };
-        assert_eq!(in_other_place(|_| {}), ["old"]);
+        assert_eq!(deleted_after(|_| {}), ["old"]);
         let of_another = |backup: &mut EtcdBackup| backup.status.as_mut().unwrap().cluster_id = Some("c1".to_owned());
-        assert!(in_other_place(of_another).is_empty());
-        assert!(in_other_place(|backup| backup.spec.store.prefix = "elsewhere".to_owned()).is_empty());
+        assert!(deleted_after(of_another).is_empty());
+        assert!(deleted_after(|backup| backup.spec.store.prefix = "elsewhere".to_owned()).is_empty());
     }
 
     #[test]
@@ -612,45 +612,45 @@ mod tests {
         status.phase = Some(backup::Phase::Running);
         status.message = Some("trying again, failed attempts: 1 (no such bucket)".to_owned());
         status.conditions[0].reason = "HeldUp".to_owned();
-        let told = |backups| {
-            at(&schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"})), "2026-11-28T05:30:00Z", backups)
+        let reported = |backups| {
+            decide_at(&schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"})), "2026-11-28T05:30:00Z", backups)
                 .status
                 .message
                 .unwrap()
         };
-        assert_eq!(told(vec![one]), "a backup is running; b: trying again, failed attempts: 1 (no such bucket)");
+        assert_eq!(reported(vec![one]), "a backup is running; b: trying again, failed attempts: 1 (no such bucket)");
         let new = backup("c", json!({"phase": "Running"}));
-        assert_eq!(told(vec![failed("b", "2026-11-28T05:10:00Z"), new]), "a backup is running; b failed: no bucket");
+        assert_eq!(reported(vec![failed("b", "2026-11-28T05:10:00Z"), new]), "a backup is running; b failed: no bucket");
     }
 
     #[test]
     fn drill_schedule_is_validated_and_result_sets_condition() {
         let wrong = schedule(json!({"rehearsal": {"schedule": "61 0 * * *"}}), json!({}));
-        let told = at(&wrong, "2026-11-28T05:30:00Z", Vec::new()).status;
-        assert_eq!(told.phase, Some(Phase::Invalid));
-        assert!(told.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is not a cron expression"));
+        let reported = decide_at(&wrong, "2026-11-28T05:30:00Z", Vec::new()).status;
+        assert_eq!(reported.phase, Some(Phase::Invalid));
+        assert!(reported.message.unwrap().starts_with("spec.rehearsal.schedule: \"61 0 * * *\" is not a cron expression"));
         let fine = schedule(json!({"rehearsal": {"schedule": "0 5 * * *"}}), json!({}));
-        assert_eq!(rehearsal_due(&fine, "2026-11-28T04:59:00Z".parse().unwrap()), None);
-        assert_eq!(rehearsal_due(&fine, "2026-11-28T05:30:00Z".parse().unwrap()), "2026-11-28T05:00:00Z".parse().ok());
+        assert_eq!(drill_due(&fine, "2026-11-28T04:59:00Z".parse().unwrap()), None);
+        assert_eq!(drill_due(&fine, "2026-11-28T05:30:00Z".parse().unwrap()), "2026-11-28T05:00:00Z".parse().ok());
         for (phase, holds, reason) in
             [("Passed", "True", "Passed"), ("Failed", "False", "RehearsalFailed"), ("Running", "Unknown", "Running")]
         {
             let time = "2026-11-28T05:00:00Z";
-            let rehearsal =
+            let drill =
                 serde_json::from_value(json!({"phase": phase, "due": time, "backup": "b", "started": time}));
             let now = "2026-11-28T05:30:00Z".parse().unwrap();
-            let seen = Seen {
+            let observed = ObservedSchedule {
                 schedule: &fine,
-                obstacle: None,
+                blocker: None,
                 cluster_id: None,
                 backups: Vec::new(),
                 recorder: None,
-                rehearsal: rehearsal.ok(),
+                drill: drill.ok(),
                 now,
             };
-            let conditions = next(&seen).status.conditions;
-            let rehearsed = conditions.iter().find(|one| one.type_ == REHEARSED).unwrap();
-            assert_eq!((rehearsed.status.as_str(), rehearsed.reason.as_str()), (holds, reason));
+            let conditions = next(&observed).status.conditions;
+            let drill_condition = conditions.iter().find(|one| one.type_ == REHEARSED).unwrap();
+            assert_eq!((drill_condition.status.as_str(), drill_condition.reason.as_str()), (holds, reason));
         }
     }
 
@@ -660,24 +660,24 @@ mod tests {
         let with = |status: Value, backups: Vec<EtcdBackup>| {
             let schedule = schedule(spec.clone(), status);
             let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
-            let recorder = Some(Ok(Recorded { gap: Some(gap), ..Recorded::default() }));
-            next(&Seen {
+            let recorder = Some(Ok(RecorderReport { gap: Some(gap), ..RecorderReport::default() }));
+            next(&ObservedSchedule {
                 cluster_id: None,
                 schedule: &schedule,
-                obstacle: None,
+                blocker: None,
                 backups,
                 recorder,
-                rehearsal: None,
+                drill: None,
                 now: "2026-11-28T05:30:00Z".parse().unwrap(),
             })
         };
-        let first = || good("one", "2026-11-28T05:00:05Z", 9);
+        let first = || completed("one", "2026-11-28T05:00:05Z", 9);
         let open = with(json!({"lastTime": "2026-11-28T05:00:00Z"}), vec![first()]);
         assert_eq!(created(&open).as_deref(), Some("s-gap-20"));
         let recording = open.status.conditions.iter().find(|one| one.type_ == RECORDING).unwrap();
         assert_eq!((recording.status.as_str(), recording.reason.as_str()), ("False", "Gap"));
         assert!(recording.message.contains("revisions 11 to 20 were not recorded: compacted"));
-        let closed = with(json!(open.status), vec![first(), good("two", "2026-11-28T05:29:00Z", 25)]);
+        let closed = with(json!(open.status), vec![first(), completed("two", "2026-11-28T05:29:00Z", 25)]);
         assert_eq!((created(&closed), closed.status.recorder.unwrap().gap), (None, None));
     }
 
@@ -686,13 +686,13 @@ mod tests {
     fn uncovered_recording_gap_does_not_block_scheduled_backups() {
         let schedule = schedule(json!({"recorder": {}}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
         let gap = Gap { after: 10, resumed_at: 20, why: "compacted".to_owned() };
-        let decision = next(&Seen {
+        let decision = next(&ObservedSchedule {
             cluster_id: None,
             schedule: &schedule,
-            obstacle: None,
-            backups: vec![good("s-gap-20", "2026-11-28T05:10:00Z", 3)],
-            recorder: Some(Ok(Recorded { gap: Some(gap), ..Recorded::default() })),
-            rehearsal: None,
+            blocker: None,
+            backups: vec![completed("s-gap-20", "2026-11-28T05:10:00Z", 3)],
+            recorder: Some(Ok(RecorderReport { gap: Some(gap), ..RecorderReport::default() })),
+            drill: None,
             now: "2026-11-28T06:00:01Z".parse().unwrap(),
         });
         assert_eq!(created(&decision).as_deref(), Some("s-20261128060000"));
@@ -702,17 +702,17 @@ mod tests {
     fn changed_cluster_id_triggers_immediate_backup() {
         let status = json!({"lastTime": "2026-11-28T05:00:00Z"});
         let schedule = schedule(json!({}), status);
-        let mut last = good("s-1", "2026-11-28T05:00:10Z", 7);
+        let mut last = completed("s-1", "2026-11-28T05:00:10Z", 7);
         last.status.as_mut().unwrap().cluster_id = Some("a1".to_owned());
         let with = |now: Option<&str>, backups: Vec<EtcdBackup>| {
             let now = now.map(str::to_owned);
-            created(&next(&Seen {
+            created(&next(&ObservedSchedule {
                 schedule: &schedule,
-                obstacle: None,
+                blocker: None,
                 cluster_id: now,
                 backups,
                 recorder: None,
-                rehearsal: None,
+                drill: None,
                 now: "2026-11-28T05:10:00Z".parse().unwrap(),
             }))
         };
@@ -727,20 +727,20 @@ mod tests {
     fn scheduled_job_names_fit_63_characters() {
         let mut schedule = schedule(json!({}), json!({"lastTime": "2026-11-28T05:00:00Z"}));
         schedule.metadata.name = Some("s".repeat(40));
-        let mut last = good("s-1", "2026-11-28T05:00:10Z", 7);
+        let mut last = completed("s-1", "2026-11-28T05:00:10Z", 7);
         last.status.as_mut().unwrap().cluster_id = Some("a1".to_owned());
         for (now, cluster_id) in [("2026-11-28T05:10:00Z", "f687c7a9675b14b1"), ("2026-11-28T06:00:01Z", "a1")] {
-            let decision = next(&Seen {
+            let decision = next(&ObservedSchedule {
                 schedule: &schedule,
-                obstacle: None,
+                blocker: None,
                 cluster_id: Some(cluster_id.to_owned()),
                 backups: vec![last.clone()],
                 recorder: None,
-                rehearsal: None,
+                drill: None,
                 now: now.parse().unwrap(),
             });
             let name = created(&decision).unwrap();
-            for job in [job::name_of_take(&name), job::name_of_delete(&name)] {
+            for job in [job::backup_job_name(&name), job::delete_job_name(&name)] {
                 assert!(job.len() <= 63, "{job}");
             }
         }
@@ -749,10 +749,10 @@ mod tests {
     /// The delayed backup's id contains its resource's creation time, which precedes the oldest backup in the store.
     #[test]
     fn delayed_backup_is_not_mistaken_for_pruned() {
-        let mut delayed = good("delayed", "2026-11-28T05:00:00Z", 9);
+        let mut delayed = completed("delayed", "2026-11-28T05:00:00Z", 9);
         delayed.status.as_mut().unwrap().id = Some("20261128T030000Z".to_owned());
-        let backups = vec![good("other", "2026-11-28T04:00:00Z", 5), delayed];
-        assert!(at(&schedule(json!({}), json!({})), "2026-11-28T04:59:00Z", backups).delete.is_empty());
+        let backups = vec![completed("other", "2026-11-28T04:00:00Z", 5), delayed];
+        assert!(decide_at(&schedule(json!({}), json!({})), "2026-11-28T04:59:00Z", backups).delete.is_empty());
     }
 
     #[test]
@@ -762,17 +762,17 @@ mod tests {
         let mut changed = schedule(json!({"retries": 1}), json!({"observedGeneration": 1}));
         for (generation, expected) in [(1, None), (2, Some("s-1".to_owned()))] {
             changed.metadata.generation = Some(generation);
-            let decision = at(&changed, "2026-11-28T04:40:00Z", vec![stuck.clone()]);
+            let decision = decide_at(&changed, "2026-11-28T04:40:00Z", vec![stuck.clone()]);
             assert_eq!((created(&decision), decision.delete.first()), (expected.clone(), expected.as_ref()));
         }
     }
 
     #[test]
     fn missing_secret_is_rechecked_within_seconds() {
-        let (schedule, obstacle) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
+        let (schedule, blocker) = (&schedule(json!({}), json!({})), Some(("ReferenceMissing", String::new())));
         let now = "2026-11-28T04:40:00Z".parse().unwrap();
-        let seen =
-            Seen { schedule, obstacle, cluster_id: None, backups: Vec::new(), recorder: None, rehearsal: None, now };
-        assert!(next(&seen).wait <= Duration::from_secs(5));
+        let observed =
+            ObservedSchedule { schedule, blocker, cluster_id: None, backups: Vec::new(), recorder: None, drill: None, now };
+        assert!(next(&observed).wait <= Duration::from_secs(5));
     }
 }

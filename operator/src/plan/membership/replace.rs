@@ -9,9 +9,9 @@ use crate::crd::condition::Reason;
 use crate::crd::member::{Begins, Leaves};
 use crate::crd::repair::Auto;
 use crate::crd::status::Phase;
-use crate::observe::{Member, Row, View, World, pod};
-use crate::plan::rollout::roll;
-use crate::plan::step::{Decision, Situation, Step};
+use crate::observe::{Member, MemberEntry, ClusterView, World, pod};
+use crate::plan::rollout::rolling_update;
+use crate::plan::step::{Decision, Summary, Step};
 
 /// Substrings of a termination message that indicate missing or corrupt data. Used for servers that report no exit
 /// reason: etcd, and Quorate releases up to 90d04af5. They must match those servers' wording exactly.
@@ -24,16 +24,16 @@ const DATA_LOST: [&str; 5] = [
 ];
 
 /// Substrings of a termination message that indicate a transient error, so the data may be intact.
-const PASSING: [&str; 4] = ["(os error", "io error", "permission denied", "no space left on device"];
+const TRANSIENT_ERRORS: [&str; 4] = ["(os error", "io error", "permission denied", "no space left on device"];
 
 /// Returns whether a termination message reports data loss.
-fn names_lost_data(said: &str) -> bool {
-    if let Some(reason) = exit::Reason::of(said) {
+fn reports_data_loss(message: &str) -> bool {
+    if let Some(reason) = exit::Reason::of(message) {
         return reason == exit::Reason::DataLost;
     }
-    let said = said.to_lowercase();
-    let may_pass = PASSING.iter().any(|text| said.contains(text)) && !said.contains("no such file or directory");
-    DATA_LOST.iter().any(|loss| said.contains(loss)) && !may_pass
+    let message = message.to_lowercase();
+    let is_transient = TRANSIENT_ERRORS.iter().any(|text| message.contains(text)) && !message.contains("no such file or directory");
+    DATA_LOST.iter().any(|loss| message.contains(loss)) && !is_transient
 }
 
 pub fn delete_pod(pod: &Pod) -> Step {
@@ -43,95 +43,95 @@ pub fn delete_pod(pod: &Pod) -> Step {
 
 /// Deletes a pod in a terminal phase, for example after an eviction or a node shutdown. It never restarts, and the
 /// member's data is on its PVC.
-pub fn ended_pod(world: &World) -> Option<Decision> {
+pub fn delete_terminated_pod(world: &World) -> Option<Decision> {
     let mut pods = world.members.iter().filter_map(|member| member.pod.as_ref());
-    let pod = pods.find(|found| !pod::is_leaving(found) && pod::has_ended(found))?;
+    let pod = pods.find(|found| !pod::is_terminating(found) && pod::has_terminated(found))?;
     let name = pod.metadata.name.clone().unwrap_or_default();
     let message = format!("the pod of {name} has terminated and is recreated");
-    Some(Situation::new(Phase::Degraded, Reason::MembersMissing, message).with(delete_pod(pod)))
+    Some(Summary::new(Phase::Degraded, Reason::MembersMissing, message).with_step(delete_pod(pod)))
 }
 
 /// Reason for replacing a member.
-enum Verdict {
+enum MemberFailure {
     DataLost(String),
-    Gone(String),
+    Unreachable(String),
 }
 
-pub fn dismiss_broken(world: &World, view: &View) -> Option<Decision> {
+pub fn mark_failed_member(world: &World, view: &ClusterView) -> Option<Decision> {
     let auto = world.cluster.spec.repair.auto;
-    let mut held_back = None;
+    let mut blocked = None;
     // Skip members that are already marked for removal. They may keep running until replacements have joined.
-    let staying = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
-    for (member, row) in staying.filter_map(|member| Some((member, member.row(&view.rows)?))) {
-        let why = match (find_fault(world, view, member, row), auto) {
-            (None, _) | (_, Auto::Disabled) | (Some(Verdict::Gone(_)), Auto::DataLoss) => continue,
-            (Some(Verdict::DataLost(why)), Auto::DataLoss | Auto::All) => why,
-            (Some(Verdict::Gone(why)), Auto::All) => why,
+    let remaining = world.members.iter().filter(|member| member.object.spec.leaves.is_none());
+    for (member, entry) in remaining.filter_map(|member| Some((member, member.entry(&view.entries)?))) {
+        let why = match (diagnose(world, view, member, entry), auto) {
+            (None, _) | (_, Auto::Disabled) | (Some(MemberFailure::Unreachable(_)), Auto::DataLoss) => continue,
+            (Some(MemberFailure::DataLost(why)), Auto::DataLoss | Auto::All) => why,
+            (Some(MemberFailure::Unreachable(why)), Auto::All) => why,
         };
         let name = member.name();
         // If one of two voters fails, the other one can't know whether it has every committed entry.
-        let is_pair = view.voters().count() == 2 && !row.is_learner;
-        if is_pair || !quorum_rules::can_remove(view, row.id) {
+        let is_pair = view.voters().count() == 2 && !entry.is_learner;
+        if is_pair || !quorum_rules::can_remove(view, entry.id) {
             let message =
                 format!("{name} is broken ({why}), and can't be replaced while the others have no quorum without it");
-            held_back = Some(Situation::new(Phase::Degraded, Reason::Replacing, message).waiting());
+            blocked = Some(Summary::new(Phase::Degraded, Reason::Replacing, message).waiting());
             continue;
         }
         let message = format!("{name} is replaced by another member ({why})");
-        let step = Step::Dismiss { member: name, why: Leaves::Replaced };
-        return Some(Situation::new(Phase::Changing, Reason::Replacing, message).with(step));
+        let step = Step::MarkForRemoval { member: name, reason: Leaves::Replaced };
+        return Some(Summary::new(Phase::Changing, Reason::Replacing, message).with_step(step));
     }
-    held_back
+    blocked
 }
 
 /// Returns why a learner can never catch up, if its data is lost.
-pub fn lost_data(world: &World, view: &View, member: &Member, row: &Row) -> Option<String> {
-    match find_fault(world, view, member, row)? {
-        Verdict::DataLost(why) => Some(why),
+pub fn data_loss_reason(world: &World, view: &ClusterView, member: &Member, entry: &MemberEntry) -> Option<String> {
+    match diagnose(world, view, member, entry)? {
+        MemberFailure::DataLost(why) => Some(why),
         // A learner that is receiving a snapshot can be unready for a long time.
-        Verdict::Gone(_) => None,
+        MemberFailure::Unreachable(_) => None,
     }
 }
 
-fn find_fault(world: &World, view: &View, member: &Member, row: &Row) -> Option<Verdict> {
-    if view.is_ready(row.id) {
+fn diagnose(world: &World, view: &ClusterView, member: &Member, entry: &MemberEntry) -> Option<MemberFailure> {
+    if view.is_ready(entry.id) {
         return None;
     }
     let has_joined = member.object.spec.begins == Begins::Joined;
     if world.has_volumes() && has_joined {
-        match &member.volume {
+        match &member.pvc {
             // The member's PV is retained and gets a new PVC.
-            None if member.kept_disk().is_some() => {}
-            None => return Some(Verdict::DataLost("its PVC is gone".to_owned())),
+            None if member.retained_pv().is_some() => {}
+            None => return Some(MemberFailure::DataLost("its PVC is gone".to_owned())),
             Some(volume) if volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost") => {
-                return Some(Verdict::DataLost("its PVC has lost its PV".to_owned()));
+                return Some(MemberFailure::DataLost("its PVC has lost its PV".to_owned()));
             }
             Some(_) => {}
         }
     }
     if !world.has_volumes() && has_joined && member.pod.is_none() {
-        return Some(Verdict::DataLost("its data was in memory, and its pod is gone".to_owned()));
+        return Some(MemberFailure::DataLost("its data was in memory, and its pod is gone".to_owned()));
     }
     let pod = member.pod.as_ref()?;
-    if let Some(said) = pod::current_exit_message(pod).filter(|said| names_lost_data(said)) {
-        return Some(Verdict::DataLost(pod::last_line(&said)));
+    if let Some(message) = pod::current_exit_message(pod).filter(|message| reports_data_loss(message)) {
+        return Some(MemberFailure::DataLost(pod::last_line(&message)));
     }
-    let limit = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
-    let (since, what) = if has_joined && let Some(since) = pod::bound_elsewhere_since(pod) {
+    let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
+    let (since, what) = if has_joined && let Some(since) = pod::pv_affinity_conflict_since(pod) {
         (since, "the node with its PV has accepted no pods")
     } else {
         (pod::unready_since(pod).filter(|_| pod::has_run(pod))?, "it hasn't been ready")
     };
-    if pod::crashes(pod) && roll::is_trial(world, member) {
+    if pod::is_crashing(pod) && rolling_update::is_canary(world, member) {
         return None;
     }
     // Restart the timeout when quorum returns, because other members may still be starting.
-    let counted = if world.is_spanning() { since } else { since.max(served_since(world)?) };
-    (world.now.duration_since(counted) > limit).then(|| Verdict::Gone(format!("{what} since {since}")))
+    let counted = if world.is_spanning() { since } else { since.max(quorum_since(world)?) };
+    (world.now.duration_since(counted) > timeout).then(|| MemberFailure::Unreachable(format!("{what} since {since}")))
 }
 
 /// Estimates since when the cluster has had quorum, which pod readiness requires. Returns `None` if no pod is ready.
-fn served_since(world: &World) -> Option<Timestamp> {
+fn quorum_since(world: &World) -> Option<Timestamp> {
     world.members.iter().filter_map(|member| pod::ready_since(member.pod.as_ref()?)).min()
 }
 
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn data_loss_check_ignores_io_errors_and_prefers_exit_reason() {
         let unusable = "failed to start the member: the log of this member can't be used";
-        for (said, is_lost) in [
+        for (message, is_lost) in [
             (format!("{unusable}: it was cut"), true),
             (format!("{unusable}: failed to open 0.wal: Permission denied (os error 13)"), false),
             (format!("{unusable}: failed to read 0.wal: Input/output error (os error 5)"), false),
@@ -155,7 +155,7 @@ mod tests {
             (exit::Reason::Other.before(unusable), false),
             (exit::Reason::DataLost.before("any text"), true),
         ] {
-            assert_eq!(names_lost_data(&said), is_lost, "{said}");
+            assert_eq!(reports_data_loss(&message), is_lost, "{message}");
         }
     }
 }

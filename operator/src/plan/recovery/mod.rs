@@ -1,8 +1,8 @@
 //! Disaster recovery, restores and migration.
 //!
-//! - [`recover`]: recovers from permanent quorum loss, with the user's consent. [`advice`]: the status message until
+//! - [`quorum_loss`]: recovers from permanent quorum loss, with the user's consent. [`advice`]: the status message until
 //!   then.
-//! - [`revive`]: bootstraps from a deleted cluster's PVCs.
+//! - [`from_pvcs`]: bootstraps from a deleted cluster's PVCs.
 //! - [`adopt`]: resumes after a restore from a Kubernetes backup.
 //! - [`migrate`]: migrates from another etcd cluster.
 //! - [`restore`]: restores a backup in place. [`restore_request`]: the `EtcdRestore` that drives it.
@@ -10,7 +10,7 @@
 pub mod adopt;
 pub mod advice;
 pub mod migrate;
-pub mod recover;
+pub mod quorum_loss;
 pub mod restore;
 pub mod restore_request;
-pub mod revive;
+pub mod from_pvcs;

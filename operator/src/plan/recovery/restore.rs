@@ -7,13 +7,13 @@ use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::crd::storage::Policy;
 use crate::observe::{Member, World, pod};
-use crate::plan::membership::presence;
+use crate::plan::membership::pods;
 use crate::plan::membership::replace::delete_pod;
-use crate::plan::membership::shrink::clear;
-use crate::plan::step::{Decision, Situation, Step};
+use crate::plan::membership::scale_down::delete_objects;
+use crate::plan::step::{Decision, Summary, Step};
 
-fn restoring(message: impl Into<String>) -> Situation {
-    Situation::new(Phase::Changing, Reason::Restoring, message)
+fn restoring(message: impl Into<String>) -> Summary {
+    Summary::new(Phase::Changing, Reason::Restoring, message)
 }
 
 /// Stops the old members, or rolls back a cancelled restore. These steps take precedence over all others.
@@ -24,38 +24,38 @@ pub fn next(world: &World) -> Option<Decision> {
             if let Some(old) = world.members.iter().find(is_old) {
                 let message = format!("{} is stopped and replaced by EtcdRestore {}", old.name(), restore.name);
                 let step = Step::Retire { member: old.name(), restore: restore.uid.clone() };
-                return Some(restoring(message).with(step));
+                return Some(restoring(message).with_step(step));
             }
-            stop(world)
+            stop_old_members(world)
         }
         None if world.retired.is_empty() => None,
         None if has_served(world) => None,
-        None => Some(reinstate(world)),
+        None => Some(roll_back(world)),
     }
 }
 
 /// Returns the uid of the latest EtcdRestore that has retired members. Earlier restores are recognized by their own
 /// members being retired.
 fn last_restore(world: &World) -> Option<&str> {
-    let has_old = |uid: &&str| world.retired.iter().all(|old| old.object.spec.incarnation.as_deref() != Some(*uid));
-    world.retired.iter().filter_map(Member::successor).find(has_old)
+    let is_latest = |uid: &&str| world.retired.iter().all(|old| old.object.spec.incarnation.as_deref() != Some(*uid));
+    world.retired.iter().filter_map(Member::retired_by).find(is_latest)
 }
 
 /// Returns the members of the restored cluster. `world.members` can also contain old members that aren't retired yet or
 /// were already reinstated.
-fn newcomers(world: &World) -> impl Iterator<Item = &Member> {
+fn new_members(world: &World) -> impl Iterator<Item = &Member> {
     let restore = last_restore(world);
     // Release 82d7c89 didn't record for which EtcdRestore a member was retired. New members start only after all old ones have stopped.
-    let unnoted = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
+    let unannotated = world.retired.first().filter(|_| world.retired.iter().all(|old| old.pod.is_none()));
     world.members.iter().filter(move |member| match (restore, &member.object.spec.incarnation) {
         (Some(restore), incarnation) => incarnation.as_deref() == Some(restore),
-        (None, incarnation) => unnoted.is_some_and(|old| old.object.spec.incarnation != *incarnation),
+        (None, incarnation) => unannotated.is_some_and(|old| old.object.spec.incarnation != *incarnation),
     })
 }
 
 /// Returns whether clients may have written to the new cluster.
 fn has_served(world: &World) -> bool {
-    newcomers(world).any(|member| !presence::may_begin(member))
+    new_members(world).any(|member| !pods::may_start_empty(member))
 }
 
 /// Returns whether this is the first member of a restored cluster that hasn't served yet. If the EtcdRestore is deleted now, so is this
@@ -66,59 +66,59 @@ pub fn is_provisional(member: &Member) -> bool {
 
 /// Returns whether the restore can no longer be rolled back. Only then does `status.clusterId` change. The EtcdRestore
 /// may already be deleted.
-pub fn has_taken_over(world: &World) -> bool {
+pub fn is_committed(world: &World) -> bool {
     if world.retired.is_empty() { world.members.iter().any(is_provisional) } else { has_served(world) }
 }
 
 /// Returns whether the member was created for an EtcdRestore that was deleted before the new cluster served.
-pub fn is_taken_back(world: &World, member: &Member) -> bool {
+pub fn is_rolled_back(world: &World, member: &Member) -> bool {
     world.restore.is_none()
         && !world.retired.is_empty()
         && !has_served(world)
-        && newcomers(world).any(|newcomer| newcomer.name() == member.name())
+        && new_members(world).any(|new_member| new_member.name() == member.name())
 }
 
 /// Stops all old members before the first new one starts. Otherwise clients could reach two clusters.
-fn stop(world: &World) -> Option<Decision> {
+fn stop_old_members(world: &World) -> Option<Decision> {
     let pods = || world.retired.iter().filter_map(|member| member.pod.as_ref());
-    if let Some(running) = pods().find(|pod| !pod::is_leaving(pod)) {
-        return Some(restoring("the old members stop; their PVCs are kept").with(delete_pod(running)));
+    if let Some(running) = pods().find(|pod| !pod::is_terminating(pod)) {
+        return Some(restoring("the old members stop; their PVCs are kept").with_step(delete_pod(running)));
     }
-    let is_ending = |ending: &k8s_openapi::api::core::v1::Pod| !pod::is_out_of_reach(ending, world.now);
-    pods().any(is_ending).then(|| restoring("waiting for the old members to stop").waiting())
+    let is_terminating = |terminating: &k8s_openapi::api::core::v1::Pod| !pod::is_on_dead_node(terminating, world.now);
+    pods().any(is_terminating).then(|| restoring("waiting for the old members to stop").waiting())
 }
 
 /// Rolls back a restore that was cancelled before the new cluster served: deletes the new members and reinstates the
 /// old members.
-fn reinstate(world: &World) -> Decision {
-    if let Some(new) = newcomers(world).next() {
-        let situation =
+fn roll_back(world: &World) -> Decision {
+    if let Some(new) = new_members(world).next() {
+        let summary =
             restoring(format!("the restore was cancelled or interrupted: the new member {} is deleted", new.name()));
         if let Some(pod) = &new.pod {
-            return if pod::is_leaving(pod) { situation.waiting() } else { situation.with(delete_pod(pod)) };
+            return if pod::is_terminating(pod) { summary.waiting() } else { summary.with_step(delete_pod(pod)) };
         }
-        return clear(new, Policy::Delete, situation);
+        return delete_objects(new, Policy::Delete, summary);
     }
-    let situation = restoring("the restore was cancelled or interrupted: the old members serve again");
+    let summary = restoring("the restore was cancelled or interrupted: the old members serve again");
     let restore = last_restore(world);
-    match world.retired.iter().find(|old| old.successor() == restore) {
-        Some(old) => situation.with(Step::Reinstate { member: old.name() }),
-        None => situation.waiting(),
+    match world.retired.iter().find(|old| old.retired_by() == restore) {
+        Some(old) => summary.with_step(Step::Reinstate { member: old.name() }),
+        None => summary.waiting(),
     }
 }
 
 /// Deletes the pre-restore members when no other step is pending.
-pub fn clear_retired(world: &World) -> Option<Decision> {
+pub fn delete_retired(world: &World) -> Option<Decision> {
     let old = world.retired.first()?;
     // The policy of this EtcdRestore doesn't apply to members that were retired for an earlier one.
-    let restore = world.restore.as_ref().filter(|restore| old.successor().is_none_or(|uid| uid == restore.uid));
+    let restore = world.restore.as_ref().filter(|restore| old.retired_by().is_none_or(|uid| uid == restore.uid));
     let policy = restore.map_or(Policy::Retain, |restore| restore.old_volumes);
-    if policy == Policy::Retain && old.kept_disk().is_some() && !old.has_claim() {
+    if policy == Policy::Retain && old.retained_pv().is_some() && !old.has_live_pvc() {
         return Some(
             restoring(format!("the PVC of {} was deleted; its PV gets a new PVC", old.name())).waiting(),
         );
     }
-    Some(clear(old, policy, restoring(format!("the new members serve; the old member {} is removed", old.name()))))
+    Some(delete_objects(old, policy, restoring(format!("the new members serve; the old member {} is removed", old.name()))))
 }
 
 #[cfg(test)]
@@ -132,17 +132,17 @@ mod tests {
     use crate::crd::restore::{self, EtcdRestore};
     use crate::crd::status::Phase;
     use crate::crd::storage::Policy;
-    use crate::desired::backup::origin::{From, Lack};
+    use crate::desired::backup::origin::{BootstrapSource, MissingSource};
     use crate::desired::{self, name, volume};
-    use crate::observe::job::Outcome;
-    use crate::observe::{Member, RestoreRequest};
+    use crate::observe::job::JobOutcome;
+    use crate::observe::{Member, ActiveRestore};
     use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
-    use crate::plan::membership::presence;
-    use crate::plan::recovery::restore_request::{self, Copy, Fetch, Seen};
+    use crate::plan::membership::pods;
+    use crate::plan::recovery::restore_request::{self, TargetPvc, FetchAction, ObservedRestore};
     use crate::plan::step::{Decision, Step};
 
-    fn request(old_volumes: Policy) -> Option<RestoreRequest> {
-        Some(RestoreRequest {
+    fn request(old_volumes: Policy) -> Option<ActiveRestore> {
+        Some(ActiveRestore {
             name: "r".to_owned(),
             uid: "restore".to_owned(),
             replaces: CLUSTER_ID,
@@ -155,26 +155,26 @@ mod tests {
     fn run(sim: &mut Sim, faults: impl IntoIterator<Item = Fault>) -> Decision {
         let mut faults = faults.into_iter();
         for _ in 0..300 {
-            sim.breathe();
+            sim.tick();
             let decision = sim.reconcile(faults.next().unwrap_or(Fault::None));
-            if decision.situation.phase == Phase::Running && sim.world().retired.is_empty() {
+            if decision.summary.phase == Phase::Running && sim.world().retired.is_empty() {
                 return decision;
             }
         }
-        panic!("the cluster didn't converge: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+        panic!("the cluster didn't converge: {:#?}", sim.steps.iter().rev().take(10).collect::<Vec<_>>());
     }
 
     /// Returns a cluster that was restored from a backup earlier, and in which some members have been replaced since.
     fn restored_before(replicas: i32, replaced: usize) -> Sim {
         Sim::prepared(format!("restored {replicas} {replaced}"), || {
-            let mut sim = Sim::settled(replicas);
+            let mut sim = Sim::converged(replicas);
             sim.restore =
-                request(Policy::Delete).map(|request| RestoreRequest { uid: "earlier".to_owned(), ..request });
+                request(Policy::Delete).map(|request| ActiveRestore { uid: "earlier".to_owned(), ..request });
             run(&mut sim, []);
             sim.restore = None;
-            let members: Vec<String> = sim.records.keys().take(replaced).cloned().collect();
-            sim.delete_claims(&members);
-            sim.settle();
+            let members: Vec<String> = sim.etcd_members.keys().take(replaced).cloned().collect();
+            sim.delete_pvcs(&members);
+            sim.converge();
             sim
         })
     }
@@ -185,102 +185,102 @@ mod tests {
 
     #[test]
     fn restore_stops_old_members_first_and_retains_their_pvcs() {
-        let mut sim = Sim::settled(3);
-        let old: Vec<String> = sim.records.keys().cloned().collect();
-        let before = sim.done.len();
+        let mut sim = Sim::converged(3);
+        let old: Vec<String> = sim.etcd_members.keys().cloned().collect();
+        let before = sim.steps.len();
         sim.restore = request(Policy::Retain);
         run(&mut sim, []);
-        let kinds: Vec<&str> = sim.done[before..].iter().map(Step::kind).collect();
+        let kinds: Vec<&str> = sim.steps[before..].iter().map(Step::kind).collect();
         assert_eq!(kinds[..7], ["Retire", "Retire", "Retire", "DeletePod", "DeletePod", "DeletePod", "Intend"]);
         assert_eq!(kinds[kinds.len() - 3..], ["Forget", "Forget", "Forget"]);
         assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
         assert!(
-            old.iter().all(|name| !sim.records.contains_key(name) && sim.volumes.contains_key(&format!("data-{name}")))
+            old.iter().all(|name| !sim.etcd_members.contains_key(name) && sim.pvcs.contains_key(&format!("data-{name}")))
         );
-        assert_eq!((sim.records.len(), sim.rows.len(), sim.volumes.len()), (3, 3, 6));
+        assert_eq!((sim.etcd_members.len(), sim.entries.len(), sim.pvcs.len()), (3, 3, 6));
         // After the restore, the cluster works without the EtcdRestore.
         sim.restore = None;
         let status = sim.cluster.status.clone();
-        assert_eq!(sim.settle().situation.reason, Reason::AsWanted);
+        assert_eq!(sim.converge().summary.reason, Reason::AsWanted);
         assert_eq!(sim.cluster.status.unwrap().cluster_id, status.unwrap().cluster_id);
     }
 
     #[test]
     fn delete_policy_removes_old_pvcs_after_new_members_serve() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         sim.restore = request(Policy::Delete);
         run(&mut sim, []);
-        assert_eq!(sim.volumes.len(), 3);
-        let first = sim.kinds().iter().position(|kind| *kind == "DeleteVolume").unwrap();
-        assert_eq!(sim.kinds()[..first].iter().filter(|kind| **kind == "Promote").count(), 4, "2 for each cluster");
+        assert_eq!(sim.pvcs.len(), 3);
+        let first = sim.step_kinds().iter().position(|kind| *kind == "DeleteVolume").unwrap();
+        assert_eq!(sim.step_kinds()[..first].iter().filter(|kind| **kind == "Promote").count(), 4, "2 for each cluster");
     }
 
     #[test]
     fn restore_cancelled_before_serving_rolls_back() {
-        for (turns, replaced) in
-            (0..12).flat_map(|turns| [(turns, None), (turns, Some(0)), (turns, Some(1)), (turns, Some(2))])
+        for (rounds, replaced) in
+            (0..12).flat_map(|rounds| [(rounds, None), (rounds, Some(0)), (rounds, Some(1)), (rounds, Some(2))])
         {
-            let mut sim = replaced.map_or_else(|| Sim::settled(3), |replaced| restored_before(3, replaced));
-            let old: Vec<String> = sim.records.keys().cloned().collect();
+            let mut sim = replaced.map_or_else(|| Sim::converged(3), |replaced| restored_before(3, replaced));
+            let old: Vec<String> = sim.etcd_members.keys().cloned().collect();
             let before = id(&sim);
-            sim.restore = request(Policy::Delete).map(|request| RestoreRequest { replaces: sim.cluster_id, ..request });
-            for _ in 0..turns {
+            sim.restore = request(Policy::Delete).map(|request| ActiveRestore { replaces: sim.cluster_id, ..request });
+            for _ in 0..rounds {
                 sim.reconcile(Fault::None);
-                sim.breathe();
+                sim.tick();
                 // The new members don't start, because the backup can't be fetched.
-                sim.down = sim.rows.iter().filter(|row| !old.contains(&row.name)).map(|row| row.id).collect();
+                sim.down = sim.entries.iter().filter(|entry| !old.contains(&entry.name)).map(|entry| entry.id).collect();
             }
             sim.restore = None;
-            let settled = sim.settle();
-            assert_eq!((settled.situation.phase, id(&sim)), (Phase::Running, before), "after {turns}, {replaced:?}");
-            assert_eq!(sim.records.keys().cloned().collect::<Vec<_>>(), old, "after {turns}, {replaced:?}");
+            let settled = sim.converge();
+            assert_eq!((settled.summary.phase, id(&sim)), (Phase::Running, before), "after {rounds}, {replaced:?}");
+            assert_eq!(sim.etcd_members.keys().cloned().collect::<Vec<_>>(), old, "after {rounds}, {replaced:?}");
         }
     }
 
     /// The cluster of the first EtcdRestore has served, but its old members still exist when the second EtcdRestore starts.
     #[test]
     fn cancelled_second_restore_rolls_back_to_first_restore() {
-        for turns in 0..12 {
-            let mut sim = Sim::settled(3);
+        for rounds in 0..12 {
+            let mut sim = Sim::converged(3);
             sim.restore =
-                request(Policy::Retain).map(|request| RestoreRequest { uid: "earlier".to_owned(), ..request });
-            while sim.kinds().iter().filter(|kind| **kind == "Promote").count() < 4 {
-                sim.breathe();
+                request(Policy::Retain).map(|request| ActiveRestore { uid: "earlier".to_owned(), ..request });
+            while sim.step_kinds().iter().filter(|kind| **kind == "Promote").count() < 4 {
+                sim.tick();
                 sim.reconcile(Fault::None);
             }
             let (served, before) = (id(&sim), sim.world());
             assert_eq!((before.retired.len(), before.members.len()), (3, 3));
-            sim.restore = request(Policy::Delete).map(|request| RestoreRequest { replaces: sim.cluster_id, ..request });
-            for _ in 0..turns {
+            sim.restore = request(Policy::Delete).map(|request| ActiveRestore { replaces: sim.cluster_id, ..request });
+            for _ in 0..rounds {
                 sim.reconcile(Fault::None);
-                sim.breathe();
+                sim.tick();
                 sim.down = sim
-                    .rows
+                    .entries
                     .iter()
-                    .filter(|row| before.members.iter().all(|old| old.name() != row.name))
-                    .map(|row| row.id)
+                    .filter(|entry| before.members.iter().all(|old| old.name() != entry.name))
+                    .map(|entry| entry.id)
                     .collect();
             }
             sim.restore = None;
-            let settled = sim.settle();
-            assert_eq!((settled.situation.phase, id(&sim)), (Phase::Running, served), "after {turns}");
+            let settled = sim.converge();
+            assert_eq!((settled.summary.phase, id(&sim)), (Phase::Running, served), "after {rounds}");
             assert!(
-                sim.records.keys().eq(before.members.iter().map(Member::name).collect::<Vec<_>>().iter()),
-                "after {turns}"
+                sim.etcd_members.keys().eq(before.members.iter().map(Member::name).collect::<Vec<_>>().iter()),
+                "after {rounds}"
             );
             assert!(
-                before.retired.iter().all(|old| sim.volumes.contains_key(&name::volume(&old.name()))),
-                "after {turns}"
+                before.retired.iter().all(|old| sim.pvcs.contains_key(&name::pvc(&old.name()))),
+                "after {rounds}"
             );
         }
     }
 
     /// Returns a cluster in which the first member of an EtcdRestore has just formed the new cluster. The status doesn't say that yet.
-    fn formed_anew(mut sim: Sim) -> Sim {
+    fn just_restored(mut sim: Sim) -> Sim {
         sim.restore = request(Policy::Retain);
         while sim.cluster_id == CLUSTER_ID {
             sim.reconcile(Fault::None);
-            sim.breathe();
+            sim.tick();
         }
         sim
     }
@@ -288,13 +288,13 @@ mod tests {
     /// The operator is killed before it writes the new cluster id to the status.
     #[test]
     fn restore_cancelled_after_serving_keeps_new_cluster() {
-        let mut sim = formed_anew(Sim::settled(3));
+        let mut sim = just_restored(Sim::converged(3));
         let before = sim.cluster.status.clone();
-        let takes_clients = |sim: &Sim| {
+        let serves_clients = |sim: &Sim| {
             let world = sim.world();
-            presence::takes_clients(&world, &sim.view(), &world.members[0])
+            pods::serves_clients(&world, &sim.view(), &world.members[0])
         };
-        while !takes_clients(&sim) {
+        while !serves_clients(&sim) {
             assert_eq!(id(&sim), format!("{CLUSTER_ID:x}"));
             sim.reconcile(Fault::None);
             let conditions = &sim.cluster.status.as_ref().unwrap().conditions;
@@ -302,65 +302,65 @@ mod tests {
         }
         sim.cluster.status = before;
         sim.restore = None;
-        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
         assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
     }
 
     #[test]
     fn restore_cancelled_without_old_members_keeps_new_cluster() {
-        let mut sim = Sim::settled(3);
-        sim.records.clear();
+        let mut sim = Sim::converged(3);
+        sim.etcd_members.clear();
         sim.pods.clear();
-        let mut sim = formed_anew(sim);
+        let mut sim = just_restored(sim);
         sim.restore = None;
-        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
         assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
     }
 
     /// While the cluster is paused, the operator routes no clients to the new members, but still writes the status.
     #[test]
     fn restore_cancelled_while_paused_rolls_back() {
-        let mut sim = formed_anew(Sim::settled(3));
+        let mut sim = just_restored(Sim::converged(3));
         sim.cluster.spec.paused = true;
         sim.reconcile(Fault::None);
         sim.restore = None;
         sim.cluster.spec.paused = false;
-        assert_eq!(sim.settle().situation.phase, Phase::Running);
+        assert_eq!(sim.converge().summary.phase, Phase::Running);
         assert_eq!(id(&sim), format!("{CLUSTER_ID:x}"));
     }
 
     #[test]
     fn member_with_fetched_backup_starts_without_store_access() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         sim.restore = request(Policy::Retain);
-        while sim.kinds().last() != Some(&"Intend") || sim.world().retired.is_empty() {
-            sim.breathe();
+        while sim.step_kinds().last() != Some(&"Intend") || sim.world().retired.is_empty() {
+            sim.tick();
             sim.reconcile(Fault::None);
         }
         let mut world = sim.world();
-        world.from = From::Missing(Lack::until_made("there is no Secret".to_owned()));
-        let mut newcomer = world.members[0].clone();
-        assert!(!presence::lacks_pod(&world, &newcomer) && !presence::wants_volume(&world, &newcomer));
-        let mut claim = volume::claim(&world.cluster, &newcomer.object);
-        claim.labels_mut().insert(label::RESTORE.to_owned(), "r".to_owned());
-        newcomer.volume = Some(claim);
-        assert!(presence::lacks_pod(&world, &newcomer));
-        assert_eq!(presence::pod_of(&world, &newcomer).spec.unwrap().init_containers, None);
+        world.bootstrap_source = BootstrapSource::Missing(MissingSource::pending("there is no Secret".to_owned()));
+        let mut new_member = world.members[0].clone();
+        assert!(!pods::needs_pod(&world, &new_member) && !pods::needs_pvc(&world, &new_member));
+        let mut pvc = volume::pvc(&world.cluster, &new_member.object);
+        pvc.labels_mut().insert(label::RESTORE.to_owned(), "r".to_owned());
+        new_member.pvc = Some(pvc);
+        assert!(pods::needs_pod(&world, &new_member));
+        assert_eq!(pods::desired_pod(&world, &new_member).spec.unwrap().init_containers, None);
     }
 
     /// An EtcdRestore that is reconciled together with the simulated cluster.
-    struct Restore {
+    struct SimRestore {
         object: EtcdRestore,
-        fetch: Outcome,
+        fetch: JobOutcome,
         /// Id of the cluster whose data is replaced.
         replaces: u64,
     }
 
-    impl Restore {
-        fn of(sim: &Sim) -> Self {
+    impl SimRestore {
+        fn new(sim: &Sim) -> Self {
             let spec = json!({"clusterName": "a", "origin": {"backupName": "b"}, "confirm": id(sim)});
             let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdRestore", "metadata": {"name": "r", "uid": "restore"}, "spec": spec});
-            Self { object: serde_json::from_value(object).unwrap(), fetch: Outcome::Absent, replaces: sim.cluster_id }
+            Self { object: serde_json::from_value(object).unwrap(), fetch: JobOutcome::Absent, replaces: sim.cluster_id }
         }
 
         fn phase(&self) -> Option<restore::Phase> {
@@ -369,38 +369,38 @@ mod tests {
 
         fn reconcile(&mut self, sim: &mut Sim) {
             let world = sim.world();
-            let first = desired::member::first_under(&sim.cluster, "restore");
-            let volume = name::volume(&first.name_any());
+            let first = desired::member::first_for_restore(&sim.cluster, "restore");
+            let volume = name::pvc(&first.name_any());
             let member = world.members.iter().find(|member| member.name() == first.name_any());
             let all = world.members.iter().chain(&world.retired);
-            let ending =
+            let terminating =
                 all.filter(|one| one.object.spec.incarnation.as_deref() != Some("restore") && one.would_lose_data());
-            let seen = Seen {
+            let observed = ObservedRestore {
                 restore: &self.object,
                 cluster: Some(&sim.cluster),
                 other: None,
                 missing: None,
                 source: None,
                 fetch: self.fetch.clone(),
-                copy: Copy::of(sim.volumes.get(&volume), member, restore_request::is_at_work(&self.object)),
+                target_pvc: TargetPvc::new(sim.pvcs.get(&volume), member, restore_request::is_in_progress(&self.object)),
                 retired: world.retired.len(),
-                ending: ending.map(Member::name).collect(),
+                terminating: terminating.map(Member::name).collect(),
                 unused: Vec::new(),
                 now: sim.now,
             };
-            let restore_request::Decision { fetch, status } = restore_request::next(&seen);
+            let restore_request::RestoreDecision { fetch, status } = restore_request::next(&observed);
             match fetch {
-                Fetch::Leave => {}
-                Fetch::Begin => {
-                    let claim = volume::claim_under(&self.object, &sim.cluster, &first).unwrap();
-                    sim.volumes.insert(volume, claim);
-                    self.fetch = Outcome::Succeeded(None);
+                FetchAction::Nothing => {}
+                FetchAction::Start => {
+                    let pvc = volume::pvc_for_restore(&self.object, &sim.cluster, &first).unwrap();
+                    sim.pvcs.insert(volume, pvc);
+                    self.fetch = JobOutcome::Succeeded(None);
                 }
-                Fetch::Discard => self.fetch = Outcome::Absent,
+                FetchAction::Discard => self.fetch = JobOutcome::Absent,
             }
             self.object.status = Some(status);
-            let request = request(Policy::Retain).map(|request| RestoreRequest { replaces: self.replaces, ..request });
-            sim.restore = request.filter(|_| restore_request::is_at_work(&self.object));
+            let request = request(Policy::Retain).map(|request| ActiveRestore { replaces: self.replaces, ..request });
+            sim.restore = request.filter(|_| restore_request::is_in_progress(&self.object));
         }
     }
 
@@ -414,29 +414,29 @@ mod tests {
             replicas in 1..4i32,
             replaced in prop::option::of(0..3_usize),
         ) {
-            let mut sim = replaced.map_or_else(|| Sim::settled(replicas), |replaced| restored_before(replicas, replaced));
-            sim.keeps_disks = true;
+            let mut sim = replaced.map_or_else(|| Sim::converged(replicas), |replaced| restored_before(replicas, replaced));
+            sim.can_retain_pvs = true;
             let next = format!("{:x}", sim.cluster_id + 1);
-            let mut restore = Restore::of(&sim);
-            let mut turn = |sim: &mut Sim| {
+            let mut restore = SimRestore::new(&sim);
+            let mut run_round = |sim: &mut Sim| {
                 restore.reconcile(sim);
                 for _ in 0..3 {
-                    sim.breathe();
-                    let message = sim.reconcile(Fault::None).situation.message;
+                    sim.tick();
+                    let message = sim.reconcile(Fault::None).summary.message;
                     assert!(!message.contains("spec.recovery.consent"), "no disaster recovery is needed: {message}");
                 }
                 restore.phase()
             };
-            for (turns, which) in events {
-                for _ in 0..turns {
-                    turn(&mut sim);
+            for (rounds, which) in events {
+                for _ in 0..rounds {
+                    run_round(&mut sim);
                 }
-                let claims: Vec<String> = sim.volumes.keys().map(|name| name.replacen("data-", "", 1)).collect();
-                let one = claims.get(which).cloned();
-                sim.delete_claims(&one.map_or(claims, |one| vec![one]));
+                let pvcs: Vec<String> = sim.pvcs.keys().map(|name| name.replacen("data-", "", 1)).collect();
+                let one = pvcs.get(which).cloned();
+                sim.delete_pvcs(&one.map_or(pvcs, |one| vec![one]));
             }
-            let ends = (0..300).any(|_| turn(&mut sim) == Some(restore::Phase::Completed));
-            prop_assert!(ends, "{:?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+            let completes = (0..300).any(|_| run_round(&mut sim) == Some(restore::Phase::Completed));
+            prop_assert!(completes, "{:?}", sim.steps.iter().rev().take(10).collect::<Vec<_>>());
             prop_assert_eq!(id(&sim), next);
         }
     }
@@ -446,14 +446,14 @@ mod tests {
 
         #[test]
         fn restore_completes_despite_operator_crashes(
-            faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::Before), Just(Fault::After)], 0..60),
+            faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::CrashBefore), Just(Fault::CrashAfter)], 0..60),
             replicas in 1..5i32,
         ) {
-            let mut sim = Sim::settled(replicas);
+            let mut sim = Sim::converged(replicas);
             sim.restore = request(Policy::Retain);
             run(&mut sim, faults);
             let wanted = usize::try_from(replicas).unwrap();
-            prop_assert_eq!((sim.records.len(), sim.rows.len(), sim.volumes.len()), (wanted, wanted, 2 * wanted));
+            prop_assert_eq!((sim.etcd_members.len(), sim.entries.len(), sim.pvcs.len()), (wanted, wanted, 2 * wanted));
             prop_assert_eq!(id(&sim), format!("{:x}", CLUSTER_ID + 1));
         }
     }

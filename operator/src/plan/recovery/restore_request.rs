@@ -9,30 +9,30 @@ use crate::crd::bootstrap::Origin;
 use crate::crd::restore::{EtcdRestore, EtcdRestoreStatus, Phase, RESTORED};
 use crate::crd::storage::{Medium, Policy};
 use crate::crd::{EtcdCluster, status};
-use crate::desired::backup::origin::Lack;
-use crate::observe::job::{Failure, Outcome};
+use crate::desired::backup::origin::MissingSource;
+use crate::observe::job::{Failure, JobOutcome};
 use crate::observe::{Member, pod};
 use crate::plan::backup::JOB_REFUSED;
 use crate::plan::readiness::{self, Readiness};
 
 /// Observed state of an EtcdRestore and its target cluster.
-pub struct Seen<'a> {
+pub struct ObservedRestore<'a> {
     pub restore: &'a EtcdRestore,
     pub cluster: Option<&'a EtcdCluster>,
     /// Name of another EtcdRestore for this cluster that goes first.
     pub other: Option<String>,
     /// Reason why the backup isn't available.
-    pub missing: Option<Lack>,
+    pub missing: Option<MissingSource>,
     /// The EtcdBackup as JSON, for the status.
     pub source: Option<String>,
     /// State of the Job that fetches the backup's data into the volume of the first new member.
-    pub fetch: Outcome,
+    pub fetch: JobOutcome,
     /// State of the first new member's PVC.
-    pub copy: Copy,
+    pub target_pvc: TargetPvc,
     /// Number of old members that are retired but not deleted yet.
     pub retired: usize,
     /// Deleted PVCs of old members. Kubernetes keeps them until their pods terminate.
-    pub ending: Vec<String>,
+    pub terminating: Vec<String>,
     /// PVCs that no member uses.
     pub unused: Vec<String>,
     pub now: Timestamp,
@@ -40,100 +40,100 @@ pub struct Seen<'a> {
 
 /// State of the PVC into which the backup is fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Copy {
+pub enum TargetPvc {
     /// The PVC exists, the new member already runs with it, or the cluster stores its data in memory.
-    Held,
+    Present,
     Missing,
     /// The PVC is being deleted, or the member of an earlier attempt still exists. Nothing can be fetched yet.
-    Ending,
+    Terminating,
 }
 
-impl Copy {
-    /// `member` is the first new member, if its EtcdMember exists. `has_begun` is true once the restore may create that
+impl TargetPvc {
+    /// `member` is the first new member, if its EtcdMember exists. `has_started` is true once the restore may create that
     /// member.
-    pub fn of(claim: Option<&PersistentVolumeClaim>, member: Option<&Member>, has_begun: bool) -> Self {
+    pub fn new(pvc: Option<&PersistentVolumeClaim>, member: Option<&Member>, has_started: bool) -> Self {
         // A running pod keeps its volume even if the PVC was deleted.
-        let is_held = member.and_then(|member| member.pod.as_ref()).is_some_and(pod::has_run);
-        match claim {
-            _ if has_begun && is_held => Self::Held,
-            _ if !has_begun && member.is_some() => Self::Ending,
+        let is_mounted = member.and_then(|member| member.pod.as_ref()).is_some_and(pod::has_run);
+        match pvc {
+            _ if has_started && is_mounted => Self::Present,
+            _ if !has_started && member.is_some() => Self::Terminating,
             None => Self::Missing,
-            Some(claim) if claim.metadata.deletion_timestamp.is_some() => Self::Ending,
-            Some(_) => Self::Held,
+            Some(pvc) if pvc.metadata.deletion_timestamp.is_some() => Self::Terminating,
+            Some(_) => Self::Present,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fetch {
-    Leave,
+pub enum FetchAction {
+    Nothing,
     /// Creates the PVC, and the Job that fetches the backup into it.
-    Begin,
+    Start,
     /// Deletes the Job, so that another one can be created.
     Discard,
 }
 
 #[derive(Debug)]
-pub struct Decision {
-    pub fetch: Fetch,
+pub struct RestoreDecision {
+    pub fetch: FetchAction,
     pub status: EtcdRestoreStatus,
 }
 
-pub fn next(seen: &Seen<'_>) -> Decision {
-    let before = seen.restore.status.clone().unwrap_or_default();
+pub fn next(observed: &ObservedRestore<'_>) -> RestoreDecision {
+    let before = observed.restore.status.clone().unwrap_or_default();
     match before.phase {
         Some(Phase::Completed | Phase::Failed) => {
-            Decision { fetch: Fetch::Leave, status: ended(seen.restore, seen.now) }
+            RestoreDecision { fetch: FetchAction::Nothing, status: keep_result(observed.restore, observed.now) }
         }
-        Some(Phase::Restoring) => follow(seen, before),
-        None | Some(Phase::Pending | Phase::Checking) => prepare(seen, before),
+        Some(Phase::Restoring) => track_progress(observed, before),
+        None | Some(Phase::Pending | Phase::Checking) => prepare(observed, before),
     }
 }
 
 /// Returns the final status if the restore has nothing left to do. An EtcdRestore that comes from a Kubernetes backup
 /// runs only if its original, whose status is `saved`, never started.
-pub fn result(restore: &EtcdRestore, saved: Option<EtcdRestoreStatus>, now: Timestamp) -> Option<EtcdRestoreStatus> {
+pub fn final_status(restore: &EtcdRestore, saved: Option<EtcdRestoreStatus>, now: Timestamp) -> Option<EtcdRestoreStatus> {
     let own = restore.status.clone().filter(|status| status.phase.is_some());
     let is_own = own.is_some();
     let status = own.or(saved)?;
     match status.phase? {
-        Phase::Completed | Phase::Failed => Some(ended(&EtcdRestore { status: Some(status), ..restore.clone() }, now)),
+        Phase::Completed | Phase::Failed => Some(keep_result(&EtcdRestore { status: Some(status), ..restore.clone() }, now)),
         Phase::Checking | Phase::Restoring if !is_own => {
             let message = "create another EtcdRestore: this one was restored from a Kubernetes backup while it ran";
-            Some(describe(restore, status, now, Phase::Failed, ("ResultUnknown", message.to_owned())))
+            Some(build_status(restore, status, now, Phase::Failed, ("ResultUnknown", message.to_owned())))
         }
         Phase::Pending | Phase::Checking | Phase::Restoring => None,
     }
 }
 
 /// Keeps the result of a finished restore, but updates `observedGeneration`, because some spec fields are mutable.
-fn ended(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
+fn keep_result(restore: &EtcdRestore, now: Timestamp) -> EtcdRestoreStatus {
     let status = restore.status.clone().unwrap_or_default();
     let Some(phase) = status.phase else { return status };
     let restored = status.conditions.iter().find(|condition| condition.type_ == RESTORED);
     let reason = restored.map_or_else(|| format!("{phase:?}"), |restored| restored.reason.clone());
     let message = status.message.clone().unwrap_or_default();
-    describe(restore, status, now, phase, (&reason, message))
+    build_status(restore, status, now, phase, (&reason, message))
 }
 
 /// Checks the preconditions and fetches the backup, without changing the cluster.
-fn prepare(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
-    if let Err(Obstacle { phase, reason, message }) = check(seen) {
-        return say(seen, before, phase, reason, message);
+fn prepare(observed: &ObservedRestore<'_>, before: EtcdRestoreStatus) -> RestoreDecision {
+    if let Err(Blocker { phase, reason, message }) = check_preconditions(observed) {
+        return set_phase(observed, before, phase, reason, message);
     }
-    let source = before.source.clone().or_else(|| seen.source.clone());
-    fetch(seen, EtcdRestoreStatus { source, ..before })
+    let source = before.source.clone().or_else(|| observed.source.clone());
+    fetch(observed, EtcdRestoreStatus { source, ..before })
 }
 
 /// Why a restore can't start.
-struct Obstacle {
+struct Blocker {
     /// `Pending` if the restore starts once the cause is fixed. `Failed` if the user must create another EtcdRestore.
     phase: Phase,
     reason: &'static str,
     message: String,
 }
 
-impl Obstacle {
+impl Blocker {
     fn pending(reason: &'static str, message: String) -> Self {
         Self { phase: Phase::Pending, reason, message }
     }
@@ -143,203 +143,203 @@ impl Obstacle {
     }
 }
 
-fn check(seen: &Seen<'_>) -> Result<(), Obstacle> {
-    let (cluster, id) = find_cluster(seen)?;
-    check_kind(seen, cluster)?;
-    check_confirmation(seen, &id)?;
-    check_idle(seen, cluster)?;
-    check_backup(seen)
+fn check_preconditions(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
+    let (cluster, id) = find_cluster(observed)?;
+    check_supported(observed, cluster)?;
+    check_confirmation(observed, &id)?;
+    check_idle(observed, cluster)?;
+    check_backup(observed)
 }
 
 /// Returns the cluster and its id.
-fn find_cluster<'a>(seen: &Seen<'a>) -> Result<(&'a EtcdCluster, String), Obstacle> {
-    let name = &seen.restore.spec.cluster_name;
-    let Some(cluster) = seen.cluster else {
-        let lack = Lack::misspelt(format!("there is no EtcdCluster {name} in this namespace"));
-        if !lack.is_final(seen.restore.metadata.creation_timestamp.as_ref(), seen.now) {
-            return Err(Obstacle::pending("ClusterMissing", lack.why));
+fn find_cluster<'a>(observed: &ObservedRestore<'a>) -> Result<(&'a EtcdCluster, String), Blocker> {
+    let name = &observed.restore.spec.cluster_name;
+    let Some(cluster) = observed.cluster else {
+        let unavailable = MissingSource::not_found(format!("there is no EtcdCluster {name} in this namespace"));
+        if !unavailable.is_final(observed.restore.metadata.creation_timestamp.as_ref(), observed.now) {
+            return Err(Blocker::pending("ClusterMissing", unavailable.why));
         }
         let message = format!(
             "{}; create another EtcdRestore with the name of one that `kubectl get etcdclusters` shows",
-            lack.why
+            unavailable.why
         );
-        return Err(Obstacle::failed("ClusterMissing", message));
+        return Err(Blocker::failed("ClusterMissing", message));
     };
     let id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
-    let id = id.ok_or_else(|| Obstacle::pending("ClusterMissing", format!("EtcdCluster {name} has not formed yet")))?;
+    let id = id.ok_or_else(|| Blocker::pending("ClusterMissing", format!("EtcdCluster {name} has not formed yet")))?;
     Ok((cluster, id))
 }
 
 /// Rejects clusters that don't support an in-place restore.
-fn check_kind(seen: &Seen<'_>, cluster: &EtcdCluster) -> Result<(), Obstacle> {
+fn check_supported(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(), Blocker> {
     if cluster.spec.spanning().is_some() {
         let message = "spec.clusterName: this cluster has members in other Kubernetes clusters, which would continue with the old data; create a new \
                        cluster with bootstrap.restore"
             .to_owned();
-        return Err(Obstacle::failed("InvalidSpec", message));
+        return Err(Blocker::failed("InvalidSpec", message));
     }
-    if cluster.spec.storage.medium == Medium::Memory && seen.restore.spec.old_volumes == Policy::Retain {
+    if cluster.spec.storage.medium == Medium::Memory && observed.restore.spec.old_volumes == Policy::Retain {
         let message = "spec.oldVolumes: the cluster's storage.medium is Memory, so its old data can't be kept; to accept that, create another EtcdRestore with oldVolumes Delete"
             .to_owned();
-        return Err(Obstacle::failed("InvalidSpec", message));
+        return Err(Blocker::failed("InvalidSpec", message));
     }
     Ok(())
 }
 
 /// Checks that the user has named the cluster whose data will be lost.
-fn check_confirmation(seen: &Seen<'_>, id: &str) -> Result<(), Obstacle> {
-    let spec = &seen.restore.spec;
+fn check_confirmation(observed: &ObservedRestore<'_>, id: &str) -> Result<(), Blocker> {
+    let spec = &observed.restore.spec;
     if spec.confirm.as_deref() == Some(id) {
         return Ok(());
     }
-    let given = spec.confirm.as_ref().map(|given| format!(" (it says {given:?})")).unwrap_or_default();
+    let provided = spec.confirm.as_ref().map(|provided| format!(" (it says {provided:?})")).unwrap_or_default();
     let message = format!(
-        "set spec.confirm to {id:?}{given}: all data of cluster {} is then replaced by the backup's. Later writes are only on the old \
+        "set spec.confirm to {id:?}{provided}: all data of cluster {} is then replaced by the backup's. Later writes are only on the old \
          members' PVCs, which spec.oldVolumes keeps or deletes",
         spec.cluster_name
     );
-    Err(Obstacle::pending("ConfirmationMissing", message))
+    Err(Blocker::pending("ConfirmationMissing", message))
 }
 
 /// Checks that nothing else changes the cluster.
-fn check_idle(seen: &Seen<'_>, cluster: &EtcdCluster) -> Result<(), Obstacle> {
-    if let Some(other) = &seen.other {
+fn check_idle(observed: &ObservedRestore<'_>, cluster: &EtcdCluster) -> Result<(), Blocker> {
+    if let Some(other) = &observed.other {
         let message = format!("EtcdRestore {other} is in progress for this cluster");
-        return Err(Obstacle::pending("WaitingForAnother", message));
+        return Err(Blocker::pending("WaitingForAnother", message));
     }
     if cluster.spec.paused || cluster.spec.replicas == 0 {
         let message = "the cluster is paused or hibernated: unpause or resume it first".to_owned();
-        return Err(Obstacle::pending("ClusterPaused", message));
+        return Err(Blocker::pending("ClusterPaused", message));
     }
     let migration = cluster.status.as_ref().and_then(|status| status.migration.as_ref());
     if migration.is_some_and(|one| one.phase != status::MigrationPhase::Done) {
         let message = "the cluster still follows another etcd: set its spec.cutOver first".to_owned();
-        return Err(Obstacle::pending("Migrating", message));
+        return Err(Blocker::pending("Migrating", message));
     }
     Ok(())
 }
 
-fn check_backup(seen: &Seen<'_>) -> Result<(), Obstacle> {
+fn check_backup(observed: &ObservedRestore<'_>) -> Result<(), Blocker> {
     // Once the Job exists, it needs neither the EtcdBackup nor the Secrets.
-    let Some(lack) = seen.missing.as_ref().filter(|_| seen.fetch == Outcome::Absent) else { return Ok(()) };
-    if !lack.is_final(seen.restore.metadata.creation_timestamp.as_ref(), seen.now) {
-        return Err(Obstacle::pending("BackupMissing", lack.why.clone()));
+    let Some(unavailable) = observed.missing.as_ref().filter(|_| observed.fetch == JobOutcome::Absent) else { return Ok(()) };
+    if !unavailable.is_final(observed.restore.metadata.creation_timestamp.as_ref(), observed.now) {
+        return Err(Blocker::pending("BackupMissing", unavailable.why.clone()));
     }
     let message = format!(
         "{}, and the cluster was left as it is; create another EtcdRestore with a backup that `kubectl get etcdbackups` shows as Completed",
-        lack.why
+        unavailable.why
     );
-    Err(Obstacle::failed("BackupMissing", message))
+    Err(Blocker::failed("BackupMissing", message))
 }
 
 /// Decides what happens next with the Job that fetches the backup's data.
-fn fetch(seen: &Seen<'_>, before: EtcdRestoreStatus) -> Decision {
-    let fetching = |trouble: &str| {
-        let message = format!("the backup's data is being fetched, and the cluster continues to serve{trouble}");
-        say(seen, before.clone(), Phase::Checking, "Checking", message)
+fn fetch(observed: &ObservedRestore<'_>, before: EtcdRestoreStatus) -> RestoreDecision {
+    let fetching = |problem: &str| {
+        let message = format!("the backup's data is being fetched, and the cluster continues to serve{problem}");
+        set_phase(observed, before.clone(), Phase::Checking, "Checking", message)
     };
-    match &seen.fetch {
-        Outcome::Absent if seen.copy == Copy::Ending => {
+    match &observed.fetch {
+        JobOutcome::Absent if observed.target_pvc == TargetPvc::Terminating => {
             fetching(" (waiting until the PVC of an earlier attempt is gone)")
         }
-        Outcome::Absent => Decision { fetch: Fetch::Begin, ..fetching("") },
-        Outcome::Running { .. } | Outcome::Succeeded(_) if seen.copy != Copy::Held => {
-            Decision { fetch: Fetch::Discard, ..fetching(" (again, because its PVC was deleted)") }
+        JobOutcome::Absent => RestoreDecision { fetch: FetchAction::Start, ..fetching("") },
+        JobOutcome::Running { .. } | JobOutcome::Succeeded(_) if observed.target_pvc != TargetPvc::Present => {
+            RestoreDecision { fetch: FetchAction::Discard, ..fetching(" (again, because its PVC was deleted)") }
         }
-        Outcome::Running { failed, trouble } => {
-            let trouble = trouble.as_ref().map(|trouble| format!(" ({trouble}; {failed} attempts failed)"));
-            fetching(&trouble.unwrap_or_default())
+        JobOutcome::Running { failed, problem } => {
+            let problem = problem.as_ref().map(|problem| format!(" ({problem}; {failed} attempts failed)"));
+            fetching(&problem.unwrap_or_default())
         }
-        Outcome::Succeeded(_) if would_lose_data(seen) => say(
-            seen,
+        JobOutcome::Succeeded(_) if would_lose_data(observed) => set_phase(
+            observed,
             before,
             Phase::Checking,
             "Checking",
-            format!("the backup's data has been fetched; {}", waits(seen)),
+            format!("the backup's data has been fetched; {}", terminating_pvcs_message(observed)),
         ),
-        Outcome::Succeeded(report) => {
+        JobOutcome::Succeeded(report) => {
             let restored = report.as_ref().and_then(|report| report.get("restored"));
             let mut status = before;
             status.restored = restored.and_then(|restored| serde_json::from_value(restored.clone()).ok());
-            status.started = Some(Time(seen.now));
+            status.started = Some(Time(observed.now));
             let message = "the backup's data has been fetched; the old members are being stopped".to_owned();
-            say(seen, status, Phase::Restoring, "Restoring", message)
+            set_phase(observed, status, Phase::Restoring, "Restoring", message)
         }
-        Outcome::Failed(Failure { reason, message, .. }) => {
+        JobOutcome::Failed(Failure { reason, message, .. }) => {
             let message = format!(
                 "the backup can't be used, and the cluster was left as it is: {message}; an EtcdRestore can't be changed: create another one when \
                  the problem is solved"
             );
             // Delete the Job, because its pods would block the deletion of the unneeded PVC.
-            Decision { fetch: Fetch::Discard, ..say(seen, before, Phase::Failed, reason, message) }
+            RestoreDecision { fetch: FetchAction::Discard, ..set_phase(observed, before, Phase::Failed, reason, message) }
         }
     }
 }
 
 /// Returns the status of a restore whose Job or PVC the API server has rejected. Retrying can't fix an invalid object,
 /// so that fails the restore.
-pub fn refused(seen: &Seen<'_>, is_invalid: bool, words: &str) -> EtcdRestoreStatus {
-    let before = seen.restore.status.clone().unwrap_or_default();
+pub fn refused(observed: &ObservedRestore<'_>, is_invalid: bool, error: &str) -> EtcdRestoreStatus {
+    let before = observed.restore.status.clone().unwrap_or_default();
     let phase = if is_invalid { Phase::Failed } else { Phase::Pending };
     let message =
-        format!("the backup's data can't be fetched, and the cluster was left as it is: Kubernetes refuses: {words}");
-    say(seen, before, phase, JOB_REFUSED, message).status
+        format!("the backup's data can't be fetched, and the cluster was left as it is: Kubernetes refuses: {error}");
+    set_phase(observed, before, phase, JOB_REFUSED, message).status
 }
 
 /// Returns whether stopping the old members would delete data that `spec.oldVolumes` should retain.
-fn would_lose_data(seen: &Seen<'_>) -> bool {
-    seen.restore.spec.old_volumes == Policy::Retain && !seen.ending.is_empty()
+fn would_lose_data(observed: &ObservedRestore<'_>) -> bool {
+    observed.restore.spec.old_volumes == Policy::Retain && !observed.terminating.is_empty()
 }
 
-fn waits(seen: &Seen<'_>) -> String {
+fn terminating_pvcs_message(observed: &ObservedRestore<'_>) -> String {
     format!(
         "PVCs of the old members were deleted ({}): the restore waits until other members, whose PVCs can be kept, have replaced them",
-        seen.ending.join(", ")
+        observed.terminating.join(", ")
     )
 }
 
-fn follow(seen: &Seen<'_>, mut before: EtcdRestoreStatus) -> Decision {
-    let spec = &seen.restore.spec;
-    let Some(cluster) = seen.cluster else {
+fn track_progress(observed: &ObservedRestore<'_>, mut before: EtcdRestoreStatus) -> RestoreDecision {
+    let spec = &observed.restore.spec;
+    let Some(cluster) = observed.cluster else {
         let message = format!(
             "EtcdCluster {} was deleted while its data was being replaced; create it again with bootstrap.restore to get the backup's data",
             spec.cluster_name
         );
-        return say(seen, before, Phase::Failed, "ClusterMissing", message);
+        return set_phase(observed, before, Phase::Failed, "ClusterMissing", message);
     };
     let status = cluster.status.clone().unwrap_or_default();
     let is_new = status.cluster_id.is_some() && status.cluster_id != spec.confirm;
     // Delete the Job, because its pod would block a later deletion of the PVC.
-    let fetch = if is_new && seen.fetch != Outcome::Absent { Fetch::Discard } else { Fetch::Leave };
-    if is_new && status.phase == Some(status::Phase::Running) && seen.retired == 0 {
-        before.finished = Some(Time(seen.now));
-        let kept = match (spec.old_volumes, seen.unused.is_empty()) {
+    let fetch = if is_new && observed.fetch != JobOutcome::Absent { FetchAction::Discard } else { FetchAction::Nothing };
+    if is_new && status.phase == Some(status::Phase::Running) && observed.retired == 0 {
+        before.finished = Some(Time(observed.now));
+        let kept = match (spec.old_volumes, observed.unused.is_empty()) {
             (Policy::Delete, _) => String::new(),
-            (Policy::Retain, false) => format!("; PVCs that no member uses are kept: {}", seen.unused.join(", ")),
+            (Policy::Retain, false) => format!("; PVCs that no member uses are kept: {}", observed.unused.join(", ")),
             (Policy::Retain, true) => {
                 "; no volume of the old members is left, because their PVCs were deleted".to_owned()
             }
         };
-        let message = format!("the cluster has the backup's data{kept}{}", old_users(&spec.origin));
-        return Decision { fetch, ..say(seen, before, Phase::Completed, "Completed", message) };
+        let message = format!("the cluster has the backup's data{kept}{}", pitr_auth_warning(&spec.origin));
+        return RestoreDecision { fetch, ..set_phase(observed, before, Phase::Completed, "Completed", message) };
     }
     // Roll back to the old members, as if the EtcdRestore had been deleted. They are retired again after the next
     // fetch.
-    if !is_new && seen.copy != Copy::Held {
+    if !is_new && observed.target_pvc != TargetPvc::Present {
         let message = "the PVC with the backup's data was deleted: the old members serve again, and the data is fetched again";
-        let status = say(seen, before, Phase::Checking, "Checking", message.to_owned()).status;
-        return Decision { fetch: Fetch::Discard, status };
+        let status = set_phase(observed, before, Phase::Checking, "Checking", message.to_owned()).status;
+        return RestoreDecision { fetch: FetchAction::Discard, status };
     }
-    if !is_new && would_lose_data(seen) {
-        return say(seen, before, Phase::Checking, "Checking", waits(seen));
+    if !is_new && would_lose_data(observed) {
+        return set_phase(observed, before, Phase::Checking, "Checking", terminating_pvcs_message(observed));
     }
     let message = status.message.unwrap_or_else(|| "the data of the cluster is being replaced".to_owned());
-    Decision { fetch, ..say(seen, before, Phase::Restoring, "Restoring", message) }
+    RestoreDecision { fetch, ..set_phase(observed, before, Phase::Restoring, "Restoring", message) }
 }
 
 /// Returns a warning to append to the message of a point-in-time restore (PITR). The recorder captures key changes, but
 /// not auth changes.
-pub fn old_users(origin: &Origin) -> &'static str {
+pub fn pitr_auth_warning(origin: &Origin) -> &'static str {
     match &origin.select {
         Some(select) if select.time.is_some() || select.revision.is_some() => {
             "; check users, roles and passwords: they are as at the backup, so users that were deleted after it exist again"
@@ -348,11 +348,11 @@ pub fn old_users(origin: &Origin) -> &'static str {
     }
 }
 
-fn say(seen: &Seen<'_>, status: EtcdRestoreStatus, phase: Phase, reason: &str, message: String) -> Decision {
-    Decision { fetch: Fetch::Leave, status: describe(seen.restore, status, seen.now, phase, (reason, message)) }
+fn set_phase(observed: &ObservedRestore<'_>, status: EtcdRestoreStatus, phase: Phase, reason: &str, message: String) -> RestoreDecision {
+    RestoreDecision { fetch: FetchAction::Nothing, status: build_status(observed.restore, status, observed.now, phase, (reason, message)) }
 }
 
-fn describe(
+fn build_status(
     restore: &EtcdRestore,
     mut status: EtcdRestoreStatus,
     now: Timestamp,
@@ -365,7 +365,7 @@ fn describe(
         Phase::Pending | Phase::Checking | Phase::Restoring => Readiness::InProgress,
     };
     let (before, generation) = (std::mem::take(&mut status.conditions), restore.metadata.generation);
-    status.conditions = readiness::of_work(&before, RESTORED, readiness, (reason, &message), generation, now);
+    status.conditions = readiness::one_shot_conditions(&before, RESTORED, readiness, (reason, &message), generation, now);
     status.observed_generation = generation;
     status.phase = Some(phase);
     status.message = Some(message);
@@ -373,7 +373,7 @@ fn describe(
 }
 
 /// Returns whether the restore has started to change its cluster and hasn't finished.
-pub fn is_at_work(restore: &EtcdRestore) -> bool {
+pub fn is_in_progress(restore: &EtcdRestore) -> bool {
     restore.status.as_ref().is_some_and(|status| status.phase == Some(Phase::Restoring))
 }
 
@@ -389,7 +389,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::desired::backup::origin::{self, Source};
+    use crate::desired::backup::origin::{self, RestoreSource};
     use crate::plan::readiness::tests::kstatus;
 
     fn restore_with(spec: Value, status: Value) -> EtcdRestore {
@@ -405,35 +405,35 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    fn decide(restore: &EtcdRestore, cluster: Option<&EtcdCluster>, change: impl Fn(&mut Seen<'_>)) -> Decision {
+    fn decide(restore: &EtcdRestore, cluster: Option<&EtcdCluster>, change: impl Fn(&mut ObservedRestore<'_>)) -> RestoreDecision {
         let now = "2026-11-28T05:00:10Z".parse().unwrap();
-        let mut seen = Seen {
+        let mut observed = ObservedRestore {
             restore,
             cluster,
             other: None,
             missing: None,
             source: Some("noted".to_owned()),
-            fetch: Outcome::Absent,
-            copy: Copy::Held,
+            fetch: JobOutcome::Absent,
+            target_pvc: TargetPvc::Present,
             retired: 0,
-            ending: Vec::new(),
+            terminating: Vec::new(),
             unused: Vec::new(),
             now,
         };
-        change(&mut seen);
-        next(&seen)
+        change(&mut observed);
+        next(&observed)
     }
 
     #[test]
     fn rejected_job_is_reported_and_invalid_job_fails_restore() {
         let (restore, now) = (restore_with(json!({}), json!({})), "2026-11-28T05:00:10Z".parse().unwrap());
-        let (fetch, copy) = (Outcome::Absent, Copy::Missing);
-        let (ending, unused) = (Vec::new(), Vec::new());
+        let (fetch, target_pvc) = (JobOutcome::Absent, TargetPvc::Missing);
+        let (terminating, unused) = (Vec::new(), Vec::new());
         let (cluster, other, missing, source) = (None, None, None, None);
-        let seen =
-            Seen { restore: &restore, cluster, other, missing, source, fetch, copy, retired: 0, ending, unused, now };
+        let observed =
+            ObservedRestore { restore: &restore, cluster, other, missing, source, fetch, target_pvc, retired: 0, terminating, unused, now };
         for (is_invalid, phase) in [(true, Phase::Failed), (false, Phase::Pending)] {
-            let status = refused(&seen, is_invalid, "must be no more than 63 characters");
+            let status = refused(&observed, is_invalid, "must be no more than 63 characters");
             assert_eq!((status.phase, status.conditions[0].reason.as_str()), (Some(phase), "JobRefused"));
             assert!(status.message.unwrap().ends_with("63 characters"));
         }
@@ -442,40 +442,40 @@ mod tests {
     #[test]
     fn restore_requires_confirmation_and_completed_backup() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
-        let reason = |decision: &Decision| decision.status.conditions[0].reason.clone();
-        for (given, wanted) in
+        let reason = |decision: &RestoreDecision| decision.status.conditions[0].reason.clone();
+        for (provided, wanted) in
             [(json!({}), "set spec.confirm to \"c1\":"), (json!({"confirm": "c2"}), "(it says \"c2\")")]
         {
-            let waits = decide(&restore_with(given, json!({})), Some(&running), |_| {});
-            assert_eq!((reason(&waits).as_str(), waits.fetch), ("ConfirmationMissing", Fetch::Leave));
+            let waits = decide(&restore_with(provided, json!({})), Some(&running), |_| {});
+            assert_eq!((reason(&waits).as_str(), waits.fetch), ("ConfirmationMissing", FetchAction::Nothing));
             assert!(waits.status.message.unwrap().contains(wanted));
         }
-        let given = restore_with(json!({"confirm": "c1"}), json!({}));
-        assert_eq!(reason(&decide(&given, None, |_| {})), "ClusterMissing");
+        let provided = restore_with(json!({"confirm": "c1"}), json!({}));
+        assert_eq!(reason(&decide(&provided, None, |_| {})), "ClusterMissing");
         assert_eq!(
-            reason(&decide(&given, Some(&running), |seen| seen.other = Some("x".to_owned()))),
+            reason(&decide(&provided, Some(&running), |observed| observed.other = Some("x".to_owned()))),
             "WaitingForAnother"
         );
         let waits =
-            decide(&given, Some(&running), |seen| seen.missing = Some(Lack::until_made("no Secret".to_owned())));
+            decide(&provided, Some(&running), |observed| observed.missing = Some(MissingSource::pending("no Secret".to_owned())));
         assert_eq!((waits.status.phase, reason(&waits).as_str()), (Some(Phase::Pending), "BackupMissing"));
         let paused = cluster(json!({"paused": true}), json!({"clusterId": "c1"}));
-        assert_eq!(reason(&decide(&given, Some(&paused), |_| {})), "ClusterPaused");
-        assert_eq!(decide(&given, Some(&running), |_| {}).fetch, Fetch::Begin);
+        assert_eq!(reason(&decide(&provided, Some(&paused), |_| {})), "ClusterPaused");
+        assert_eq!(decide(&provided, Some(&running), |_| {}).fetch, FetchAction::Start);
         let report = json!({"restored": {"revision": 7}});
-        let fetched = decide(&given, Some(&running), |seen| seen.fetch = Outcome::Succeeded(Some(report.clone())));
+        let fetched = decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Succeeded(Some(report.clone())));
         assert_eq!((fetched.status.phase, fetched.status.restored.unwrap().revision), (Some(Phase::Restoring), 7));
         let bad = Failure { reason: "BackupDamaged".to_owned(), message: "part 3".to_owned(), tries: 1 };
-        let failed = decide(&given, Some(&running), |seen| seen.fetch = Outcome::Failed(bad.clone()));
+        let failed = decide(&provided, Some(&running), |observed| observed.fetch = JobOutcome::Failed(bad.clone()));
         assert_eq!((failed.status.phase, reason(&failed).as_str()), (Some(Phase::Failed), "BackupDamaged"));
         assert!(failed.status.message.unwrap().contains("part 3; an EtcdRestore can't be changed: create another one"));
     }
 
     #[test]
     fn restore_completes_when_new_cluster_runs_and_old_members_are_gone() {
-        let given = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
+        let provided = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
         let phase = |cluster: &EtcdCluster, retired: usize| {
-            decide(&given, Some(cluster), |seen| seen.retired = retired).status.phase
+            decide(&provided, Some(cluster), |observed| observed.retired = retired).status.phase
         };
         let old = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         assert_eq!(phase(&old, 0), Some(Phase::Restoring));
@@ -492,8 +492,8 @@ mod tests {
             kstatus(restore.metadata.generation, &decide(restore, cluster, |_| {}).status)
         };
         assert_eq!(verdict(&restore_with(json!({}), json!({})), Some(&running)), "InProgress");
-        let given = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
-        assert_eq!((verdict(&given, Some(&running)), verdict(&given, None)), ("Current", "Failed"));
+        let provided = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
+        assert_eq!((verdict(&provided, Some(&running)), verdict(&provided, None)), ("Current", "Failed"));
         // The user has changed the spec since the restore finished.
         let mut ended = restore_with(json!({"confirm": "c1"}), json!({"phase": "Completed", "observedGeneration": 1}));
         ended.metadata.generation = Some(2);
@@ -507,50 +507,50 @@ mod tests {
         assert_eq!(kept.status.phase, Some(Phase::Failed));
         assert!(kept.status.message.unwrap().contains("spec.oldVolumes"));
         let agreed = restore_with(json!({"confirm": "c1", "oldVolumes": "Delete"}), json!({}));
-        assert_eq!(decide(&agreed, Some(&memory), |_| {}).fetch, Fetch::Begin);
+        assert_eq!(decide(&agreed, Some(&memory), |_| {}).fetch, FetchAction::Start);
     }
 
     #[test]
     fn failed_or_missing_backup_fails_restore_with_remedy() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
         let origin = serde_json::from_value(json!({"backupName": "b"})).unwrap();
-        let lack = |backup: Option<Value>| {
+        let unavailable = |backup: Option<Value>| {
             let backup = backup.map(|status| {
             let object = json!({"apiVersion": "quorate.io/v1alpha1", "kind": "EtcdBackup", "metadata": {"name": "b"},
                 "spec": {"clusterName": "a", "store": {"s3": {"bucket": "c"}}}, "status": status});
             serde_json::from_value(object).unwrap()
         });
-            Source::of(&origin, &running, backup.as_ref()).unwrap_err()
+            RestoreSource::from_origin(&origin, &running, backup.as_ref()).unwrap_err()
         };
-        let phase_after = |seconds: i64, lack: Lack| {
-            let mut given = restore_with(json!({"confirm": "c1"}), json!({}));
+        let phase_after = |seconds: i64, unavailable: MissingSource| {
+            let mut provided = restore_with(json!({"confirm": "c1"}), json!({}));
             let now: Timestamp = "2026-11-28T05:00:10Z".parse().unwrap();
-            given.metadata.creation_timestamp = Some(Time(now - jiff::SignedDuration::from_secs(seconds)));
-            let decision = decide(&given, Some(&running), |seen| seen.missing = Some(lack.clone()));
+            provided.metadata.creation_timestamp = Some(Time(now - jiff::SignedDuration::from_secs(seconds)));
+            let decision = decide(&provided, Some(&running), |observed| observed.missing = Some(unavailable.clone()));
             let message = decision.status.message.unwrap();
             assert_eq!(message.contains("create another EtcdRestore"), decision.status.phase == Some(Phase::Failed));
             decision.status.phase.unwrap()
         };
-        assert_eq!(phase_after(0, lack(Some(json!({"phase": "Failed"})))), Phase::Failed);
-        assert_eq!(phase_after(900, lack(Some(json!({"phase": "Running"})))), Phase::Pending);
+        assert_eq!(phase_after(0, unavailable(Some(json!({"phase": "Failed"})))), Phase::Failed);
+        assert_eq!(phase_after(900, unavailable(Some(json!({"phase": "Running"})))), Phase::Pending);
         // The EtcdBackup may be created shortly after the EtcdRestore.
-        assert_eq!(phase_after(5, lack(None)), Phase::Pending);
-        assert_eq!(phase_after(60, lack(None)), Phase::Failed);
+        assert_eq!(phase_after(5, unavailable(None)), Phase::Pending);
+        assert_eq!(phase_after(60, unavailable(None)), Phase::Failed);
     }
 
     #[test]
     fn restore_survives_backup_resource_deletion_after_fetch_starts() {
         let running = cluster(json!({}), json!({"clusterId": "c1", "phase": "Running"}));
-        let begun = decide(&restore_with(json!({"confirm": "c1"}), json!({})), Some(&running), |_| {});
-        assert_eq!((begun.fetch, begun.status.source.as_deref()), (Fetch::Begin, Some("noted")));
+        let started = decide(&restore_with(json!({"confirm": "c1"}), json!({})), Some(&running), |_| {});
+        assert_eq!((started.fetch, started.status.source.as_deref()), (FetchAction::Start, Some("noted")));
         let later = restore_with(json!({"confirm": "c1"}), json!({"phase": "Checking", "source": "noted"}));
         for (fetch, phase) in [
-            (Outcome::Running { failed: 0, trouble: None }, Phase::Checking),
-            (Outcome::Succeeded(None), Phase::Restoring),
+            (JobOutcome::Running { failed: 0, problem: None }, Phase::Checking),
+            (JobOutcome::Succeeded(None), Phase::Restoring),
         ] {
-            let decision = decide(&later, Some(&running), |seen| {
-                seen.fetch = fetch.clone();
-                (seen.missing, seen.source) = (Some(Lack::misspelt("there is no EtcdBackup b".to_owned())), None);
+            let decision = decide(&later, Some(&running), |observed| {
+                observed.fetch = fetch.clone();
+                (observed.missing, observed.source) = (Some(MissingSource::not_found("there is no EtcdBackup b".to_owned())), None);
             });
             assert_eq!((decision.status.phase, decision.status.source.as_deref()), (Some(phase), Some("noted")));
         }
@@ -558,18 +558,18 @@ mod tests {
         "spec": {"clusterName": "other", "store": {"s3": {"bucket": "c"}}},
         "status": {"phase": "Completed", "id": "i", "finished": "2026-11-28T05:00:10Z", "keys": 5}});
         let backup: crate::crd::EtcdBackup = serde_json::from_value(object).unwrap();
-        let given = restore_with(json!({}), json!({"source": origin::noted(&backup).unwrap()}));
-        let of = |backup: &crate::crd::EtcdBackup| Source::of(&given.spec.origin, &running, Some(backup)).unwrap();
-        assert_eq!(of(&origin::recalled(&given).unwrap()), of(&backup));
+        let provided = restore_with(json!({}), json!({"source": origin::save_backup(&backup).unwrap()}));
+        let source_of = |backup: &crate::crd::EtcdBackup| RestoreSource::from_origin(&provided.spec.origin, &running, Some(backup)).unwrap();
+        assert_eq!(source_of(&origin::saved_backup(&provided).unwrap()), source_of(&backup));
     }
 
     #[test]
     fn unknown_cluster_fails_restore_after_one_minute() {
         let now: Timestamp = "2026-11-28T05:00:10Z".parse().unwrap();
         for (seconds, phase) in [(5, Phase::Pending), (60, Phase::Failed)] {
-            let mut given = restore_with(json!({"confirm": "c1"}), json!({}));
-            given.metadata.creation_timestamp = Some(Time(now - jiff::SignedDuration::from_secs(seconds)));
-            let status = decide(&given, None, |_| {}).status;
+            let mut provided = restore_with(json!({"confirm": "c1"}), json!({}));
+            provided.metadata.creation_timestamp = Some(Time(now - jiff::SignedDuration::from_secs(seconds)));
+            let status = decide(&provided, None, |_| {}).status;
             assert_eq!(
                 (status.phase, status.message.unwrap().contains("there is no EtcdCluster a")),
                 (Some(phase), true)
@@ -583,22 +583,22 @@ mod tests {
         let new = cluster(json!({}), json!({"clusterId": "c2", "phase": "Changing"}));
         let checking = restore_with(json!({"confirm": "c1"}), json!({"phase": "Checking"}));
         let restoring = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
-        let lost = |restore: &EtcdRestore, cluster: &EtcdCluster, copy: Copy, fetch: Outcome| {
-            let decision = decide(restore, Some(cluster), |seen| (seen.copy, seen.fetch) = (copy, fetch.clone()));
+        let lost = |restore: &EtcdRestore, cluster: &EtcdCluster, target_pvc: TargetPvc, fetch: JobOutcome| {
+            let decision = decide(restore, Some(cluster), |observed| (observed.target_pvc, observed.fetch) = (target_pvc, fetch.clone()));
             (decision.status.phase.unwrap(), decision.fetch)
         };
-        let fetched = Outcome::Succeeded(None);
-        for copy in [Copy::Missing, Copy::Ending] {
-            assert_eq!(lost(&checking, &running, copy, fetched.clone()), (Phase::Checking, Fetch::Discard));
-            assert_eq!(lost(&restoring, &running, copy, fetched.clone()), (Phase::Checking, Fetch::Discard));
+        let fetched = JobOutcome::Succeeded(None);
+        for target_pvc in [TargetPvc::Missing, TargetPvc::Terminating] {
+            assert_eq!(lost(&checking, &running, target_pvc, fetched.clone()), (Phase::Checking, FetchAction::Discard));
+            assert_eq!(lost(&restoring, &running, target_pvc, fetched.clone()), (Phase::Checking, FetchAction::Discard));
             assert_eq!(
-                lost(&restoring, &new, copy, fetched.clone()),
-                (Phase::Restoring, Fetch::Discard),
+                lost(&restoring, &new, target_pvc, fetched.clone()),
+                (Phase::Restoring, FetchAction::Discard),
                 "no rollback once clients write to the new cluster"
             );
         }
-        assert_eq!(lost(&checking, &running, Copy::Ending, Outcome::Absent), (Phase::Checking, Fetch::Leave));
-        assert_eq!(lost(&checking, &running, Copy::Missing, Outcome::Absent), (Phase::Checking, Fetch::Begin));
+        assert_eq!(lost(&checking, &running, TargetPvc::Terminating, JobOutcome::Absent), (Phase::Checking, FetchAction::Nothing));
+        assert_eq!(lost(&checking, &running, TargetPvc::Missing, JobOutcome::Absent), (Phase::Checking, FetchAction::Start));
     }
 
     #[test]
@@ -610,22 +610,22 @@ mod tests {
             ("Checking", "Delete", Phase::Restoring),
             ("Restoring", "Delete", Phase::Restoring),
         ] {
-            let given = restore_with(json!({"confirm": "c1", "oldVolumes": policy}), json!({"phase": before}));
-            let decision = decide(&given, Some(&running), |seen| {
-                seen.fetch = Outcome::Succeeded(None);
-                seen.ending = vec!["data-a-1".to_owned()];
+            let provided = restore_with(json!({"confirm": "c1", "oldVolumes": policy}), json!({"phase": before}));
+            let decision = decide(&provided, Some(&running), |observed| {
+                observed.fetch = JobOutcome::Succeeded(None);
+                observed.terminating = vec!["data-a-1".to_owned()];
             });
-            assert_eq!((decision.status.phase, decision.fetch), (Some(after), Fetch::Leave), "{before} {policy}");
+            assert_eq!((decision.status.phase, decision.fetch), (Some(after), FetchAction::Nothing), "{before} {policy}");
         }
     }
 
     #[test]
     fn completed_restore_lists_retained_pvcs() {
-        let given = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
+        let provided = restore_with(json!({"confirm": "c1"}), json!({"phase": "Restoring"}));
         let new = cluster(json!({}), json!({"clusterId": "c2", "phase": "Running"}));
         let message = |unused: &[&str]| {
             let unused: Vec<String> = unused.iter().map(|name| (*name).to_owned()).collect();
-            decide(&given, Some(&new), |seen| seen.unused.clone_from(&unused)).status.message.unwrap()
+            decide(&provided, Some(&new), |observed| observed.unused.clone_from(&unused)).status.message.unwrap()
         };
         assert!(message(&["data-a-1"]).ends_with("are kept: data-a-1"));
         assert!(message(&[]).contains("no volume of the old members is left"));
@@ -635,7 +635,7 @@ mod tests {
     fn restore_resource_from_kubernetes_backup_never_reruns() {
         let phase = |own: Value, saved: Value| {
             let restore = restore_with(json!({"confirm": "c1"}), own);
-            result(&restore, serde_json::from_value(saved).unwrap(), Timestamp::UNIX_EPOCH)?.phase
+            final_status(&restore, serde_json::from_value(saved).unwrap(), Timestamp::UNIX_EPOCH)?.phase
         };
         assert_eq!(phase(json!({}), json!({"phase": "Completed"})), Some(Phase::Completed));
         assert_eq!(phase(json!({}), json!({"phase": "Restoring"})), Some(Phase::Failed));

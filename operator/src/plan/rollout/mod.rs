@@ -1,10 +1,10 @@
 //! Rolling updates.
 //!
-//! - [`roll`]: restarts members after a spec change. [`version`]: which image they may run.
-//! - [`update`]: rolls out new operator defaults, within a maintenance [`window`] and after a [`turn`] cluster.
+//! - [`rolling_update`]: restarts members after a spec change. [`version`]: which image they may run.
+//! - [`update`]: rolls out new operator defaults, within a maintenance [`window`] and after a [`canary`] cluster.
 
-pub mod roll;
-pub mod turn;
+pub mod rolling_update;
+pub mod canary;
 pub mod update;
 pub mod version;
 pub mod window;

@@ -2,11 +2,11 @@
 
 use super::update;
 use crate::desired;
-use crate::observe::{Etcd, World, pod};
+use crate::observe::{EtcdState, World, pod};
 
 /// The image for the members.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Choice {
+pub struct ImageChoice {
     pub image: String,
     /// Why the image in the spec was rejected.
     pub refusal: Option<String>,
@@ -14,17 +14,17 @@ pub struct Choice {
 
 /// Returns the image from the spec, or the current image if the version change isn't allowed. As in etcd's upgrade
 /// guide, upgrades go one minor version at a time. Downgrades below the oldest member's minor version are rejected.
-pub fn choose(world: &World) -> Choice {
-    let asked = desired::pod::image(&world.cluster, update::image(world));
-    let Some(refusal) = refuse(world, &asked) else { return Choice { image: asked, refusal: None } };
-    let before = served(world).or_else(|| world.cluster.status.as_ref()?.image.clone());
-    Choice { image: before.unwrap_or(asked), refusal: Some(refusal) }
+pub fn choose(world: &World) -> ImageChoice {
+    let requested = desired::pod::image(&world.cluster, update::effective_default_image(world));
+    let Some(refusal) = rejection_reason(world, &requested) else { return ImageChoice { image: requested, refusal: None } };
+    let before = most_common_image(world).or_else(|| world.cluster.status.as_ref()?.image.clone());
+    ImageChoice { image: before.unwrap_or(requested), refusal: Some(refusal) }
 }
 
 /// Returns the image that most of the serving members run.
-fn served(world: &World) -> Option<String> {
-    let Etcd::Seen(view) = &world.etcd else { return None };
-    let serving = world.members.iter().filter(|member| member.row(&view.rows).is_some_and(|row| view.is_ready(row.id)));
+fn most_common_image(world: &World) -> Option<String> {
+    let EtcdState::Available(view) = &world.etcd else { return None };
+    let serving = world.members.iter().filter(|member| member.entry(&view.entries).is_some_and(|entry| view.is_ready(entry.id)));
     let mut images: Vec<String> = serving.filter_map(|member| pod::image(member.pod.as_ref()?)).collect();
     images.sort();
     let most = images.chunk_by(|one, other| one == other).max_by_key(|same| same.len())?;
@@ -32,9 +32,9 @@ fn served(world: &World) -> Option<String> {
 }
 
 /// Returns why the members can't change to this image.
-pub fn refuse(world: &World, image: &str) -> Option<String> {
-    let wanted = wanted(world, image)?;
-    let running = running(world)?;
+pub fn rejection_reason(world: &World, image: &str) -> Option<String> {
+    let wanted = target_version(world, image)?;
+    let running = oldest_running(world)?;
     if wanted.major != running.major || wanted.minor < running.minor {
         return Some(format!(
             "spec.version {wanted} is older than the {running} that members run, and a downgrade to an older minor version isn't possible; \
@@ -72,23 +72,23 @@ fn parse(text: &str) -> Option<Version> {
 
 /// Returns the image's version, if known: from the tag if that starts with an etcd version, and otherwise from
 /// `spec.version`.
-fn wanted(world: &World, image: &str) -> Option<Version> {
-    let tag = image.rsplit_once(':').and_then(|(_, tag)| release(tag)).filter(|version| version.major == 3);
+fn target_version(world: &World, image: &str) -> Option<Version> {
+    let tag = image.rsplit_once(':').and_then(|(_, tag)| parse_tag(tag)).filter(|version| version.major == 3);
     tag.or_else(|| parse(world.cluster.spec.version.as_ref()?))
 }
 
 /// Parses the version in a tag such as `v3.7.3` or `3.7.3-amd64`.
-fn release(tag: &str) -> Option<Version> {
+fn parse_tag(tag: &str) -> Option<Version> {
     let numbers = tag.strip_prefix('v').unwrap_or(tag);
     let end = numbers.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(numbers.len());
     parse(numbers.get(..end)?)
 }
 
 /// Returns the oldest version that a member runs.
-fn running(world: &World) -> Option<Version> {
-    let seen = match &world.etcd {
-        Etcd::Seen(view) => view.answers.values().filter_map(|answer| parse(&answer.version)).min(),
-        Etcd::NoMembers | Etcd::Silent(_) => None,
+fn oldest_running(world: &World) -> Option<Version> {
+    let observed = match &world.etcd {
+        EtcdState::Available(view) => view.statuses.values().filter_map(|status| parse(&status.version)).min(),
+        EtcdState::NoMembers | EtcdState::Unavailable(_) => None,
     };
-    seen.or_else(|| parse(world.cluster.status.as_ref()?.version.as_ref()?))
+    observed.or_else(|| parse(world.cluster.status.as_ref()?.version.as_ref()?))
 }

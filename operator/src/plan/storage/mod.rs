@@ -1,12 +1,12 @@
 //! Plans changes to PVCs, PVs and the members' databases.
 //!
-//! - [`volume`]: expands PVCs. [`detach`]: stops members for volumes that expand only when detached.
-//! - [`claim`]: PVCs that were deleted while in use. [`disk`]: PV retention.
-//! - [`quota`]: raises the backend quota. [`space`]: defragmentation and NOSPACE alarms.
+//! - [`volume`]: expands PVCs. [`offline_expansion`]: stops members for volumes that expand only when detached.
+//! - [`deleted_pvc`]: PVCs that were deleted while in use. [`pv`]: PV retention.
+//! - [`quota`]: raises the backend quota. [`defrag`]: defragmentation and NOSPACE alarms.
 
-pub mod claim;
-pub mod detach;
-pub mod disk;
+pub mod deleted_pvc;
+pub mod offline_expansion;
+pub mod pv;
 pub mod quota;
-pub mod space;
+pub mod defrag;
 pub mod volume;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, ListParams};
-use quorate_operator::lead;
+use quorate_operator::leader_election;
 
 use crate::access::Access;
 
@@ -31,7 +31,7 @@ pub async fn runs(access: &Access) -> Option<bool> {
 async fn renewals(access: &Access) -> Option<Vec<Option<Timestamp>>> {
     let api: Api<Lease> = Api::all(access.client.clone());
     let mut leases = Vec::new();
-    for name in [lead::lease(None), lead::lease(Some(&access.namespace))] {
+    for name in [leader_election::lease_name(None), leader_election::lease_name(Some(&access.namespace))] {
         leases.extend(api.list(&ListParams::default().fields(&format!("metadata.name={name}"))).await.ok()?);
     }
     (!leases.is_empty()).then(|| leases.into_iter().map(|lease| Some(lease.spec?.renew_time?.0)).collect())

@@ -187,7 +187,7 @@ fn member(found: &Found, status: MemberStatus, committed: Option<u64>) -> Member
     let leaves = record.and_then(|record| record.spec.leaves);
     let gauges = found.gauges.get(&name).copied().unwrap_or_default();
     let Gauges { applied, database_bytes, .. } = gauges;
-    let volume = found.volumes.iter().find(|claim| claim.name_any() == name::volume(&name));
+    let volume = found.volumes.iter().find(|claim| claim.name_any() == name::pvc(&name));
     Member {
         restarts: found.pods.iter().find(|pod| pod.name_any() == name).and_then(restarts),
         volume: volume.map(describe),
@@ -230,7 +230,7 @@ fn describe(claim: &PersistentVolumeClaim) -> Volume {
 /// Returns the PVCs without an EtcdMember. Returns none if EtcdMembers can't be listed, because every PVC would then
 /// look unused.
 fn unused(found: &Found) -> Vec<&PersistentVolumeClaim> {
-    let used: BTreeSet<String> = found.members.iter().map(|record| name::volume(&record.name_any())).collect();
+    let used: BTreeSet<String> = found.members.iter().map(|record| name::pvc(&record.name_any())).collect();
     let hides_members =
         found.members.is_empty() && found.cluster.status.as_ref().is_some_and(|status| !status.members.is_empty());
     if hides_members {

@@ -10,16 +10,16 @@ use crate::crd::condition::{self, Reason};
 use crate::crd::member::Begins;
 use crate::crd::status::Phase;
 use crate::desired;
-use crate::observe::{Answer, Member, View, World, pod};
+use crate::observe::{EndpointStatus, Member, ClusterView, World, pod};
 use crate::plan::membership::replace::delete_pod;
-use crate::plan::membership::{presence, quorum_rules};
-use crate::plan::step::{Decision, Situation, Step};
+use crate::plan::membership::{pods, quorum_rules};
+use crate::plan::step::{Decision, Summary, Step};
 
 /// Time allowed for quorum to return before disaster recovery is offered or started.
-const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
+const QUORUM_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
 
-fn recovering(message: String) -> Situation {
-    Situation::new(Phase::Changing, Reason::Recovering, message)
+fn recovering(message: String) -> Summary {
+    Summary::new(Phase::Changing, Reason::Recovering, message)
 }
 
 /// Returns the required value of `spec.recovery.consent`: the cluster id, and a counter that makes each consent
@@ -36,7 +36,7 @@ pub fn has_consent(world: &World) -> bool {
 }
 
 /// Tells the user how to consent to a recovery, and which data it loses.
-pub fn offer(world: &World) -> String {
+pub fn consent_instructions(world: &World) -> String {
     let Some(consent) = consent(world) else { return String::new() };
     let given = world.cluster.spec.recovery.as_ref().filter(|recovery| recovery.consent != consent);
     let other = given
@@ -51,10 +51,10 @@ pub fn offer(world: &World) -> String {
 /// Returns the member that forces a new cluster from its data. While the user switches survivors, two are marked, and
 /// `spec.recovery.survivor` decides.
 pub fn survivor(world: &World) -> Option<&Member> {
-    elected(world).find(|member| is_named(world, member)).or_else(|| elected(world).next())
+    selected(world).find(|member| is_named(world, member)).or_else(|| selected(world).next())
 }
 
-fn elected(world: &World) -> impl Iterator<Item = &Member> {
+fn selected(world: &World) -> impl Iterator<Item = &Member> {
     world.members.iter().filter(|member| member.object.spec.begins == Begins::Recovering)
 }
 
@@ -66,12 +66,12 @@ fn is_named(world: &World, member: &Member) -> bool {
 
 /// Returns whether a new cluster can start from the member's data. A member that hadn't joined yet has only a part of the data, if any.
 fn has_data(member: &Member) -> bool {
-    member.volume.is_some() && member.object.spec.begins != Begins::Joining
+    member.pvc.is_some() && member.object.spec.begins != Begins::Joining
 }
 
 /// Returns the next step of a recovery that is in progress or that the user has consented to.
-pub fn next(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
-    proceed(world).or_else(|| begin(world, answers))
+pub fn next(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Decision> {
+    proceed(world).or_else(|| start(world, statuses))
 }
 
 /// Returns the next step of a recovery that is in progress. If the survivor can't start, the user can name another one.
@@ -81,29 +81,29 @@ pub fn proceed(world: &World) -> Option<Decision> {
     let is_other = |member: &&Member| member.name() != name;
     if let Some(other) = world.members.iter().filter(is_other).find(|other| is_named(world, other) && has_data(other)) {
         let message = format!("{} will start a new cluster from its data, and not {name}", other.name());
-        return Some(recovering(message).with(Step::Elect { member: other.name() }));
+        return Some(recovering(message).with_step(Step::SelectSurvivor { member: other.name() }));
     }
-    if let Some(former) = elected(world).find(is_other) {
+    if let Some(former) = selected(world).find(is_other) {
         let message = format!("{name} will start a new cluster from its data, and not {}", former.name());
-        return Some(recovering(message).with(Step::Disarm { member: former.name() }));
+        return Some(recovering(message).with_step(Step::MarkJoined { member: former.name() }));
     }
     Some(restart(world, survivor))
 }
 
-fn begin(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
-    let is_away = has_been_away(world) && !quorum_rules::is_cut_off(world);
-    if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_away {
+fn start(world: &World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<Decision> {
+    let is_down = is_outage_sustained(world) && !quorum_rules::is_operator_partitioned(world);
+    if world.is_spanning() || !has_consent(world) || !world.has_volumes() || !is_down {
         return None;
     }
     // A member that is starting may have log entries that the others lack. A member without a pod isn't waited for, because Kubernetes has
     // refused its pod.
-    if presence::starting(world).any(|member| member.pod.is_some()) {
+    if pods::starting(world).any(|member| member.pod.is_some()) {
         return None;
     }
     let named = world.cluster.spec.recovery.as_ref()?.survivor.as_ref();
     let survivor = match named {
         Some(_) => world.members.iter().find(|member| is_named(world, member) && has_data(member)),
-        None => most_advanced(world, answers),
+        None => most_up_to_date(world, statuses),
     };
     let Some(survivor) = survivor else {
         let message = match named {
@@ -117,64 +117,64 @@ fn begin(world: &World, answers: &BTreeMap<u64, Answer>) -> Option<Decision> {
                 )
             }
         };
-        return Some(Situation::new(Phase::Unavailable, Reason::QuorumLost, message).waiting());
+        return Some(Summary::new(Phase::Unavailable, Reason::QuorumLost, message).waiting());
     };
     let name = survivor.name();
     let message = format!("{name} is the survivor, and will start a new cluster from its data");
-    Some(recovering(message).with(Step::Elect { member: name }))
+    Some(recovering(message).with_step(Step::SelectSurvivor { member: name }))
 }
 
-/// Returns whether the operator has reported the cluster as unavailable for at least `PATIENCE`. A hibernated cluster isn't unavailable.
-pub fn has_been_away(world: &World) -> bool {
+/// Returns whether the operator has reported the cluster as unavailable for at least `QUORUM_GRACE_PERIOD`. A hibernated cluster isn't unavailable.
+pub fn is_outage_sustained(world: &World) -> bool {
     let status = world.cluster.status.as_ref().filter(|status| status.phase == Some(Phase::Unavailable));
-    let is_lasting = |type_: &str| {
+    let is_sustained = |type_: &str| {
         let mut conditions = status.iter().flat_map(|status| &status.conditions);
         let found = conditions.find(|condition| condition.type_ == type_ && condition.status == "False");
-        found.is_some_and(|found| world.now.duration_since(found.last_transition_time.0) >= PATIENCE)
+        found.is_some_and(|found| world.now.duration_since(found.last_transition_time.0) >= QUORUM_GRACE_PERIOD)
     };
     // The time in which the operator itself had stopped the members doesn't count.
-    is_lasting(condition::AVAILABLE) && is_lasting(condition::PROGRESSING)
+    is_sustained(condition::AVAILABLE) && is_sustained(condition::PROGRESSING)
 }
 
 /// Returns the voter with the highest commit index. The term only breaks ties, because voting raises a member's term
 /// regardless of its Raft log.
-fn most_advanced<'a>(world: &'a World, answers: &BTreeMap<u64, Answer>) -> Option<&'a Member> {
+fn most_up_to_date<'a>(world: &'a World, statuses: &BTreeMap<u64, EndpointStatus>) -> Option<&'a Member> {
     let candidates = world.members.iter().filter_map(|member| {
-        let answer = answers.get(&member.id()?).filter(|answer| !answer.is_learner)?;
-        Some((answer, member))
+        let status = statuses.get(&member.id()?).filter(|status| !status.is_learner)?;
+        Some((status, member))
     });
-    candidates.max_by_key(|(answer, _)| (answer.committed, answer.term)).map(|(_, member)| member)
+    candidates.max_by_key(|(status, _)| (status.committed, status.term)).map(|(_, member)| member)
 }
 
 /// Stops all other members and restarts the survivor alone. Otherwise the others could form their own quorum (split
 /// brain).
 fn restart(world: &World, survivor: &Member) -> Decision {
     let name = survivor.name();
-    let situation = |what: &str| recovering(format!("{name} starts a new cluster from its data: {what}"));
+    let summary = |what: &str| recovering(format!("{name} starts a new cluster from its data: {what}"));
     let others =
         || world.members.iter().filter(|member| member.name() != name).filter_map(|member| member.pod.as_ref());
-    if let Some(other) = others().find(|other| !pod::is_leaving(other)) {
-        return situation(&format!("{} stops", other.name_any())).with(delete_pod(other));
+    if let Some(other) = others().find(|other| !pod::is_terminating(other)) {
+        return summary(&format!("{} stops", other.name_any())).with_step(delete_pod(other));
     }
-    if others().any(|other| !pod::is_out_of_reach(other, world.now)) {
-        return situation("waiting for the others to stop").waiting();
+    if others().any(|other| !pod::is_on_dead_node(other, world.now)) {
+        return summary("waiting for the others to stop").waiting();
     }
     match &survivor.pod {
-        Some(own) if !desired::pod::is_forced(own) && !pod::is_leaving(own) => {
-            situation("it restarts").with(delete_pod(own))
+        Some(own) if !desired::pod::forces_new_cluster(own) && !pod::is_terminating(own) => {
+            summary("it restarts").with_step(delete_pod(own))
         }
         _ => {
-            let obstacle = survivor.obstacle_in_brackets(world.now);
-            situation(&format!("waiting for it to serve{obstacle}{}", alternative(world, survivor))).waiting()
+            let blocker = survivor.blocked_suffix(world.now);
+            summary(&format!("waiting for it to serve{blocker}{}", other_survivor_hint(world, survivor))).waiting()
         }
     }
 }
 
 /// Tells the user how to choose another survivor, if this one can't start.
-fn alternative(world: &World, survivor: &Member) -> String {
+fn other_survivor_hint(world: &World, survivor: &Member) -> String {
     let others = world.members.iter().filter(|member| member.name() != survivor.name() && has_data(member));
     let others: Vec<String> = others.map(Member::name).collect();
-    let may_start = has_data(survivor) && survivor.obstacle(world.now).is_none();
+    let may_start = has_data(survivor) && survivor.blocked_reason(world.now).is_none();
     if may_start || others.is_empty() {
         return String::new();
     }
@@ -183,11 +183,11 @@ fn alternative(world: &World, survivor: &Member) -> String {
 
 /// Restarts the survivor without `--force-new-cluster` before another member joins. With the flag, its next restart
 /// would remove the other members.
-pub fn unforce(world: &World, _: &View) -> Option<Decision> {
+pub fn clear_force_new_cluster(world: &World, _: &ClusterView) -> Option<Decision> {
     let forced =
-        world.members.iter().filter_map(|member| member.pod.as_ref()).find(|pod| desired::pod::is_forced(pod))?;
-    let situation = recovering(format!("{} serves alone, and restarts as a normal member", forced.name_any()));
-    Some(if pod::is_leaving(forced) { situation.waiting() } else { situation.with(delete_pod(forced)) })
+        world.members.iter().filter_map(|member| member.pod.as_ref()).find(|pod| desired::pod::forces_new_cluster(pod))?;
+    let summary = recovering(format!("{} serves alone, and restarts as a normal member", forced.name_any()));
+    Some(if pod::is_terminating(forced) { summary.waiting() } else { summary.with_step(delete_pod(forced)) })
 }
 
 #[cfg(test)]
@@ -200,19 +200,19 @@ mod tests {
     use crate::crd::condition::{self, Reason};
     use crate::crd::member::Begins;
     use crate::crd::status::Phase;
-    use crate::desired::pod::is_forced;
-    use crate::observe::{Etcd, Silence};
+    use crate::desired::pod::forces_new_cluster;
+    use crate::observe::{EtcdState, ProbeFailure};
     use crate::plan::fixture::{CLUSTER_ID, Fault, Sim};
     use crate::plan::next;
     use crate::plan::step::{Decision, Step};
     use crate::status;
 
     /// Returns a cluster of three in which two members have failed permanently, and the ids of all three.
-    fn lost() -> (Sim, Vec<u64>) {
-        let mut sim = Sim::settled(3);
-        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+    fn with_lost_quorum() -> (Sim, Vec<u64>) {
+        let mut sim = Sim::converged(3);
+        let ids: Vec<u64> = sim.entries.iter().map(|entry| entry.id).collect();
         sim.down = ids[1..].to_vec();
-        sim.breathe();
+        sim.tick();
         (sim, ids)
     }
 
@@ -224,54 +224,54 @@ mod tests {
     fn run(sim: &mut Sim, faults: impl IntoIterator<Item = Fault>) -> Decision {
         let mut faults = faults.into_iter();
         for _ in 0..200 {
-            sim.breathe();
+            sim.tick();
             let decision = sim.reconcile(faults.next().unwrap_or(Fault::None));
-            let forced = sim.pods.values().filter(|pod| is_forced(pod)).count();
-            assert!(forced == 0 || sim.rows.len() == 1 || !sim.kinds().contains(&"Elect"), "scaled up with --force-new-cluster");
-            if decision.situation.phase == Phase::Running {
+            let forced = sim.pods.values().filter(|pod| forces_new_cluster(pod)).count();
+            assert!(forced == 0 || sim.entries.len() == 1 || !sim.step_kinds().contains(&"Elect"), "scaled up with --force-new-cluster");
+            if decision.summary.phase == Phase::Running {
                 return decision;
             }
         }
-        panic!("the cluster didn't converge: {:#?}", sim.done.iter().rev().take(10).collect::<Vec<_>>());
+        panic!("the cluster didn't converge: {:#?}", sim.steps.iter().rev().take(10).collect::<Vec<_>>());
     }
 
     #[test]
     fn quorum_loss_waits_for_consent_and_reports_required_value() {
-        let (mut sim, _) = lost();
-        let (before, away) = (sim.done.len(), sim.now);
+        let (mut sim, _) = with_lost_quorum();
+        let (before, lost_at) = (sim.steps.len(), sim.now);
         for text in [None, Some("yes"), Some("c1"), Some("c2-1"), Some("c1-2")] {
             text.inspect(|text| consent(&mut sim, text));
             for _ in 0..60 {
-                sim.breathe();
+                sim.tick();
                 let decision = sim.reconcile(Fault::None);
-                assert_eq!((decision.step, decision.situation.reason), (None, Reason::QuorumLost));
+                assert_eq!((decision.step, decision.summary.reason), (None, Reason::QuorumLost));
                 // In the first seconds, all members may only be restarting.
-                let is_lasting = sim.now >= away + SignedDuration::from_secs(31);
-                let message = decision.situation.message;
-                assert_eq!(message.contains("spec.recovery.consent to \"c1-1\""), is_lasting, "{message}");
+                let is_sustained = sim.now >= lost_at + SignedDuration::from_secs(31);
+                let message = decision.summary.message;
+                assert_eq!(message.contains("spec.recovery.consent to \"c1-1\""), is_sustained, "{message}");
             }
         }
-        assert_eq!(sim.done.len(), before);
+        assert_eq!(sim.steps.len(), before);
     }
 
     #[test]
     fn recovery_selects_survivor_with_highest_commit_index() {
-        let mut sim = Sim::settled(5);
-        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        let mut sim = Sim::converged(5);
+        let ids: Vec<u64> = sim.entries.iter().map(|entry| entry.id).collect();
         sim.down = ids[2..].to_vec();
         sim.committed.insert(ids[1], 1500);
         let survivor = sim.name_of(ids[1]);
         consent(&mut sim, &format!("{CLUSTER_ID:x}-1"));
-        sim.breathe();
+        sim.tick();
         // A quorum that was lost only a moment ago may come back by itself.
         assert_eq!(sim.reconcile(Fault::None).step, None);
         run(&mut sim, []);
-        assert!(sim.done.contains(&Step::Elect { member: survivor.clone() }));
-        assert_eq!(sim.rows.len(), 5);
-        let left: Vec<u64> = sim.rows.iter().map(|row| row.id).filter(|id| ids.contains(id)).collect();
+        assert!(sim.steps.contains(&Step::SelectSurvivor { member: survivor.clone() }));
+        assert_eq!(sim.entries.len(), 5);
+        let left: Vec<u64> = sim.entries.iter().map(|entry| entry.id).filter(|id| ids.contains(id)).collect();
         assert_eq!(left, [ids[1]]);
         // The volumes of the replaced members are kept.
-        assert_eq!(sim.volumes.len(), 9);
+        assert_eq!(sim.pvcs.len(), 9);
         let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
         assert_eq!((recovery.number, recovery.survivor, recovery.is_done), (1, survivor, true));
     }
@@ -279,83 +279,83 @@ mod tests {
     /// A member that voted for a failed candidate has a higher term than a member that the candidate never reached.
     #[test]
     fn survivor_selection_prefers_commit_index_to_term() {
-        let mut sim = Sim::settled(5);
-        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
+        let mut sim = Sim::converged(5);
+        let ids: Vec<u64> = sim.entries.iter().map(|entry| entry.id).collect();
         sim.down = ids[2..].to_vec();
         sim.committed.insert(ids[0], 1500);
         consent(&mut sim, "c1-1");
-        sim.breathe();
+        sim.tick();
         sim.reconcile(Fault::None);
         sim.now += SignedDuration::from_secs(60);
         let mut world = sim.world();
-        let Etcd::Silent(silence) = &mut world.etcd else { panic!("a quorum responds") };
-        silence.answers.get_mut(&ids[1]).unwrap().term += 1;
-        assert_eq!(next(&world).step, Some(Step::Elect { member: sim.name_of(ids[0]) }));
+        let EtcdState::Unavailable(failure) = &mut world.etcd else { panic!("a quorum responds") };
+        failure.statuses.get_mut(&ids[1]).unwrap().term += 1;
+        assert_eq!(next(&world).step, Some(Step::SelectSurvivor { member: sim.name_of(ids[0]) }));
     }
 
     /// The removed members would form a quorum with their old data while the survivor restarts.
     #[test]
     fn members_removed_by_recovery_never_restart() {
-        let (mut sim, ids) = lost();
+        let (mut sim, ids) = with_lost_quorum();
         let removed: Vec<String> = ids[1..].iter().map(|id| sim.name_of(*id)).collect();
         consent(&mut sim, "c1-1");
-        while sim.rows.len() > 1 {
-            sim.breathe();
+        while sim.entries.len() > 1 {
+            sim.tick();
             sim.reconcile(Fault::None);
         }
         for _ in 0..60 {
-            assert!(removed.iter().all(|name| !sim.pods.contains_key(name)), "{:?}", sim.kinds());
+            assert!(removed.iter().all(|name| !sim.pods.contains_key(name)), "{:?}", sim.step_kinds());
             sim.reconcile(Fault::None);
-            sim.breathe();
+            sim.tick();
         }
-        assert_eq!(sim.rows.len(), 3);
+        assert_eq!(sim.entries.len(), 3);
     }
 
     #[test]
     fn recovery_consent_is_single_use() {
-        let (mut sim, _) = lost();
+        let (mut sim, _) = with_lost_quorum();
         consent(&mut sim, "c1-1");
         run(&mut sim, []);
-        sim.down = sim.rows[1..].iter().map(|row| row.id).collect();
-        let (before, away) = (sim.done.len(), sim.now);
+        sim.down = sim.entries[1..].iter().map(|entry| entry.id).collect();
+        let (before, lost_at) = (sim.steps.len(), sim.now);
         for _ in 0..60 {
-            sim.breathe();
+            sim.tick();
             let decision = sim.reconcile(Fault::None);
-            assert_eq!((decision.step, decision.situation.reason), (None, Reason::QuorumLost));
-            let is_lasting = sim.now >= away + SignedDuration::from_secs(31);
-            let message = decision.situation.message;
-            assert_eq!(message.contains("\"c1-2\" (it says \"c1-1\""), is_lasting, "{message}");
+            assert_eq!((decision.step, decision.summary.reason), (None, Reason::QuorumLost));
+            let is_sustained = sim.now >= lost_at + SignedDuration::from_secs(31);
+            let message = decision.summary.message;
+            assert_eq!(message.contains("\"c1-2\" (it says \"c1-1\""), is_sustained, "{message}");
         }
-        assert_eq!(sim.done.len(), before);
+        assert_eq!(sim.steps.len(), before);
     }
 
     #[test]
     fn recovery_consent_is_ignored_with_quorum() {
-        let mut sim = Sim::settled(3);
+        let mut sim = Sim::converged(3);
         consent(&mut sim, "c1-1");
-        let before = sim.done.len();
+        let before = sim.steps.len();
         let decision = run(&mut sim, []);
-        assert!(decision.situation.message.contains("spec.recovery is not needed"), "{}", decision.situation.message);
-        assert_eq!(sim.done.len(), before);
+        assert!(decision.summary.message.contains("spec.recovery is not needed"), "{}", decision.summary.message);
+        assert_eq!(sim.steps.len(), before);
     }
 
     /// The operator is partitioned from the leader or from all members, but clients are not.
     #[test]
     fn recovery_consent_is_ignored_when_operator_is_partitioned() {
-        for (replicas, is_cut_off) in [(2, false), (3, false), (3, true)] {
-            let mut sim = Sim::settled(replicas);
+        for (replicas, is_partitioned) in [(2, false), (3, false), (3, true)] {
+            let mut sim = Sim::converged(replicas);
             consent(&mut sim, "c1-1");
             for _ in 0..3 {
                 sim.now += SignedDuration::from_secs(60);
                 let mut world = sim.world();
                 match &mut world.etcd {
-                    etcd if is_cut_off => *etcd = Etcd::Silent(Silence { is_cut_off, ..Silence::default() }),
-                    Etcd::Seen(view) => drop(view.answers.remove(&sim.leader)),
+                    etcd if is_partitioned => *etcd = EtcdState::Unavailable(ProbeFailure { is_partitioned, ..ProbeFailure::default() }),
+                    EtcdState::Available(view) => drop(view.statuses.remove(&sim.leader)),
                     _ => panic!("no quorum responds"),
                 }
                 let decision = next(&world);
-                assert_eq!((&decision.step, decision.situation.reason), (&None, Reason::MembersUnreachable));
-                let status = status::of(&world, &decision);
+                assert_eq!((&decision.step, decision.summary.reason), (&None, Reason::MembersUnreachable));
+                let status = status::compute(&world, &decision);
                 let is_available = |one: &Condition| one.type_ == condition::AVAILABLE && one.status == "True";
                 assert!(status.conditions.iter().any(is_available), "{status:?}");
                 sim.cluster.status = Some(status);
@@ -365,110 +365,110 @@ mod tests {
 
     #[test]
     fn unreachable_members_with_unready_pods_mean_quorum_loss() {
-        let mut sim = Sim::settled(3);
-        let ids: Vec<u64> = sim.rows.iter().map(|row| row.id).collect();
-        ids.iter().for_each(|id| sim.loses_its_node(*id));
+        let mut sim = Sim::converged(3);
+        let ids: Vec<u64> = sim.entries.iter().map(|entry| entry.id).collect();
+        ids.iter().for_each(|id| sim.fail_node(*id));
         let mut world = sim.world();
-        world.etcd = Etcd::Silent(Silence { is_cut_off: true, ..Silence::default() });
-        let situation = next(&world).situation;
-        assert_eq!((situation.phase, situation.reason), (Phase::Unavailable, Reason::QuorumLost));
-        assert!(situation.message.contains("Kubernetes considers no pod ready"), "{}", situation.message);
+        world.etcd = EtcdState::Unavailable(ProbeFailure { is_partitioned: true, ..ProbeFailure::default() });
+        let summary = next(&world).summary;
+        assert_eq!((summary.phase, summary.reason), (Phase::Unavailable, Reason::QuorumLost));
+        assert!(summary.message.contains("Kubernetes considers no pod ready"), "{}", summary.message);
     }
 
     #[test]
     fn survivor_with_deleted_pvc_recovers_from_retained_pv() {
-        let (mut sim, ids) = lost();
-        sim.keeps_disks = true;
+        let (mut sim, ids) = with_lost_quorum();
+        sim.can_retain_pvs = true;
         let survivor = sim.name_of(ids[0]);
-        let members: Vec<String> = sim.records.keys().cloned().collect();
-        sim.delete_claims(&members);
+        let members: Vec<String> = sim.etcd_members.keys().cloned().collect();
+        sim.delete_pvcs(&members);
         consent(&mut sim, "c1-1");
         run(&mut sim, []);
-        assert!(sim.done.contains(&Step::Elect { member: survivor.clone() }));
-        let claim = &sim.volumes[&format!("data-{survivor}")];
-        assert_eq!(claim.metadata.deletion_timestamp, None);
+        assert!(sim.steps.contains(&Step::SelectSurvivor { member: survivor.clone() }));
+        let pvc = &sim.pvcs[&format!("data-{survivor}")];
+        assert_eq!(pvc.metadata.deletion_timestamp, None);
     }
 
     #[test]
     fn membership_is_unchanged_if_quorum_returns_during_recovery() {
-        let (mut sim, ids) = lost();
+        let (mut sim, ids) = with_lost_quorum();
         consent(&mut sim, "c1-1");
-        while !sim.kinds().contains(&"Elect") {
-            sim.breathe();
+        while !sim.step_kinds().contains(&"Elect") {
+            sim.tick();
             sim.reconcile(Fault::None);
         }
         sim.down.clear();
         run(&mut sim, []);
-        assert_eq!(sim.rows.iter().map(|row| row.id).collect::<Vec<_>>(), ids);
+        assert_eq!(sim.entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), ids);
     }
 
     #[test]
     fn user_must_name_survivor_if_no_member_responds() {
-        let (mut sim, ids) = lost();
+        let (mut sim, ids) = with_lost_quorum();
         sim.down.clone_from(&ids);
         consent(&mut sim, "c1-1");
         let mut messages = Vec::new();
         for _ in 0..60 {
-            sim.breathe();
-            messages.push(sim.reconcile(Fault::None).situation.message);
+            sim.tick();
+            messages.push(sim.reconcile(Fault::None).summary.message);
         }
         assert!(messages.last().unwrap().contains("name the survivor in spec.recovery.survivor"), "{messages:?}");
         let name = sim.name_of(ids[2]);
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some("a-other".to_owned());
-        assert!(sim.reconcile(Fault::None).situation.message.contains("a-other is not a member with data"));
+        assert!(sim.reconcile(Fault::None).summary.message.contains("a-other is not a member with data"));
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(name.clone());
         sim.reconcile(Fault::None);
-        assert_eq!(sim.done.last(), Some(&Step::Elect { member: name }));
+        assert_eq!(sim.steps.last(), Some(&Step::SelectSurvivor { member: name }));
     }
 
     #[test]
     fn user_can_replace_survivor_that_lost_its_pvc() {
-        let (mut sim, ids) = lost();
+        let (mut sim, ids) = with_lost_quorum();
         let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
         consent(&mut sim, "c1-1");
-        while !sim.kinds().contains(&"Elect") {
-            sim.breathe();
+        while !sim.step_kinds().contains(&"Elect") {
+            sim.tick();
             sim.reconcile(Fault::None);
         }
-        sim.volumes.remove(&format!("data-{}", names[0]));
+        sim.pvcs.remove(&format!("data-{}", names[0]));
         let mut message = String::new();
         for _ in 0..20 {
-            sim.breathe();
-            message = sim.reconcile(Fault::None).situation.message;
+            sim.tick();
+            message = sim.reconcile(Fault::None).summary.message;
         }
         assert!(message.contains("name another survivor in spec.recovery.survivor"), "{message}");
         assert!(message.contains(&names[1]) && message.contains(&names[2]), "{message}");
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
         sim.down.clear();
         run(&mut sim, []);
-        let left: Vec<u64> = sim.rows.iter().map(|row| row.id).filter(|id| ids.contains(id)).collect();
-        assert_eq!((sim.rows.len(), left), (3, vec![ids[1]]));
+        let left: Vec<u64> = sim.entries.iter().map(|entry| entry.id).filter(|id| ids.contains(id)).collect();
+        assert_eq!((sim.entries.len(), left), (3, vec![ids[1]]));
         let recovery = sim.cluster.status.as_ref().unwrap().recovery.clone().unwrap();
         assert_eq!((recovery.number, &recovery.survivor, recovery.is_done), (1, &names[1], true));
     }
 
     #[test]
     fn naming_another_survivor_deselects_previous_survivor() {
-        let (mut sim, ids) = lost();
+        let (mut sim, ids) = with_lost_quorum();
         let names: Vec<String> = ids.iter().map(|id| sim.name_of(*id)).collect();
         for name in &names[..2] {
-            sim.records.get_mut(name).unwrap().spec.begins = Begins::Recovering;
+            sim.etcd_members.get_mut(name).unwrap().spec.begins = Begins::Recovering;
         }
         consent(&mut sim, "c1-1");
         sim.cluster.spec.recovery.as_mut().unwrap().survivor = Some(names[1].clone());
-        assert_eq!(sim.reconcile(Fault::None).step, Some(Step::Disarm { member: names[0].clone() }));
+        assert_eq!(sim.reconcile(Fault::None).step, Some(Step::MarkJoined { member: names[0].clone() }));
     }
 
     proptest! {
         #[test]
         fn recovery_runs_exactly_once_despite_operator_crashes(
-            faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::Before), Just(Fault::After)], 0..80),
+            faults in prop::collection::vec(prop_oneof![Just(Fault::None), Just(Fault::CrashBefore), Just(Fault::CrashAfter)], 0..80),
         ) {
-            let (mut sim, ids) = lost();
+            let (mut sim, ids) = with_lost_quorum();
             consent(&mut sim, "c1-1");
             run(&mut sim, faults);
-            prop_assert_eq!(sim.rows.len(), 3);
-            prop_assert!(sim.rows.iter().any(|row| row.id == ids[0]));
+            prop_assert_eq!(sim.entries.len(), 3);
+            prop_assert!(sim.entries.iter().any(|entry| entry.id == ids[0]));
             prop_assert_eq!(sim.cluster.status.as_ref().unwrap().recovery.as_ref().unwrap().number, 1);
         }
     }

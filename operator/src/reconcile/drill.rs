@@ -15,12 +15,12 @@ use crate::crd::{EtcdCluster, condition};
 use crate::etcd_client::Client;
 use crate::kubernetes::is_owned_by;
 use crate::observe::kubernetes;
-use crate::plan::backup::rehearsal::{self, Decision, Seen};
+use crate::plan::backup::drill::{self, DrillDecision, ObservedDrill};
 use crate::plan::backup::schedule;
 use crate::{act, desired};
 
 /// Starts or continues a restore drill. Returns its status and an optional requeue delay.
-pub async fn rehearse(
+pub async fn run(
     schedule: &EtcdBackupSchedule,
     cluster: Option<&EtcdCluster>,
     backups: &[EtcdBackup],
@@ -32,7 +32,7 @@ pub async fn rehearse(
     }
     let namespace = schedule.namespace().unwrap_or_default();
     let clusters: Api<EtcdCluster> = Api::namespaced(context.client.clone(), &namespace);
-    let name = desired::backup::rehearsal::name(schedule);
+    let name = desired::backup::drill::name(schedule);
     let found = clusters.get_opt(&name).await?;
     let uid = schedule.uid();
     let is_ours = |found: &EtcdCluster| is_owned_by(found, uid.as_deref());
@@ -44,20 +44,20 @@ pub async fn rehearse(
         return Ok((before, None));
     }
     let is_running = before.as_ref().is_some_and(|before| before.phase == RehearsalPhase::Running);
-    let rehearsed_backup = before.as_ref().filter(|_| is_running).map(|before| before.backup.as_str());
-    let backup = match rehearsed_backup {
+    let tested_backup = before.as_ref().filter(|_| is_running).map(|before| before.backup.as_str());
+    let backup = match tested_backup {
         Some(name) => backups.iter().find(|backup| backup.name_any() == name),
-        None => rehearsal::newest(backups),
+        None => drill::newest(backups),
     };
     let hash = match (&found, backup) {
         (Some(found), Some(backup)) if is_running => hash(found, backup, context).await?,
         _ => None,
     };
     let now = Timestamp::now();
-    let due = schedule::rehearsal_due(schedule, now);
-    let rehearsed = found.as_ref();
-    let Decision { create, delete, status, wait } =
-        rehearsal::next(&Seen { schedule, cluster, backup, rehearsed, hash, due, now });
+    let due = schedule::drill_due(schedule, now);
+    let drill_cluster = found.as_ref();
+    let DrillDecision { create, delete, status, wait } =
+        drill::next(&ObservedDrill { schedule, cluster, backup, drill_cluster, hash, due, now });
     if let Some(found) = found.filter(|found| delete && found.metadata.deletion_timestamp.is_none()) {
         let uid = found.uid().unwrap_or_default();
         act::delete::<EtcdCluster>(&context.client, &namespace, &name, &uid).await?;
@@ -78,14 +78,14 @@ async fn hash(
     let mut available = conditions.filter(|one| one.type_ == condition::AVAILABLE && one.status == "True");
     let Some(status) = backup.status.as_ref().filter(|_| available.next().is_some()) else { return Ok(None) };
     let Some((cluster, objects)) = kubernetes::read(&context.client, cluster).await? else { return Ok(None) };
-    let secrets = context.secrets.of(&context.client, &cluster, true).await?;
+    let secrets = context.secrets.get(&context.client, &cluster, true).await?;
     let tls = rotation::client_tls(&cluster, &secrets)?;
     let targets = kubernetes::targets(&objects.members);
     let Some(target) = targets.first() else { return Ok(None) };
-    let asked = async {
+    let request = async {
         let client = Client::connect(target, tls).await?;
         let compacted = status.hash_compact_revision.unwrap_or_default();
         client.hash_kv(status.revision.unwrap_or_default(), compacted).await
     };
-    Ok(Some(asked.await.map_err(|error| act::sentence(&error))))
+    Ok(Some(request.await.map_err(|error| act::format_error(&error))))
 }

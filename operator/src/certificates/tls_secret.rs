@@ -14,42 +14,42 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::parse_x509_certificate;
 
-const LINE: usize = 64;
+const PEM_LINE_WIDTH: usize = 64;
 
 /// A private key and its certificate chain, both in PEM.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Pair {
+pub struct CertAndKey {
     pub certificate: String,
     pub key: String,
 }
 
 /// A set of trusted CA certificates, in DER.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trust(BTreeSet<Vec<u8>>);
+pub struct CaBundle(BTreeSet<Vec<u8>>);
 
 /// The parsed contents of a TLS Secret.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Material {
-    pub pair: Pair,
-    pub trust: Trust,
+pub struct TlsSecret {
+    pub pair: CertAndKey,
+    pub ca_bundle: CaBundle,
     pub not_after: Timestamp,
     /// DNS and IP SANs, sorted.
     pub names: Vec<String>,
     /// The AKID: the key identifier of the issuing CA.
-    pub signer: Option<Vec<u8>>,
+    pub issuer_key_id: Option<Vec<u8>>,
 }
 
-impl Trust {
+impl CaBundle {
     /// Parses `ca.crt`. Errors are user-facing.
     pub fn read(pem: &str) -> Result<Self, String> {
         let certificates = certificates("ca.crt", pem)?;
-        let trust = Self(certificates.into_iter().map(|der| der.to_vec()).collect());
-        trust.authorities()?;
-        Ok(trust)
+        let ca_bundle = Self(certificates.into_iter().map(|der| der.to_vec()).collect());
+        ca_bundle.trust_store()?;
+        Ok(ca_bundle)
     }
 
     pub fn pem(&self) -> String {
-        let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF).set_line_wrap(LINE);
+        let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF).set_line_wrap(PEM_LINE_WIDTH);
         let blocks: Vec<_> = self.0.iter().map(|der| pem::Pem::new("CERTIFICATE", der.clone())).collect();
         pem::encode_many_config(&blocks, config)
     }
@@ -58,12 +58,12 @@ impl Trust {
         self.0.is_superset(&other.0)
     }
 
-    pub fn with(&self, other: &Self) -> Self {
+    pub fn union(&self, other: &Self) -> Self {
         Self(self.0.union(&other.0).cloned().collect())
     }
 
     /// Builds a trust store from the bundle.
-    pub fn authorities(&self) -> Result<TrustStore, String> {
+    pub fn trust_store(&self) -> Result<TrustStore, String> {
         let certificates = self.0.iter().map(|der| CertificateDer::from(der.clone())).collect();
         TrustStore::new(certificates, "ca.crt".to_owned()).map_err(|reason| format!("ca.crt: {reason}"))
     }
@@ -74,7 +74,7 @@ impl Trust {
     }
 }
 
-impl Pair {
+impl CertAndKey {
     /// Returns the leaf certificate and its intermediates. Errors are user-facing.
     pub fn chain(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         certificates("tls.crt", &self.certificate)
@@ -99,9 +99,9 @@ fn certificates(key: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>, St
 }
 
 /// Parses a TLS Secret. Errors are user-facing and name the offending key.
-pub fn read(secret: &Secret) -> Result<Material, String> {
+pub fn read(secret: &Secret) -> Result<TlsSecret, String> {
     let pair = pair(secret)?;
-    let trust = Trust::read(&text(secret, "ca.crt")?)?;
+    let ca_bundle = CaBundle::read(&pem_entry(secret, "ca.crt")?)?;
     let chain = pair.chain()?;
     let (_, leaf) = parse_x509_certificate(&chain[0]).map_err(|error| format!("tls.crt: {error}"))?;
     let mut names: Vec<String> = leaf
@@ -113,24 +113,24 @@ pub fn read(secret: &Secret) -> Result<Material, String> {
     names.sort();
     let not_after = Timestamp::from_second(leaf.validity().not_after.timestamp());
     let not_after = not_after.map_err(|error| format!("tls.crt: {error}"))?;
-    Ok(Material { trust, not_after, names, signer: signer(&leaf), pair })
+    Ok(TlsSecret { ca_bundle, not_after, names, issuer_key_id: issuer_key_id(&leaf), pair })
 }
 
 /// Returns the certificate and the private key, after checking that they belong together.
-pub fn pair(secret: &Secret) -> Result<Pair, String> {
-    let pair = Pair { certificate: text(secret, "tls.crt")?, key: text(secret, "tls.key")? };
+pub fn pair(secret: &Secret) -> Result<CertAndKey, String> {
+    let pair = CertAndKey { certificate: pem_entry(secret, "tls.crt")?, key: pem_entry(secret, "tls.key")? };
     pair.check()?;
     Ok(pair)
 }
 
-fn text(secret: &Secret, key: &str) -> Result<String, String> {
+fn pem_entry(secret: &Secret, key: &str) -> Result<String, String> {
     let bytes = secret.data.as_ref().and_then(|data| data.get(key)).ok_or_else(|| format!("there is no key {key}"))?;
     String::from_utf8(bytes.0.clone()).map_err(|_| format!("{key} is not PEM"))
 }
 
 /// Returns a CA's subject key identifier.
-pub fn key_id(authority: &Pair) -> Option<Vec<u8>> {
-    let chain = authority.chain().ok()?;
+pub fn key_id(ca: &CertAndKey) -> Option<Vec<u8>> {
+    let chain = ca.chain().ok()?;
     let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
     certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
@@ -138,7 +138,7 @@ pub fn key_id(authority: &Pair) -> Option<Vec<u8>> {
     })
 }
 
-fn signer(leaf: &X509Certificate<'_>) -> Option<Vec<u8>> {
+fn issuer_key_id(leaf: &X509Certificate<'_>) -> Option<Vec<u8>> {
     leaf.extensions().iter().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::AuthorityKeyIdentifier(id) => Some(id.key_identifier.as_ref()?.0.to_vec()),
         _ => None,
@@ -146,14 +146,14 @@ fn signer(leaf: &X509Certificate<'_>) -> Option<Vec<u8>> {
 }
 
 /// Returns the certificate's CN, which members use as the user name.
-pub fn common_name(pair: &Pair) -> Option<String> {
+pub fn common_name(pair: &CertAndKey) -> Option<String> {
     let chain = pair.chain().ok()?;
     let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
     certificate.subject().iter_common_name().last()?.as_str().ok().map(str::to_owned)
 }
 
 /// Returns the certificate's `notAfter`.
-pub fn end(pair: &Pair) -> Option<Timestamp> {
+pub fn expiry(pair: &CertAndKey) -> Option<Timestamp> {
     let chain = pair.chain().ok()?;
     let (_, certificate) = parse_x509_certificate(&chain[0]).ok()?;
     Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()

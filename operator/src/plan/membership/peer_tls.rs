@@ -3,21 +3,21 @@
 
 use kube::ResourceExt;
 
-use super::{quorum_rules, shrink};
+use super::{quorum_rules, scale_down};
 use crate::crd::EtcdMember;
 use crate::crd::condition::Reason;
 use crate::crd::status::Phase;
 use crate::crd::tls::Mode;
 use crate::desired::name;
-use crate::observe::{Member, View, World, pod};
-use crate::plan::step::{Decision, Situation, Step};
+use crate::observe::{Member, ClusterView, World, pod};
+use crate::plan::step::{Decision, Summary, Step};
 
-fn changing(message: String) -> Situation {
-    Situation::new(Phase::Changing, Reason::RollingOut, message)
+fn changing(message: String) -> Summary {
+    Summary::new(Phase::Changing, Reason::RollingOut, message)
 }
 
 /// Returns the TLS mode for members that join now. They use TLS only if every running member has a certificate to reach them.
-pub fn mode_of_newcomers(world: &World) -> Mode {
+pub fn mode_for_new_members(world: &World) -> Mode {
     let wanted = world.cluster.spec.tls.peer.mode;
     let can_reach = |member: &Member| member.pod.as_ref().is_none_or(pod::has_peer_certificates);
     if world.members.iter().all(can_reach) { wanted } else { Mode::Disabled }
@@ -25,47 +25,47 @@ pub fn mode_of_newcomers(world: &World) -> Mode {
 
 /// Returns whether the scheme of the EtcdMember's peer URL differs from the pod's listener, so that the member must
 /// restart.
-pub fn is_under_way(member: &Member) -> bool {
-    let is_secured = name::is_secured(&member.object.spec.peer_url);
-    member.pod.as_ref().is_some_and(|pod| pod::has_secured_peers(pod) != is_secured)
+pub fn is_switching(member: &Member) -> bool {
+    let is_secured = name::is_tls(&member.object.spec.peer_url);
+    member.pod.as_ref().is_some_and(|pod| pod::has_peer_tls(pod) != is_secured)
 }
 
 /// Returns whether pods need peer certificates. They do as long as any peer URL is `https`.
 pub fn needs_certificates(world: &World) -> bool {
-    let is_secured = |member: &Member| name::is_secured(&member.object.spec.peer_url);
+    let is_secured = |member: &Member| name::is_tls(&member.object.spec.peer_url);
     world.cluster.spec.tls.peer.mode != Mode::Disabled || world.members.iter().any(is_secured)
 }
 
 /// Writes a changed peer URL into the cluster's member list.
-pub fn update(world: &World, view: &View) -> Option<Decision> {
-    let (member, row) = world.members.iter().find_map(|member| {
-        let row = member.row(&view.rows)?;
-        let is_right = row.peer_urls.len() == 1 && row.has(&member.object.spec.peer_url);
-        (!is_right).then_some((member, row))
+pub fn update_peer_url(world: &World, view: &ClusterView) -> Option<Decision> {
+    let (member, entry) = world.members.iter().find_map(|member| {
+        let entry = member.entry(&view.entries)?;
+        let is_right = entry.peer_urls.len() == 1 && entry.has_peer_url(&member.object.spec.peer_url);
+        (!is_right).then_some((member, entry))
     })?;
     let peer_url = member.object.spec.peer_url.clone();
     let message = format!("the member list gets the new peer URL of {}: {peer_url}", member.name());
-    Some(changing(message).with(Step::Update { member: member.name(), id: row.id, peer_url }))
+    Some(changing(message).with_step(Step::UpdatePeerUrl { member: member.name(), id: entry.id, peer_url }))
 }
 
 /// Returns the next step that changes a member's scheme. When this is called, no restart is in progress.
-pub fn next(world: &World, view: &View) -> Option<Decision> {
+pub fn next(world: &World, view: &ClusterView) -> Option<Decision> {
     // In a cluster that spans several Kubernetes clusters, the user defines the peer URLs.
     if world.is_spanning() {
         return None;
     }
     let wanted =
         |object: &EtcdMember| name::peer_url(&world.cluster, &object.name_any(), world.cluster.spec.tls.peer.mode);
-    let is_other = |member: &&Member| member.object.spec.peer_url != wanted(&member.object);
-    let left = world.members.iter().filter(is_other).count();
+    let is_outdated = |member: &&Member| member.object.spec.peer_url != wanted(&member.object);
+    let left = world.members.iter().filter(is_outdated).count();
     let (member, id) = world
         .members
         .iter()
-        .filter(is_other)
-        .filter_map(|member| Some((member, member.row(&view.rows)?.id)))
+        .filter(is_outdated)
+        .filter_map(|member| Some((member, member.entry(&view.entries)?.id)))
         .min_by_key(|(member, id)| (*id == view.leader(), member.name()))?;
     let name = member.name();
-    if let Some(other) = view.rows.iter().find(|row| row.id != id && !view.is_ready(row.id)) {
+    if let Some(other) = view.entries.iter().find(|entry| entry.id != id && !view.is_ready(entry.id)) {
         let message = format!("{left} members need new peer URLs; waiting for {} to serve", other.name);
         return Some(changing(message).waiting());
     }
@@ -75,14 +75,14 @@ pub fn next(world: &World, view: &View) -> Option<Decision> {
         );
     }
     if view.leader() == id
-        && let Some(to) = shrink::heir(view, id)
+        && let Some(to) = scale_down::transferee(view, id)
     {
         let message = format!("{name} is the leader, and transfers leadership before it gets a new peer URL");
-        return Some(changing(message).with(Step::HandOver { from: id, to }));
+        return Some(changing(message).with_step(Step::TransferLeadership { from: id, to }));
     }
     let peer_url = wanted(&member.object);
     let message = format!("{name} gets the peer URL {peer_url}; {left} to go");
-    Some(changing(message).with(Step::Readdress { member: name, peer_url }))
+    Some(changing(message).with_step(Step::RecordPeerUrl { member: name, peer_url }))
 }
 
 #[cfg(test)]
@@ -93,63 +93,63 @@ mod tests {
     use crate::desired::name;
     use crate::observe::pod;
     use crate::plan::fixture::{Fault, Sim};
-    use crate::plan::membership::readdress;
+    use crate::plan::membership::peer_tls;
     use crate::plan::step::Step;
 
-    fn are_secured(sim: &Sim) -> bool {
-        sim.rows.iter().all(|row| row.peer_urls.iter().all(|url| name::is_secured(url)))
+    fn all_use_tls(sim: &Sim) -> bool {
+        sim.entries.iter().all(|entry| entry.peer_urls.iter().all(|url| name::is_tls(url)))
     }
 
     /// Returns a three-member cluster without peer TLS.
-    fn plain() -> Sim {
+    fn without_peer_tls() -> Sim {
         Sim::prepared("plain".to_owned(), || {
             let mut sim = Sim::new(3);
             sim.cluster.spec.tls.peer.mode = Mode::Disabled;
-            sim.settle();
-            assert!(!are_secured(&sim) && !sim.pods.values().any(pod::has_peer_certificates));
+            sim.converge();
+            assert!(!all_use_tls(&sim) && !sim.pods.values().any(pod::has_peer_certificates));
             sim
         })
     }
 
     #[test]
     fn peer_tls_rolls_out_certificates_before_urls() {
-        let mut sim = plain();
-        let begin = sim.done.len();
+        let mut sim = without_peer_tls();
+        let start = sim.steps.len();
         sim.cluster.spec.tls.peer.mode = Mode::Auto;
-        sim.settle();
-        assert!(are_secured(&sim));
-        let kinds: Vec<_> = sim.done[begin..].iter().map(Step::kind).filter(|kind| *kind != "HandOver").collect();
+        sim.converge();
+        assert!(all_use_tls(&sim));
+        let kinds: Vec<_> = sim.steps[start..].iter().map(Step::kind).filter(|kind| *kind != "HandOver").collect();
         let one = ["Readdress", "Update", "DeletePod"];
         assert_eq!(kinds, [["DeletePod"; 3], one, one, one].concat());
 
-        let begin = sim.done.len();
+        let start = sim.steps.len();
         sim.cluster.spec.tls.peer.mode = Mode::Disabled;
-        sim.settle();
-        assert!(!are_secured(&sim) && !sim.pods.values().any(pod::has_peer_certificates));
-        let kinds: Vec<_> = sim.done[begin..].iter().map(Step::kind).filter(|kind| *kind != "HandOver").collect();
+        sim.converge();
+        assert!(!all_use_tls(&sim) && !sim.pods.values().any(pod::has_peer_certificates));
+        let kinds: Vec<_> = sim.steps[start..].iter().map(Step::kind).filter(|kind| *kind != "HandOver").collect();
         // The last member to change restarts without certificates at once. The other two need another restart to drop theirs.
         assert_eq!(kinds, [&one[..], &one, &one, &["DeletePod"; 2]].concat());
     }
 
     #[test]
     fn scale_up_during_peer_tls_switch_converges() {
-        let mut sim = plain();
+        let mut sim = without_peer_tls();
         sim.cluster.spec.tls.peer.mode = Mode::Auto;
         sim.scale(5);
-        sim.settle();
-        assert!(are_secured(&sim) && sim.rows.len() == 5);
+        sim.converge();
+        assert!(all_use_tls(&sim) && sim.entries.len() == 5);
     }
 
     #[test]
     fn peer_urls_match_case_insensitively() {
-        let mut sim = Sim::settled(1);
-        for record in sim.records.values_mut() {
-            record.spec.id = None;
-            record.spec.peer_url = record.spec.peer_url.replace(".svc", ".Svc");
+        let mut sim = Sim::converged(1);
+        for etcd_member in sim.etcd_members.values_mut() {
+            etcd_member.spec.id = None;
+            etcd_member.spec.peer_url = etcd_member.spec.peer_url.replace(".svc", ".Svc");
         }
         let (world, view) = (sim.world(), sim.view());
-        assert!(world.members[0].row(&view.rows).is_some());
-        assert!(readdress::update(&world, &view).is_none());
+        assert!(world.members[0].entry(&view.entries).is_some());
+        assert!(peer_tls::update_peer_url(&world, &view).is_none());
     }
 
     proptest! {
@@ -157,22 +157,22 @@ mod tests {
         /// In the simulation, members reach each other only with the listed scheme, and by TLS only if they have certificates.
         #[test]
         fn peer_tls_switch_keeps_quorum_despite_crashes_and_reversals(
-            looks in prop::collection::vec((0usize..3, 0u8..20), 1..80)
+            reconciles in prop::collection::vec((0usize..3, 0u8..20), 1..80)
         ) {
-            let mut sim = plain();
-            for (fault, toss) in looks {
+            let mut sim = without_peer_tls();
+            for (fault, toss) in reconciles {
                 if toss == 0 {
                     let peer = &mut sim.cluster.spec.tls.peer;
                     peer.mode = if peer.mode == Mode::Disabled { Mode::Auto } else { Mode::Disabled };
                 }
-                sim.breathe();
+                sim.tick();
                 let serving = sim.view().ready_voters().len();
-                prop_assert!(serving >= 2, "{serving} of 3: {:?}", sim.done.iter().rev().take(6).collect::<Vec<_>>());
-                sim.reconcile([Fault::None, Fault::Before, Fault::After][fault]);
+                prop_assert!(serving >= 2, "{serving} of 3: {:?}", sim.steps.iter().rev().take(6).collect::<Vec<_>>());
+                sim.reconcile([Fault::None, Fault::CrashBefore, Fault::CrashAfter][fault]);
             }
-            sim.settle();
-            prop_assert_eq!(are_secured(&sim), sim.cluster.spec.tls.peer.mode == Mode::Auto);
-            prop_assert_eq!(sim.rows.len(), 3);
+            sim.converge();
+            prop_assert_eq!(all_use_tls(&sim), sim.cluster.spec.tls.peer.mode == Mode::Auto);
+            prop_assert_eq!(sim.entries.len(), 3);
         }
     }
 }

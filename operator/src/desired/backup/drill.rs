@@ -21,10 +21,10 @@ pub fn name(schedule: &EtcdBackupSchedule) -> String {
     format!("{PREFIX}{}", digest::short(schedule.uid().unwrap_or_default()))
 }
 
-/// Returns a one-member cluster modelled on the backed-up cluster `of`. Its PVC is deleted with it.
-pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, of: &EtcdCluster) -> EtcdCluster {
-    let spec = &of.spec;
-    let every = Reclaim { on_delete: Policy::Delete, on_scale_down: Policy::Delete, on_replace: Policy::Delete };
+/// Returns a one-member cluster modelled on the backed-up cluster `original`. Its PVC is deleted with it.
+pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, original: &EtcdCluster) -> EtcdCluster {
+    let spec = &original.spec;
+    let delete_all = Reclaim { on_delete: Policy::Delete, on_scale_down: Policy::Delete, on_replace: Policy::Delete };
     let origin = Origin {
         backup_name: Some(backup.to_owned()),
         store: None,
@@ -50,7 +50,7 @@ pub fn cluster(schedule: &EtcdBackupSchedule, backup: &str, of: &EtcdCluster) ->
         version: spec.version.clone(),
         image: spec.image.clone(),
         image_pull_secrets: spec.image_pull_secrets.clone(),
-        storage: Storage { reclaim: every, size: volume::size(of), max_size: None, ..spec.storage.clone() },
+        storage: Storage { reclaim: delete_all, size: volume::size(original), max_size: None, ..spec.storage.clone() },
         resources: spec.resources.clone(),
         bootstrap: Some(Bootstrap { restore: Some(origin), ..Bootstrap::default() }),
         // Omit the user's labels and sidecars, so that other tools don't mistake this for the real cluster.

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kube::ResourceExt;
 
-use super::recovery::restore_request::old_users;
+use super::recovery::restore_request::pitr_auth_warning;
 use super::step::{Decision, Step};
 use crate::crd::condition;
 use crate::crd::status::EtcdClusterStatus;
@@ -12,25 +12,25 @@ use crate::observe::World;
 /// Returns an event reason and a message for each newly detected warning.
 pub fn find(world: &World, decision: &Decision) -> Vec<(&'static str, String)> {
     let (cluster, mut found) = (&world.cluster, Vec::new());
-    let is_seen = |status: &EtcdClusterStatus| {
+    let is_observed = |status: &EtcdClusterStatus| {
         status.observed_generation == cluster.metadata.generation
             && status.conditions.iter().any(|one| one.type_ == condition::AVAILABLE)
     };
-    if !cluster.status.as_ref().is_some_and(is_seen) {
+    if !cluster.status.as_ref().is_some_and(is_observed) {
         found.extend(millibytes(&cluster.spec.resources).map(|note| ("SuspiciousQuantity", note)));
     }
-    let begins =
-        world.members.is_empty() && cluster.formed_id().is_none() && matches!(decision.step, Some(Step::Intend(_)));
-    if begins && cluster.spec.bootstrap.is_none() && !world.kept.is_empty() {
-        let claims: Vec<String> = world.kept.iter().map(ResourceExt::name_any).collect();
+    let is_bootstrapping =
+        world.members.is_empty() && cluster.formed_id().is_none() && matches!(decision.step, Some(Step::CreateMember(_)));
+    if is_bootstrapping && cluster.spec.bootstrap.is_none() && !world.retained_pvcs.is_empty() {
+        let pvcs: Vec<String> = world.retained_pvcs.iter().map(ResourceExt::name_any).collect();
         let note = format!(
             "this cluster starts empty. To use the data of an earlier one, delete this EtcdCluster and create it with bootstrap.volumes; its \
              PVCs are {}",
-            claims.join(", ")
+            pvcs.join(", ")
         );
         found.push(("KeptVolumes", note));
     }
-    if let Some(warning) = cluster.spec.origin().map(old_users).filter(|warning| begins && !warning.is_empty()) {
+    if let Some(warning) = cluster.spec.origin().map(pitr_auth_warning).filter(|warning| is_bootstrapping && !warning.is_empty()) {
         found.push(("PointInTime", format!("the keys are restored to the selected point{warning}")));
     }
     found
@@ -58,7 +58,7 @@ mod tests {
         };
         let mut world = Sim::new(3).world();
         assert!(reasons(&world).is_empty());
-        world.kept = Sim::settled(1).volumes.into_values().collect();
+        world.retained_pvcs = Sim::converged(1).pvcs.into_values().collect();
         world.cluster.spec.resources =
             serde_json::from_value(json!({"limits": {"memory": "512m", "cpu": "500m"}})).unwrap();
         assert_eq!(reasons(&world), ["SuspiciousQuantity", "KeptVolumes"]);

@@ -19,15 +19,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use crate::crd::label::FIELD_MANAGER;
 
 /// Name of the Lease for operators that watch all namespaces.
-const LEASE: &str = "quorate-operator";
+const LEASE_NAME: &str = "quorate-operator";
 /// Time after which another replica takes over from a holder that doesn't renew the Lease.
-const DURATION: Duration = Duration::from_secs(15);
-/// The leader stops this long after its last renewal. The margin to [`DURATION`] is the time it has to stop.
-const DEADLINE: Duration = Duration::from_secs(10);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
+/// The leader stops this long after its last renewal. The margin to [`LEASE_DURATION`] is the time it has to stop.
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// Timeout of one renewal, short enough to allow a retry before the deadline.
-const RENEWAL: Duration = Duration::from_secs(4);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(4);
 /// Interval between attempts to acquire or renew the Lease.
-const PAUSE: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -35,56 +35,56 @@ pub enum Error {
     Lease(#[from] kube::Error),
     #[error("another replica holds the Lease: this one exits, and waits for the Lease after its restart")]
     Lost,
-    #[error("the Lease couldn't be renewed for {} s: this replica exits before another one takes over", DEADLINE.as_secs())]
-    Late,
+    #[error("the Lease couldn't be renewed for {} s: this replica exits before another one takes over", RENEW_DEADLINE.as_secs())]
+    RenewDeadline,
     #[error("the task that renews the Lease has stopped")]
-    Ended,
+    TaskStopped,
 }
 
 /// A Lease that this replica holds.
 pub struct Leadership {
     /// The task stops renewing the Lease when this is dropped.
     stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<Replica, Error>>,
+    task: JoinHandle<Result<Elector, Error>>,
 }
 
 /// Returns the Lease name. It includes the watched namespace, because operators for different namespaces may keep their
 /// Leases in the same one.
-pub fn lease(watched: Option<&str>) -> String {
-    watched.map_or_else(|| LEASE.to_owned(), |watched| format!("{LEASE}-{watched}"))
+pub fn lease_name(watched: Option<&str>) -> String {
+    watched.map_or_else(|| LEASE_NAME.to_owned(), |watched| format!("{LEASE_NAME}-{watched}"))
 }
 
-/// Waits until this replica holds the Lease. Fails if Kubernetes refuses access to it. Calls `waits` whenever another replica holds it.
+/// Waits until this replica holds the Lease. Fails if Kubernetes refuses access to it. Calls `on_standby` whenever another replica holds it.
 pub async fn acquire(
     client: Client,
     namespace: &str,
     lease: &str,
     identity: &str,
-    waits: impl Fn(),
+    on_standby: impl Fn(),
 ) -> Result<Leadership, Error> {
-    let mut replica = Replica::new(client, namespace, lease, identity);
+    let mut replica = Elector::new(client, namespace, lease, identity);
     loop {
-        let began = Instant::now();
-        match timeout(DEADLINE, replica.take()).await {
+        let started = Instant::now();
+        match timeout(RENEW_DEADLINE, replica.acquire_or_renew()).await {
             Ok(Ok(true)) => {
                 let (stop, stopped) = oneshot::channel();
-                return Ok(Leadership { stop, task: tokio::spawn(renew(replica, began, stopped)) });
+                return Ok(Leadership { stop, task: tokio::spawn(renew(replica, started, stopped)) });
             }
-            Ok(Ok(false)) => waits(),
-            Ok(Err(error)) if is_final(&error) => return Err(error.into()),
-            attempt => complain(attempt),
+            Ok(Ok(false)) => on_standby(),
+            Ok(Err(error)) if is_permanent(&error) => return Err(error.into()),
+            attempt => log_failure(attempt),
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Returns whether retrying is pointless, for example because an RBAC permission or the namespace is missing.
-fn is_final(error: &kube::Error) -> bool {
+fn is_permanent(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if matches!(status.code, 400 | 403 | 404 | 422))
 }
 
 /// Logs why an attempt has failed. A conflict only means that another replica was faster.
-fn complain(attempt: Result<kube::Result<bool>, tokio::time::error::Elapsed>) {
+fn log_failure(attempt: Result<kube::Result<bool>, tokio::time::error::Elapsed>) {
     match attempt {
         Ok(Ok(_)) => {}
         Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
@@ -98,24 +98,24 @@ fn complain(attempt: Result<kube::Result<bool>, tokio::time::error::Elapsed>) {
 /// Renews the Lease until `stopped` resolves. Fails if another replica holds it or the renew deadline passes. `renewed`
 /// is when the last successful renewal was sent, which is the earliest that other replicas can have seen it.
 async fn renew(
-    mut replica: Replica,
+    mut replica: Elector,
     mut renewed: Instant,
     mut stopped: oneshot::Receiver<()>,
-) -> Result<Replica, Error> {
+) -> Result<Elector, Error> {
     loop {
-        let deadline = renewed + DEADLINE;
+        let deadline = renewed + RENEW_DEADLINE;
         // Check the deadline before the retry timer: an attempt that starts at the deadline can't succeed.
         tokio::select! {
             biased;
             _ = &mut stopped => return Ok(replica),
-            () = sleep_until(deadline) => return Err(Error::Late),
-            () = sleep(PAUSE) => {}
+            () = sleep_until(deadline) => return Err(Error::RenewDeadline),
+            () = sleep(RETRY_INTERVAL) => {}
         }
-        let began = Instant::now();
-        match timeout_at(deadline.min(began + RENEWAL), replica.take()).await {
-            Ok(Ok(true)) => renewed = began,
+        let started = Instant::now();
+        match timeout_at(deadline.min(started + RENEW_TIMEOUT), replica.acquire_or_renew()).await {
+            Ok(Ok(true)) => renewed = started,
             Ok(Ok(false)) => return Err(Error::Lost),
-            attempt => complain(attempt),
+            attempt => log_failure(attempt),
         }
     }
 }
@@ -125,63 +125,63 @@ impl Leadership {
     pub async fn lost(&mut self) -> Error {
         match (&mut self.task).await {
             Ok(Err(error)) => error,
-            Ok(Ok(_)) | Err(_) => Error::Ended,
+            Ok(Ok(_)) | Err(_) => Error::TaskStopped,
         }
     }
 
     /// Releases the Lease, so that another replica can take over at once.
     pub async fn release(self) -> Result<(), Error> {
         drop(self.stop);
-        let replica = self.task.await.map_err(|_| Error::Ended)??;
+        let replica = self.task.await.map_err(|_| Error::TaskStopped)??;
         Ok(replica.release().await?)
     }
 }
 
 /// This replica's state in the election.
-struct Replica {
+struct Elector {
     leases: Api<Lease>,
     lease: String,
     identity: String,
     /// The Lease as this replica has last written it. `None` if it may have changed since then.
     written: Option<Lease>,
-    last_change: LastChange,
+    observer: LeaseObserver,
 }
 
-impl Replica {
+impl Elector {
     fn new(client: Client, namespace: &str, lease: &str, identity: &str) -> Self {
         Self {
             leases: Api::namespaced(client, namespace),
             lease: lease.to_owned(),
             identity: identity.to_owned(),
             written: None,
-            last_change: LastChange::default(),
+            observer: LeaseObserver::default(),
         }
     }
 
     /// Acquires or renews the Lease. Returns false if another replica holds it.
-    async fn take(&mut self) -> kube::Result<bool> {
+    async fn acquire_or_renew(&mut self) -> kube::Result<bool> {
         // The leader can skip the read: a stale resourceVersion makes the renewal conflict.
         if let Some(written) = self.written.take() {
-            match self.take_as(written).await {
+            match self.try_update(written).await {
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
                 renewed => return renewed,
             }
         }
-        let found = self.find().await?;
-        self.take_as(found).await
+        let found = self.get_or_create().await?;
+        self.try_update(found).await
     }
 
     /// Acquires or renews the Lease, conditional on the resourceVersion of `found`.
-    async fn take_as(&mut self, found: Lease) -> kube::Result<bool> {
+    async fn try_update(&mut self, found: Lease) -> kube::Result<bool> {
         let before = found.spec.clone().unwrap_or_default();
-        if !self.last_change.allows(&self.identity, &before, Instant::now()) {
+        if !self.observer.may_acquire(&self.identity, &before, Instant::now()) {
             return Ok(false);
         }
         let now = MicroTime(Timestamp::now());
         let is_renewal = before.holder_identity.as_ref() == Some(&self.identity);
         let spec = LeaseSpec {
             holder_identity: Some(self.identity.clone()),
-            lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
+            lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
             lease_transitions: Some(
                 before.lease_transitions.unwrap_or_default().saturating_add(i32::from(!is_renewal)),
             ),
@@ -194,7 +194,7 @@ impl Replica {
     }
 
     /// Reads the Lease, or creates an empty one.
-    async fn find(&self) -> kube::Result<Lease> {
+    async fn get_or_create(&self) -> kube::Result<Lease> {
         if let Some(found) = self.leases.get_opt(&self.lease).await? {
             return Ok(found);
         }
@@ -223,18 +223,18 @@ impl Replica {
 
 /// The contents of the Lease, and the time at which this replica first saw them, by its own clock.
 #[derive(Default)]
-struct LastChange {
-    seen: Option<(LeaseSpec, Instant)>,
+struct LeaseObserver {
+    observed: Option<(LeaseSpec, Instant)>,
 }
 
-impl LastChange {
+impl LeaseObserver {
     /// Records the Lease as observed at `now`, and returns whether `identity` may acquire or renew it.
-    fn allows(&mut self, identity: &str, found: &LeaseSpec, now: Instant) -> bool {
-        let since = self.seen.as_ref().filter(|(seen, _)| seen == found).map_or(now, |(_, since)| *since);
-        self.seen = Some((found.clone(), since));
+    fn may_acquire(&mut self, identity: &str, found: &LeaseSpec, now: Instant) -> bool {
+        let since = self.observed.as_ref().filter(|(observed, _)| observed == found).map_or(now, |(_, since)| *since);
+        self.observed = Some((found.clone(), since));
         let holder = found.holder_identity.as_deref().unwrap_or_default();
         let seconds = found.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-        let duration = seconds.map_or(DURATION, Duration::from_secs);
+        let duration = seconds.map_or(LEASE_DURATION, Duration::from_secs);
         holder.is_empty() || holder == identity || now.duration_since(since) >= duration
     }
 }
@@ -258,20 +258,20 @@ mod tests {
             ("2001-01-01T00:00:00.000000Z", "2001-01-01T00:00:02.000000Z"),
             ("2101-01-01T00:00:00.000000Z", "2101-01-01T00:00:02.000000Z"),
         ] {
-            let (mut last_change, start) = (LastChange::default(), Instant::now());
-            let mut allows =
-                |found: &LeaseSpec, seconds| last_change.allows("second", found, start + Duration::from_secs(seconds));
+            let (mut observer, start) = (LeaseObserver::default(), Instant::now());
+            let mut may_acquire =
+                |found: &LeaseSpec, seconds| observer.may_acquire("second", found, start + Duration::from_secs(seconds));
             let (before, after) = (held("first", renewed), held("first", again));
-            assert!(!allows(&before, 0) && !allows(&before, 14));
-            assert!(!allows(&after, 15) && !allows(&after, 29));
-            assert!(allows(&after, 30));
+            assert!(!may_acquire(&before, 0) && !may_acquire(&before, 14));
+            assert!(!may_acquire(&after, 15) && !may_acquire(&after, 29));
+            assert!(may_acquire(&after, 30));
         }
     }
 
     #[test]
     fn unheld_or_own_lease_is_acquired_immediately() {
-        let allows = |found: &LeaseSpec| LastChange::default().allows("first", found, Instant::now());
-        assert!(allows(&LeaseSpec::default()) && allows(&held("first", "2001-01-01T00:00:00.000000Z")));
+        let may_acquire = |found: &LeaseSpec| LeaseObserver::default().may_acquire("first", found, Instant::now());
+        assert!(may_acquire(&LeaseSpec::default()) && may_acquire(&held("first", "2001-01-01T00:00:00.000000Z")));
     }
 
     /// Returns a client of a mock API server that stores one Lease and enforces its resourceVersion.
@@ -305,12 +305,12 @@ mod tests {
     #[tokio::test]
     async fn lease_is_exclusive_until_released() {
         let client = api();
-        let replica = |identity: &str| Replica::new(client.clone(), "ns", "lease", identity);
+        let replica = |identity: &str| Elector::new(client.clone(), "ns", "lease", identity);
         let (mut first, mut second) = (replica("first"), replica("second"));
-        assert!(first.take().await.unwrap() && !second.take().await.unwrap());
-        assert!(first.take().await.unwrap() && !second.take().await.unwrap());
+        assert!(first.acquire_or_renew().await.unwrap() && !second.acquire_or_renew().await.unwrap());
+        assert!(first.acquire_or_renew().await.unwrap() && !second.acquire_or_renew().await.unwrap());
         first.release().await.unwrap();
-        assert!(second.take().await.unwrap());
+        assert!(second.acquire_or_renew().await.unwrap());
         let lease = second.written.unwrap().spec.unwrap();
         assert_eq!((lease.holder_identity.as_deref(), lease.lease_transitions), (Some("second"), Some(2)));
     }
@@ -319,34 +319,34 @@ mod tests {
     #[tokio::test]
     async fn renewal_fails_after_another_replica_takes_over() {
         let client = api();
-        let replica = |identity: &str| Replica::new(client.clone(), "ns", "lease", identity);
+        let replica = |identity: &str| Elector::new(client.clone(), "ns", "lease", identity);
         let (mut first, mut second) = (replica("first"), replica("second"));
-        assert!(first.take().await.unwrap() && !second.take().await.unwrap());
-        let (_, since) = second.last_change.seen.as_mut().unwrap();
-        *since -= DURATION;
-        assert!(second.take().await.unwrap());
-        assert!(!first.take().await.unwrap());
+        assert!(first.acquire_or_renew().await.unwrap() && !second.acquire_or_renew().await.unwrap());
+        let (_, since) = second.observer.observed.as_mut().unwrap();
+        *since -= LEASE_DURATION;
+        assert!(second.acquire_or_renew().await.unwrap());
+        assert!(!first.acquire_or_renew().await.unwrap());
     }
 
     #[tokio::test]
     async fn leader_stops_at_renew_deadline() {
         let (client, requests) = fixture::api(|_, _| (500, json!({"status": "Failure", "code": 500})));
         let (_leadership, stopped) = oneshot::channel();
-        let renewed = Instant::now() - DEADLINE + Duration::from_millis(100);
-        let renewing = renew(Replica::new(client, "ns", "lease", "first"), renewed, stopped);
-        let ended = timeout(DURATION - DEADLINE, renewing).await.unwrap();
-        assert!(matches!(ended, Err(Error::Late)));
+        let renewed = Instant::now() - RENEW_DEADLINE + Duration::from_millis(100);
+        let renewing = renew(Elector::new(client, "ns", "lease", "first"), renewed, stopped);
+        let result = timeout(LEASE_DURATION - RENEW_DEADLINE, renewing).await.unwrap();
+        assert!(matches!(result, Err(Error::RenewDeadline)));
         assert_eq!(requests.lock().len(), 0, "there was no time for an attempt");
     }
 
     #[tokio::test]
     async fn graceful_shutdown_releases_lease() {
         let client = api();
-        let [mut first, mut second] = ["first", "second"].map(|name| Replica::new(client.clone(), "ns", "lease", name));
-        assert!(first.take().await.unwrap() && !second.take().await.unwrap());
+        let [mut first, mut second] = ["first", "second"].map(|name| Elector::new(client.clone(), "ns", "lease", name));
+        assert!(first.acquire_or_renew().await.unwrap() && !second.acquire_or_renew().await.unwrap());
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(renew(first, Instant::now(), stopped));
         Leadership { stop, task }.release().await.unwrap();
-        assert!(second.take().await.unwrap());
+        assert!(second.acquire_or_renew().await.unwrap());
     }
 }

@@ -5,46 +5,46 @@ use kube::core::GroupVersionKind;
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use super::wanted::{self, Kind};
+use super::contents::{self, CertKind};
 use crate::crd::label::FIELD_MANAGER;
 use crate::crd::tls::{IssuerRef, Mode};
 use crate::crd::{EtcdCluster, label};
 use crate::desired::member::{cluster_labels, owner};
 use crate::kubernetes::is_owned_by;
 
-fn kind() -> ApiResource {
+fn api_resource() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate"))
 }
 
 /// Returns the desired Certificates.
 pub fn certificates(cluster: &EtcdCluster) -> Vec<DynamicObject> {
     let tls = &cluster.spec.tls;
-    let kinds = wanted::kinds(cluster).into_iter().filter(|(_, mode)| *mode == Mode::CertManager);
+    let kinds = contents::kinds(cluster).into_iter().filter(|(_, mode)| *mode == Mode::CertManager);
     kinds
         .filter_map(|(kind, _)| {
-            let issuer = if kind == Kind::Peer { &tls.peer.issuer_ref } else { &tls.client.issuer_ref };
+            let issuer = if kind == CertKind::Peer { &tls.peer.issuer_ref } else { &tls.client.issuer_ref };
             Some(certificate(cluster, kind, issuer.as_ref()?))
         })
         .collect()
 }
 
-fn certificate(cluster: &EtcdCluster, which: Kind, issuer: &IssuerRef) -> DynamicObject {
+fn certificate(cluster: &EtcdCluster, which: CertKind, issuer: &IssuerRef) -> DynamicObject {
     let (mut dns, mut addresses) = (Vec::new(), Vec::new());
-    for name in wanted::names(cluster, which) {
+    for name in contents::names(cluster, which) {
         if name.parse::<std::net::IpAddr>().is_ok() { addresses.push(name) } else { dns.push(name) }
     }
     let (common_name, usages) = match which {
         // With authentication, the common name is the user's name, and etcd's superuser is `root`.
-        Kind::Client => ("root".to_owned(), json!(["digital signature", "client auth"])),
-        Kind::Server => {
+        CertKind::Client => ("root".to_owned(), json!(["digital signature", "client auth"])),
+        CertKind::Server => {
             (format!("{} server", cluster.name_any()), json!(["digital signature", "server auth", "client auth"]))
         }
-        Kind::Peer => {
+        CertKind::Peer => {
             (format!("{} peer", cluster.name_any()), json!(["digital signature", "server auth", "client auth"]))
         }
     };
     let mut spec = json!({
-        "secretName": wanted::source(cluster, which),
+        "secretName": contents::source(cluster, which),
         "commonName": common_name,
         "usages": usages,
         "privateKey": {"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
@@ -55,7 +55,7 @@ fn certificate(cluster: &EtcdCluster, which: Kind, issuer: &IssuerRef) -> Dynami
             spec[key] = json!(names);
         }
     }
-    let mut object = DynamicObject::new(&wanted::secret(cluster, which), &kind()).data(json!({"spec": spec}));
+    let mut object = DynamicObject::new(&contents::secret(cluster, which), &api_resource()).data(json!({"spec": spec}));
     object.metadata.namespace = cluster.namespace();
     object.metadata.labels = Some(cluster_labels(&cluster.name_any()));
     object.metadata.owner_references = Some(owner(cluster).into_iter().collect());
@@ -65,11 +65,11 @@ fn certificate(cluster: &EtcdCluster, which: Kind, issuer: &IssuerRef) -> Dynami
 /// Applies the desired Certificates and deletes obsolete ones. Returns false if the Certificate API is unavailable.
 pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool> {
     let api: Api<DynamicObject> =
-        Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &kind());
+        Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &api_resource());
     let wanted = certificates(cluster);
-    let of_cluster = ListParams::default().labels(&format!("{}={}", label::CLUSTER, cluster.name_any()));
-    let there = match api.list(&of_cluster).await {
-        Ok(there) => there.items,
+    let selector = ListParams::default().labels(&format!("{}={}", label::CLUSTER, cluster.name_any()));
+    let existing = match api.list(&selector).await {
+        Ok(existing) => existing.items,
         // A missing CRD yields a 404 without a reason. After a 403 there is nothing to delete: without RBAC
         // permissions, the operator can't have created a Certificate.
         Err(kube::Error::Api(status)) if status.code == 404 || (status.code == 403 && wanted.is_empty()) => {
@@ -81,9 +81,9 @@ pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool>
         api.patch(&object.name_any(), &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await?;
     }
     let is_ours = |found: &DynamicObject| is_owned_by(found, cluster.metadata.uid.as_deref());
-    let is_wanted = |found: &DynamicObject| wanted.iter().any(|object| object.name_any() == found.name_any());
-    for left in there.iter().filter(|found| is_ours(found) && !is_wanted(found)) {
-        match api.delete(&left.name_any(), &DeleteParams::default()).await {
+    let is_desired = |found: &DynamicObject| wanted.iter().any(|object| object.name_any() == found.name_any());
+    for obsolete in existing.iter().filter(|found| is_ours(found) && !is_desired(found)) {
+        match api.delete(&obsolete.name_any(), &DeleteParams::default()).await {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.is_not_found() => {}
             Err(error) => return Err(error),
@@ -93,10 +93,10 @@ pub async fn apply(client: &Client, cluster: &EtcdCluster) -> kube::Result<bool>
 }
 
 /// Returns the reason why a Certificate hasn't been issued.
-pub async fn complaint(client: &Client, cluster: &EtcdCluster, which: Kind) -> kube::Result<String> {
+pub async fn not_issued_reason(client: &Client, cluster: &EtcdCluster, which: CertKind) -> kube::Result<String> {
     let api: Api<DynamicObject> =
-        Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &kind());
-    let name = wanted::secret(cluster, which);
+        Api::namespaced_with(client.clone(), &cluster.namespace().unwrap_or_default(), &api_resource());
+    let name = contents::secret(cluster, which);
     let found = match api.get_opt(&name).await {
         Ok(Some(found)) => found,
         Ok(None) => return Ok(format!("there is no Certificate {name} yet")),

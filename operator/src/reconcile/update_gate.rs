@@ -10,29 +10,29 @@ use parking_lot::Mutex;
 use crate::crd::EtcdCluster;
 use crate::observe::World;
 use crate::observe::fleet::Fleet;
-use crate::plan::rollout::{turn, update};
+use crate::plan::rollout::{canary, update};
 use crate::plan::{self, Decision, Step};
 
 /// Maximum time until a started update shows in the cluster's cached status, allowing for a slow status write.
-const NOTED: Duration = Duration::from_secs(40);
+const MAX_STATUS_LAG: Duration = Duration::from_secs(40);
 
 #[derive(Default)]
-pub struct Turns {
+pub struct UpdateGate {
     /// Uids of the clusters whose updates have just started.
-    begun: Mutex<HashMap<String, Instant>>,
+    started: Mutex<HashMap<String, Instant>>,
     /// Clusters whose update waits for other clusters, by uid. Rebuilt after a restart, because every cluster is
     /// reconciled then.
-    blocked: Mutex<HashMap<String, turn::Obstacle>>,
+    blocked: Mutex<HashMap<String, canary::BlockedReason>>,
 }
 
-impl Turns {
+impl UpdateGate {
     /// Plans for a cluster, counting the updates that earlier plans have started. `is_final` is true if the plan will
     /// be executed.
     pub fn plan(&self, world: &mut World, is_final: bool) -> Decision {
-        let decision = self.plan_by(plan::next, world, is_final);
+        let decision = self.plan_with(plan::next, world, is_final);
         let uid = world.cluster.uid().unwrap_or_default();
-        match update::awaited_turn(world) {
-            Some(obstacle) => self.blocked.lock().insert(uid, obstacle),
+        match update::fleet_blocker(world) {
+            Some(blocker) => self.blocked.lock().insert(uid, blocker),
             None => self.blocked.lock().remove(&uid),
         };
         decision
@@ -40,7 +40,7 @@ impl Turns {
 
     /// Returns the waiting clusters that are now unblocked, or blocked for another reason.
     pub fn to_wake<'a>(&self, fleet: &'a Fleet, now: Timestamp) -> Vec<&'a EtcdCluster> {
-        turn::to_wake(fleet, &self.blocked.lock(), now)
+        canary::to_wake(fleet, &self.blocked.lock(), now)
     }
 
     /// Drops the entries of clusters that aren't in `uids`.
@@ -50,32 +50,32 @@ impl Turns {
 
     /// Plans with `next`, normally [`plan::next`]. The first attempt holds no lock, so clusters can be planned
     /// concurrently.
-    fn plan_by(&self, next: impl Fn(&World) -> Decision, world: &mut World, is_final: bool) -> Decision {
-        world.fleet.begun = recent(&mut self.begun.lock());
+    fn plan_with(&self, next: impl Fn(&World) -> Decision, world: &mut World, is_final: bool) -> Decision {
+        world.fleet.just_started = recent(&mut self.started.lock());
         let decision = next(world);
         if !is_final || decision.step != Some(Step::AdoptDefaults) {
             return decision;
         }
-        let mut begun = self.begun.lock();
-        let known = recent(&mut begun);
-        let decision = if known == world.fleet.begun {
+        let mut started = self.started.lock();
+        let known = recent(&mut started);
+        let decision = if known == world.fleet.just_started {
             decision
         } else {
             // Another cluster has started its update meanwhile, so this one may have to wait.
-            world.fleet.begun = known;
+            world.fleet.just_started = known;
             next(world)
         };
         if decision.step == Some(Step::AdoptDefaults) {
-            begun.insert(world.cluster.uid().unwrap_or_default(), Instant::now());
+            started.insert(world.cluster.uid().unwrap_or_default(), Instant::now());
         }
         decision
     }
 }
 
 /// Expires the updates that cached statuses must show by now, and returns the rest.
-fn recent(begun: &mut HashMap<String, Instant>) -> HashSet<String> {
-    begun.retain(|_, since| since.elapsed() < NOTED);
-    begun.keys().cloned().collect()
+fn recent(started: &mut HashMap<String, Instant>) -> HashSet<String> {
+    started.retain(|_, since| since.elapsed() < MAX_STATUS_LAG);
+    started.keys().cloned().collect()
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
     /// Returns two clusters that wait for the same update.
     fn waiting() -> (World, World) {
         let world = |uid: &str| {
-            let mut sim = Sim::settled(1);
+            let mut sim = Sim::converged(1);
             sim.cluster.metadata.uid = Some(uid.to_owned());
             sim.upgrade("image:v3.7.4");
             sim.world()
@@ -103,27 +103,27 @@ mod tests {
     /// The cached statuses don't show yet that the first update has started.
     #[test]
     fn only_one_of_two_concurrent_reconciles_starts_update() {
-        let turns = Turns::default();
+        let gate = UpdateGate::default();
         let (mut first, mut second) = waiting();
-        assert_eq!(turns.plan(&mut first, false).step, Some(Step::AdoptDefaults), "a tentative plan reserves no slot");
-        assert_eq!(turns.plan(&mut second, true).step, Some(Step::AdoptDefaults));
-        assert_eq!(turns.plan(&mut first, true).step, None);
-        assert_eq!(*turns.blocked.lock(), [("first".to_owned(), turn::Obstacle::Busy)].into());
-        assert_eq!(turns.plan(&mut second, true).step, Some(Step::AdoptDefaults), "its status wasn't written");
+        assert_eq!(gate.plan(&mut first, false).step, Some(Step::AdoptDefaults), "a tentative plan reserves no slot");
+        assert_eq!(gate.plan(&mut second, true).step, Some(Step::AdoptDefaults));
+        assert_eq!(gate.plan(&mut first, true).step, None);
+        assert_eq!(*gate.blocked.lock(), [("first".to_owned(), canary::BlockedReason::Busy)].into());
+        assert_eq!(gate.plan(&mut second, true).step, Some(Step::AdoptDefaults), "its status wasn't written");
     }
 
     #[test]
     fn update_is_replanned_if_another_starts_during_planning() {
-        let turns = Turns::default();
+        let gate = UpdateGate::default();
         let (mut first, second) = waiting();
         let is_first_call = Cell::new(true);
         let next = |world: &World| {
             let decision = plan::next(world);
             if is_first_call.replace(false) {
-                assert_eq!(turns.plan(&mut second.clone(), true).step, Some(Step::AdoptDefaults));
+                assert_eq!(gate.plan(&mut second.clone(), true).step, Some(Step::AdoptDefaults));
             }
             decision
         };
-        assert_eq!(turns.plan_by(next, &mut first, true).step, None);
+        assert_eq!(gate.plan_with(next, &mut first, true).step, None);
     }
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ContainerPort, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use kube::{Resource, ResourceExt};
 
-use super::worker::{self, Errand};
+use super::worker::{self, BackupCommand};
 use super::{job, origin};
 use crate::crd::bootstrap::Migrate;
 use crate::crd::schedule::{EtcdBackupSchedule, Recorder};
@@ -18,17 +18,17 @@ use crate::desired::name;
 use crate::desired::pod::probe;
 
 /// Port on which a recorder or a mirror serves its status.
-pub const PORT: u16 = 8081;
-const TOKEN: &str = "/etc/quorate/token";
+pub const STATUS_PORT: u16 = 8081;
+const TOKEN_DIR: &str = "/etc/quorate/token";
 
 /// Key of the token in its Secret. The operator sends the token to the mirror to request a cut-over.
 pub const TOKEN_KEY: &str = "token";
 
-pub fn name_of_recorder(schedule: &str) -> String {
+pub fn recorder_name(schedule: &str) -> String {
     format!("{schedule}-recorder")
 }
 
-pub fn name_of_mirror(cluster: &str) -> String {
+pub fn mirror_name(cluster: &str) -> String {
     format!("{cluster}-mirror")
 }
 
@@ -37,46 +37,46 @@ pub fn recorder(
     schedule: &EtcdBackupSchedule,
     recorder: &Recorder,
     cluster: &EtcdCluster,
-    of: job::Lineage<'_>,
+    lineage: job::Lineage<'_>,
     image: &str,
 ) -> Deployment {
     let spec = &schedule.spec;
     let namespace = schedule.namespace().unwrap_or_default();
-    let mut errand = Errand::new("record");
-    job::lineage(&mut errand, of);
+    let mut command = BackupCommand::new("record");
+    job::add_lineage(&mut command, lineage);
     let host = format!("{}.{namespace}.svc", name::client(&spec.cluster_name));
     let scheme = name::scheme(cluster.spec.tls.client.mode);
-    errand.flag("endpoints", format!("{scheme}://{host}:{}", name::CLIENT_PORT));
-    job::credentials(&mut errand, cluster);
-    errand.store(&spec.store, &namespace, &spec.cluster_name);
-    errand.recipients(spec.encryption.as_ref());
-    errand.identity(spec.encryption.as_ref());
-    errand.flag("interval-ms", recorder.interval_ms);
+    command.flag("endpoints", format!("{scheme}://{host}:{}", name::CLIENT_PORT));
+    job::add_credentials(&mut command, cluster);
+    command.store(&spec.store, &namespace, &spec.cluster_name);
+    command.recipients(spec.encryption.as_ref());
+    command.identity(spec.encryption.as_ref());
+    command.flag("interval-ms", recorder.interval_ms);
     let labels = worker::labels(label::SCHEDULE, &schedule.name_any());
     let owner = schedule.controller_owner_ref(&());
-    deployment(errand, &spec.worker, name_of_recorder(&schedule.name_any()), namespace, labels, owner, image)
+    deployment(command, &spec.worker, recorder_name(&schedule.name_any()), namespace, labels, owner, image)
 }
 
 /// Returns the Deployment that copies all writes from another etcd to this cluster.
 pub fn mirror(cluster: &EtcdCluster, migrate: &Migrate, to: &EtcdMember, image: &str) -> Deployment {
     let namespace = cluster.namespace().unwrap_or_default();
-    let mut errand = Errand::new("mirror");
-    origin::other(&mut errand, migrate, "from", "from-");
-    errand.flag("to", name::client_url(cluster, to));
-    job::certificates(&mut errand, cluster, "to-");
-    let name = name_of_mirror(&cluster.name_any());
-    errand.secret("token", &name, TOKEN);
-    errand.flag("token-file", format!("{TOKEN}/{TOKEN_KEY}"));
+    let mut command = BackupCommand::new("mirror");
+    origin::add_source_etcd(&mut command, migrate, "from", "from-");
+    command.flag("to", name::client_url(cluster, to));
+    job::add_certificates(&mut command, cluster, "to-");
+    let name = mirror_name(&cluster.name_any());
+    command.secret("token", &name, TOKEN_DIR);
+    command.flag("token-file", format!("{TOKEN_DIR}/{TOKEN_KEY}"));
     let labels = worker::labels(label::MIGRATION, &cluster.name_any());
     let owner = cluster.controller_owner_ref(&());
-    deployment(errand, &migrate.worker, name, namespace, labels, owner, image)
+    deployment(command, &migrate.worker, name, namespace, labels, owner, image)
 }
 
 /// Returns the Secret with the token that authorizes a cutover.
-pub fn token(cluster: &EtcdCluster, token: &str) -> Secret {
+pub fn token_secret(cluster: &EtcdCluster, token: &str) -> Secret {
     Secret {
         metadata: ObjectMeta {
-            name: Some(name_of_mirror(&cluster.name_any())),
+            name: Some(mirror_name(&cluster.name_any())),
             namespace: cluster.namespace(),
             labels: Some(worker::labels(label::MIGRATION, &cluster.name_any())),
             owner_references: Some(cluster.controller_owner_ref(&()).into_iter().collect()),
@@ -88,7 +88,7 @@ pub fn token(cluster: &EtcdCluster, token: &str) -> Secret {
 }
 
 fn deployment(
-    mut errand: Errand,
+    mut command: BackupCommand,
     worker: &Worker,
     name: String,
     namespace: String,
@@ -96,18 +96,18 @@ fn deployment(
     owner: Option<OwnerReference>,
     image: &str,
 ) -> Deployment {
-    errand.flag("listen", format!("0.0.0.0:{PORT}"));
-    errand.flag("report", worker::REPORT);
-    let mut container = errand.container(image, worker);
+    command.flag("listen", format!("0.0.0.0:{STATUS_PORT}"));
+    command.flag("report", worker::TERMINATION_LOG);
+    let mut container = command.container(image, worker);
     container.ports = Some(vec![ContainerPort {
         name: Some("status".to_owned()),
-        container_port: i32::from(PORT),
+        container_port: i32::from(STATUS_PORT),
         ..ContainerPort::default()
     }]);
-    container.liveness_probe = Some(probe("/livez", i32::from(PORT), 10, 3));
-    container.readiness_probe = Some(probe("/readyz", i32::from(PORT), 2, 3));
+    container.liveness_probe = Some(probe("/livez", i32::from(STATUS_PORT), 10, 3));
+    container.readiness_probe = Some(probe("/readyz", i32::from(STATUS_PORT), 2, 3));
     let selector = LabelSelector { match_labels: Some(labels.clone()), ..LabelSelector::default() };
-    let template = errand.pod(container, worker, labels.clone());
+    let template = command.pod(container, worker, labels.clone());
     Deployment {
         metadata: ObjectMeta {
             name: Some(name),

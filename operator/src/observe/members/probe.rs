@@ -1,0 +1,170 @@
+//! Probes the members with the Status and MemberList RPCs.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use quorate_proto::etcdserverpb::{MemberListResponse, StatusResponse};
+use rustls::ClientConfig;
+
+use super::auth::Plaintext;
+use super::etcd::{Alarm, EndpointStatus, EtcdState, MemberEntry, ProbeFailure, ClusterView};
+use crate::crd::auth::ROOT;
+use crate::etcd_client::{Client, Error, MemberEndpoint, Token};
+
+/// Open connections to the members that responded, with their member ids.
+#[derive(Debug, Default)]
+pub struct Connections {
+    pub clients: Vec<(u64, Client)>,
+}
+
+/// Probes all members concurrently. Authenticates as `root` with `password` if a member requires it.
+pub async fn probe_cluster(targets: &[MemberEndpoint], tls: Option<Arc<ClientConfig>>, password: Option<&Plaintext>) -> (EtcdState, Connections) {
+    if targets.is_empty() {
+        return (EtcdState::NoMembers, Connections::default());
+    }
+    let mut responses = probe_all(targets, tls.as_ref(), None).await;
+    if let Some(password) = password.filter(|_| any_denied(&responses)) {
+        // A learner rejects Authenticate, but accepts a token that a voter has issued.
+        for target in targets {
+            let Some(token) = authenticate(target, tls.clone(), password).await else { continue };
+            responses = probe_all(targets, tls.as_ref(), Some(&token)).await;
+            break;
+        }
+    }
+    let mut connections = Connections::default();
+    let mut view = ClusterView::default();
+    let mut list = None;
+    let mut errors = Vec::new();
+    let (mut is_partitioned, is_denied) = (true, any_denied(&responses));
+    for response in responses {
+        is_partitioned &= response.as_ref().is_err_and(Error::may_be_partitioned);
+        match response {
+            Ok((client, status, members)) => {
+                let header = status.header.unwrap_or_default();
+                view.statuses.insert(header.member_id, convert_status(client.member(), status));
+                connections.clients.push((header.member_id, client));
+                match members {
+                    Ok(members) => list = list.or(Some(members)),
+                    Err(error) => errors.push(error.to_string()),
+                }
+            }
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    let Some(list) = list else {
+        return (
+            EtcdState::Unavailable(ProbeFailure {
+                errors: errors.join("; "),
+                statuses: view.statuses,
+                is_partitioned: is_partitioned || is_denied,
+                is_denied,
+            }),
+            connections,
+        );
+    };
+    view.cluster_id = list.header.map(|header| header.cluster_id).unwrap_or_default();
+    let entries = list.members.into_iter().map(|member| MemberEntry {
+        id: member.id,
+        name: member.name,
+        peer_urls: member.peer_ur_ls,
+        client_urls: member.client_ur_ls,
+        is_learner: member.is_learner,
+    });
+    view.entries = entries.collect();
+    (EtcdState::Available(view), connections)
+}
+
+/// Probes the members that other EtcdClusters manage, at their advertised client URLs.
+pub async fn probe_remote_members(view: &mut ClusterView, own: &[u64], tls: Option<Arc<ClientConfig>>) {
+    let entries: Vec<&MemberEntry> = view.entries.iter().filter(|entry| !own.contains(&entry.id)).collect();
+    let responses = join_all(entries.iter().map(|entry| probe_entry(entry, tls.clone()))).await;
+    let responses: Vec<_> = entries.iter().zip(responses).filter_map(|(entry, response)| Some((entry.id, response?))).collect();
+    view.statuses.extend(responses);
+}
+
+async fn probe_entry(entry: &MemberEntry, tls: Option<Arc<ClientConfig>>) -> Option<EndpointStatus> {
+    for url in &entry.client_urls {
+        let Ok(client) = Client::connect_to_url(&entry.name, url, tls.clone()).await else { continue };
+        if let Ok(status) = client.status().await
+            && status.header.as_ref().is_some_and(|header| header.member_id == entry.id)
+        {
+            return Some(convert_status(&entry.name, status));
+        }
+    }
+    None
+}
+
+type ProbeResponse = (Client, StatusResponse, Result<MemberListResponse, Error>);
+
+async fn probe_all(
+    targets: &[MemberEndpoint],
+    tls: Option<&Arc<ClientConfig>>,
+    token: Option<&Token>,
+) -> Vec<Result<ProbeResponse, Error>> {
+    join_all(targets.iter().map(|target| probe_member(target, tls.cloned(), token))).await
+}
+
+fn any_denied(responses: &[Result<ProbeResponse, Error>]) -> bool {
+    responses.iter().any(|response| response.as_ref().is_err_and(Error::is_denied))
+}
+
+async fn authenticate(target: &MemberEndpoint, tls: Option<Arc<ClientConfig>>, password: &Plaintext) -> Option<Token> {
+    let client = Client::connect(target, tls.filter(|_| target.is_tls)).await.ok()?;
+    client.authenticate(ROOT, &password.0).await.ok()?
+}
+
+async fn probe_member(target: &MemberEndpoint, tls: Option<Arc<ClientConfig>>, token: Option<&Token>) -> Result<ProbeResponse, Error> {
+    let client = Client::connect(target, tls.filter(|_| target.is_tls)).await?.with_token(token.cloned());
+    // A learner rejects the linearizable MemberList, and a member without quorum can't serve it. During an election it
+    // blocks until there is a leader. Status comes second, so that it reports the new leader.
+    let members = match client.members().await {
+        Err(error) if error.is_denied() => return Err(error),
+        members => members,
+    };
+    let status = client.status().await?;
+    Ok((client, status, members))
+}
+
+fn convert_status(member: &str, status: StatusResponse) -> EndpointStatus {
+    let header = status.header.unwrap_or_default();
+    EndpointStatus {
+        member: member.to_owned(),
+        cluster_id: header.cluster_id,
+        version: status.version,
+        database_bytes: status.db_size,
+        in_use_bytes: status.db_size_in_use,
+        revision: header.revision,
+        applied: status.raft_applied_index,
+        leader: status.leader,
+        committed: status.raft_index,
+        term: status.raft_term,
+        is_learner: status.is_learner,
+        alarms: status.errors.iter().filter_map(|error| Alarm::parse(error)).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    /// A refused connection proves that the host is reachable.
+    #[tokio::test]
+    async fn connection_refused_is_not_treated_as_partition() {
+        // The port belongs to this socket, which doesn't listen.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let local = socket.local_addr().unwrap();
+        let target = MemberEndpoint {
+            member: "a-1".to_owned(),
+            address: local.ip(),
+            port: local.port(),
+            host: "localhost".to_owned(),
+            is_tls: false,
+            has_peer_tls: false,
+        };
+        let (etcd, _) = probe_cluster(&[target], None, None).await;
+        assert!(matches!(&etcd, EtcdState::Unavailable(failure) if !failure.is_partitioned), "{etcd:?}");
+    }
+}

@@ -1,0 +1,152 @@
+//! Decides which members need a pod and a PVC, and which receive client traffic.
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use super::peer_tls;
+use crate::crd::label;
+use crate::crd::member::Begins;
+use crate::desired;
+use crate::desired::backup::origin::{BootstrapSource, MissingSource};
+use crate::desired::pod::PodParams;
+use crate::observe::{EtcdState, Member, ClusterView, World, pod};
+use crate::plan::recovery::{migrate, quorum_loss, restore, from_pvcs};
+use crate::plan::rollout::version;
+use crate::plan::storage::{offline_expansion, volume};
+
+/// Returns whether the cluster has removed this member. Returns false if the member list isn't available: the member may be needed for a
+/// quorum then.
+pub fn is_removed(world: &World, member: &Member) -> bool {
+    match &world.etcd {
+        EtcdState::Available(view) => {
+            // A member recreated from a retained PVC has no id until it responds, so match it by name.
+            let is_unlisted = || from_pvcs::is_unidentified(member) && view.entries.iter().all(|entry| entry.name != member.name());
+            member.entry(&view.entries).is_none() && (member.id().is_some() || is_unlisted())
+        }
+        EtcdState::NoMembers | EtcdState::Unavailable(_) => false,
+    }
+}
+
+/// Returns whether the member should have a pod.
+pub fn wants_pod(world: &World, member: &Member) -> bool {
+    // Data in memory is lost when the pod terminates.
+    let has_storage = if world.has_volumes() { member.pvc.is_some() } else { member.pod.is_some() };
+    let has_data = has_storage || may_start_empty(member);
+    world.desired_replicas() > 0
+        && may_run_now(world, member)
+        && member.object.spec.initial_cluster.is_some()
+        && !is_removed(world, member)
+        && has_data
+        && missing_source(world, member).is_none()
+        && !from_pvcs::is_creating_members(world)
+        && !restore::is_rolled_back(world, member)
+}
+
+/// Returns why the member's bootstrap source is unavailable.
+pub fn missing_source<'a>(world: &'a World, member: &Member) -> Option<&'a MissingSource> {
+    match &world.bootstrap_source {
+        BootstrapSource::Missing(unavailable) if member.object.spec.begins == Begins::Forming && !member.has_fetched_backup() => Some(unavailable),
+        _ => None,
+    }
+}
+
+pub fn desired_pod(world: &World, member: &Member) -> Pod {
+    let image = version::choose(world).image;
+    world.platform.apply(desired::pod::pod(&world.cluster, &member.object, &build_params(world, member, &image)))
+}
+
+/// Returns the spec hash of the member's desired pod.
+pub fn desired_spec_hash(world: &World, member: &Member) -> String {
+    let image = version::choose(world).image;
+    desired::pod::spec_hash(&world.cluster, &member.object, &build_params(world, member, &image))
+}
+
+fn build_params<'a>(world: &'a World, member: &Member, image: &'a str) -> PodParams<'a> {
+    PodParams {
+        image,
+        restart_hash: world.certificates.restart_hash.as_deref(),
+        certificates_hash: world.certificates.hash.as_deref(),
+        has_peer_certificates: peer_tls::needs_certificates(world),
+        bootstrap_source: if member.has_fetched_backup() { &BootstrapSource::Empty } else { &world.bootstrap_source },
+        worker_image: &world.worker_image,
+        volume_bytes: volume::min_size_bytes(world),
+    }
+}
+
+/// Returns whether a pod has to be created for the member.
+pub fn needs_pod(world: &World, member: &Member) -> bool {
+    member.pod.is_none() && wants_pod(world, member) && !offline_expansion::stays_stopped(world, member)
+}
+
+/// Returns the members that are starting, or will start once their old pods have terminated. Their health isn't known
+/// yet.
+pub fn starting(world: &World) -> impl Iterator<Item = &Member> {
+    world.members.iter().filter(move |member| is_starting(world, member))
+}
+
+/// Returns whether the member is starting, or will start once its old pod has terminated.
+pub fn is_starting(world: &World, member: &Member) -> bool {
+    // A slow start has the same timeout as an unreachable member.
+    let timeout = SignedDuration::from_secs(world.cluster.spec.repair.member_unreachable_after_seconds);
+    let comes_back = || world.has_volumes() && (member.has_live_pvc() || member.retained_pv().is_some());
+    match &member.pod {
+        Some(pod) if pod::is_terminating(pod) => !pod::is_on_dead_node(pod, world.now) && comes_back(),
+        Some(pod) => pod::is_starting(pod, world.now, timeout),
+        // A retained PV without a PVC is about to get a new PVC.
+        None => wants_pod(world, member) || member.pvc.is_none() && member.retained_pv().is_some(),
+    }
+}
+
+/// Returns whether the certificate files in the pod may be older than the Secrets.
+pub fn has_stale_certificates(world: &World, pod: &Pod) -> bool {
+    let is_current = |hash: &String| pod.annotations().get(label::CERTIFICATES) == Some(hash);
+    pod.metadata.deletion_timestamp.is_none() && world.certificates.hash.as_ref().is_some_and(|hash| !is_current(hash))
+}
+
+/// Returns whether the pod lacks the cluster autoscaler's `safe-to-evict` annotation. Release 82d7c89 created pods
+/// without it.
+pub fn blocks_autoscaler(world: &World, pod: &Pod) -> bool {
+    desired::pod::is_safe_to_evict(&world.cluster) && !pod::is_terminating(pod) && !pod.annotations().contains_key(label::EVICTABLE)
+}
+
+/// Returns whether the member may run now. During disaster recovery only the survivor runs, and only after all other
+/// members have stopped.
+fn may_run_now(world: &World, member: &Member) -> bool {
+    let Some(survivor) = quorum_loss::survivor(world) else { return true };
+    let is_gone = |other: &Member| other.pod.as_ref().is_none_or(|pod| pod::is_on_dead_node(pod, world.now));
+    let mut others = world.members.iter().filter(|other| other.name() != survivor.name());
+    member.name() == survivor.name() && others.all(is_gone)
+}
+
+/// Returns whether to create a PVC for the member. A member that has had data never gets an empty PVC.
+pub fn needs_pvc(world: &World, member: &Member) -> bool {
+    world.has_volumes() && member.pvc.is_none() && may_start_empty(member) && wants_pod(world, member)
+}
+
+/// Returns whether the pod still has the initial cluster state `new` although its member has served. On an empty
+/// volume, it would bootstrap a second cluster with the same ids.
+pub fn could_rebootstrap(member: &Member) -> bool {
+    let is_new = |pod: &Pod| pod.annotations().get(label::STATE).is_some_and(|state| state == desired::pod::NEW);
+    member.object.spec.begins != Begins::Forming && member.pod.as_ref().is_some_and(is_new)
+}
+
+/// Returns whether the client Service should select the member. Members marked for removal are drained first.
+pub fn serves_clients(world: &World, view: &ClusterView, member: &Member) -> bool {
+    may_serve_clients(world, member) && member.entry(&view.entries).is_some_and(|entry| !entry.is_learner && !entry.name.is_empty())
+}
+
+/// Returns whether the member served clients when the member list was last available. Its new pod must join the Service
+/// even while the operator can't read the list.
+pub fn has_served_clients(world: &World, member: &Member) -> bool {
+    may_serve_clients(world, member) && member.object.spec.begins == Begins::Joined
+}
+
+fn may_serve_clients(world: &World, member: &Member) -> bool {
+    member.object.spec.leaves.is_none() && !migrate::is_in_progress(&world.cluster) && !restore::is_provisional(member)
+}
+
+/// Returns whether the member hasn't served yet, and so may start without data.
+pub fn may_start_empty(member: &Member) -> bool {
+    matches!(member.object.spec.begins, Begins::Forming | Begins::Joining)
+}

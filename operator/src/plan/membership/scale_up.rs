@@ -1,0 +1,203 @@
+//! Bootstrap and scale-up. A new member gets an EtcdMember, is added as a learner, starts, and is promoted to voter
+//! once it has caught up.
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+
+use super::{pods, quorum_rules, peer_tls, replace};
+use crate::crd::condition::Reason;
+use crate::crd::member::Leaves;
+use crate::crd::status::Phase;
+use crate::desired;
+use crate::desired::backup::origin::{BootstrapSource, MissingSource};
+use crate::observe::{Member, ClusterView, World, job, pod};
+use crate::plan::step::{Decision, Summary, Step};
+use crate::plan::storage::deleted_pvc;
+
+/// Assumed snapshot transfer rate on a slow disk or network.
+const SNAPSHOT_BYTES_PER_SECOND: i64 = 10 << 20;
+
+/// Bootstraps a new cluster by creating its first EtcdMember.
+pub fn bootstrap(world: &World) -> Decision {
+    let member = match (&world.restore, &world.bootstrap_source) {
+        // The EtcdRestore has already fetched the data of this member.
+        (Some(restore), _) => desired::member::first_for_restore(&world.cluster, &restore.uid),
+        (None, BootstrapSource::Missing(unavailable)) => return report_missing_source(world, unavailable),
+        (None, _) => desired::member::first(&world.cluster, &world.new_member_name),
+    };
+    let message = format!("{} will form the cluster", member.name_any());
+    Summary::new(Phase::Forming, Reason::Forming, message).with_step(Step::CreateMember(Box::new(member)))
+}
+
+/// Reports that the bootstrap source is unavailable.
+fn report_missing_source(world: &World, unavailable: &MissingSource) -> Decision {
+    if unavailable.is_final(world.cluster.metadata.creation_timestamp.as_ref(), world.now) {
+        let message = format!(
+            "bootstrap.restore: {}; this field can't be changed: delete this EtcdCluster, which has no data yet, and create it again with a \
+             backup that `kubectl get etcdbackups` shows as Completed",
+            unavailable.why
+        );
+        return Summary::new(Phase::Invalid, Reason::Restoring, message).waiting();
+    }
+    let message = format!("waiting for the data that the cluster starts from: {}", unavailable.why);
+    Summary::new(Phase::Forming, Reason::Restoring, message).waiting()
+}
+
+/// Reports that the first member is starting. `why` is the error of the last attempt to reach it.
+pub fn await_first_member(world: &World, why: &str) -> Decision {
+    let waiting = world.members.iter().filter(|member| member.pod.is_none());
+    if let Some(unavailable) = waiting.into_iter().find_map(|member| pods::missing_source(world, member)) {
+        return report_missing_source(world, unavailable);
+    }
+    let reason = match &world.bootstrap_source {
+        BootstrapSource::Empty => Reason::Forming,
+        BootstrapSource::Backup(_) | BootstrapSource::Missing(_) => Reason::Restoring,
+        BootstrapSource::Etcd(_) => Reason::Migrating,
+    };
+    let blocker = world.members.iter().find_map(|member| member.blocked_reason(world.now));
+    let has_failed = |pod: &Pod| pod::fetch_message(pod).is_some_and(|message| job::parse_failure(&message).is_some());
+    let is_wrong = world.restore.is_none() && world.members.iter().filter_map(|one| one.pod.as_ref()).any(has_failed);
+    let remedy = if is_wrong {
+        "; spec.bootstrap can't be changed: if it is wrong, delete this EtcdCluster, which has no data yet, and create it again"
+    } else {
+        ""
+    };
+    let why = blocker.map_or_else(|| why.to_owned(), |blocker| format!(" ({blocker})"));
+    Summary::new(Phase::Forming, reason, format!("waiting for the first member to serve{why}{remedy}")).waiting()
+}
+
+/// Creates the next initial EtcdMember of a cluster that spans several Kubernetes clusters. All initial members start
+/// together and discover each other.
+pub fn bootstrap_spanning(world: &World) -> Option<Decision> {
+    let spanning = world.cluster.spec.spanning()?;
+    if world.members.len() >= world.desired_replicas() {
+        return None;
+    }
+    let exists = |name: &&String| world.members.iter().any(|member| member.name() == **name);
+    let name = spanning.members.iter().find(|name| !exists(name)).unwrap_or(&world.new_member_name);
+    let member = desired::member::initial_spanning(&world.cluster, spanning, name);
+    let message = format!("{name} will form the cluster with others");
+    Some(Summary::new(Phase::Forming, Reason::Forming, message).with_step(Step::CreateMember(Box::new(member))))
+}
+
+fn scaling_up(message: String) -> Summary {
+    Summary::new(Phase::Changing, Reason::Growing, message)
+}
+
+/// Copies a member's id from etcd's member list into its EtcdMember. This also covers a lost MemberAdd response, an
+/// operator crash, and a member that rejoined with a new id after data loss.
+pub fn record_member_id(world: &World, view: &ClusterView) -> Option<Decision> {
+    let (member, entry) = world.members.iter().find_map(|member| {
+        let entry = member.entry(&view.entries)?;
+        (member.id() != Some(entry.id) || member.object.spec.initial_cluster.is_none()).then_some((member, entry))
+    })?;
+    let step = Step::RecordMemberId {
+        member: member.name(),
+        id: entry.id,
+        initial_cluster: view.initial_cluster(&member.name(), entry.id),
+    };
+    Some(scaling_up(format!("{} is in the cluster's member list", member.name())).with_step(step))
+}
+
+/// Returns whether the EtcdMember hasn't been added to etcd's member list yet.
+fn is_pending_add(member: &Member, view: &ClusterView) -> bool {
+    member.object.spec.id.is_none() && pods::may_start_empty(member) && member.entry(&view.entries).is_none()
+}
+
+/// Counts this EtcdCluster's voters that aren't marked for removal.
+fn remaining_voters(world: &World, view: &ClusterView) -> usize {
+    world.local_voters(view).filter(|entry| !world.is_marked_for_removal(entry)).count()
+}
+
+pub fn add_learner(world: &World, view: &ClusterView) -> Option<Decision> {
+    let member = world.members.iter().find(|member| is_pending_add(member, view))?;
+    let name = member.name();
+    if remaining_voters(world, view) >= deleted_pvc::replicas_with_surge(world, view) {
+        return Some(scaling_up(format!("{name} is no longer needed")).with_step(Step::DeleteMember { member: name }));
+    }
+    if !quorum_rules::can_add(view) {
+        // Failed voters are repaired or replaced first.
+        return None;
+    }
+    // `advance_learner` handles the learners of this EtcdCluster first, so this learner belongs to another EtcdCluster.
+    if let Some(learner) = view.learners().next() {
+        let message = format!("{name} joins after member {:x}, which is still a learner", learner.id);
+        return Some(scaling_up(message).waiting());
+    }
+    let step = Step::AddLearner { member: name.clone(), peer_url: member.object.spec.peer_url.clone() };
+    Some(scaling_up(format!("{name} joins the cluster")).with_step(step))
+}
+
+/// Returns how long a learner may take to catch up. The timeout grows with the database size.
+fn learner_timeout(world: &World, view: &ClusterView) -> SignedDuration {
+    let bytes = view.statuses.values().map(|status| status.database_bytes).max().unwrap_or_default();
+    SignedDuration::from_secs(world.cluster.spec.repair.learner_timeout_seconds + bytes / SNAPSHOT_BYTES_PER_SECOND)
+}
+
+/// Promotes the learner, marks it for removal, or waits for it to catch up.
+pub fn advance_learner(world: &World, view: &ClusterView) -> Option<Decision> {
+    let (entry, member) = view.learners().find_map(|entry| Some((entry, world.member_of(entry)?)))?;
+    let name = member.name();
+    if remaining_voters(world, view) >= deleted_pvc::replicas_with_surge(world, view) {
+        let step = Step::MarkForRemoval { member: name.clone(), reason: Leaves::ScaleDown };
+        return Some(scaling_up(format!("{name} is no longer needed")).with_step(step));
+    }
+    if member.would_lose_data() {
+        let step = Step::MarkForRemoval { member: name.clone(), reason: Leaves::Replaced };
+        let message = format!("{name} is replaced by another member (its PVC was deleted)");
+        return Some(Summary::new(Phase::Changing, Reason::Replacing, message).with_step(step));
+    }
+    if entry.name.is_empty() || !view.has_caught_up(entry.id) {
+        let since = member.object.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let timeout = learner_timeout(world, view);
+        let why = if since.is_some_and(|since| world.now.duration_since(since) > timeout) {
+            Some(format!("it has not caught up within {} s, see spec.repair.learnerTimeoutSeconds", timeout.as_secs()))
+        } else {
+            replace::data_loss_reason(world, view, member, entry)
+        };
+        if let Some(why) = why {
+            let message = format!("{name} is replaced by another member ({why})");
+            let step = Step::MarkForRemoval { member: name, reason: Leaves::Replaced };
+            return Some(Summary::new(Phase::Changing, Reason::Replacing, message).with_step(step));
+        }
+        let what = if entry.name.is_empty() { "start" } else { "catch up" };
+        let blocker = member.blocked_suffix(world.now);
+        return Some(scaling_up(format!("waiting for {name} to {what}{blocker}")).waiting());
+    }
+    if !quorum_rules::can_promote(view, entry.id) {
+        return Some(
+            scaling_up(format!("{name} has caught up; waiting for the other members to serve before it is promoted")).waiting(),
+        );
+    }
+    Some(scaling_up(format!("{name} has caught up and is promoted to voter")).with_step(Step::PromoteLearner { member: name, id: entry.id }))
+}
+
+fn lacks_members(world: &World, view: &ClusterView) -> bool {
+    let remaining = view.entries.iter().filter(|entry| world.is_local(entry) && !world.is_marked_for_removal(entry)).count();
+    remaining < deleted_pvc::replicas_with_surge(world, view)
+}
+
+/// Creates an EtcdMember if there are fewer than desired.
+pub fn create_member(world: &World, view: &ClusterView) -> Option<Decision> {
+    if !lacks_members(world, view) || !quorum_rules::can_add(view) {
+        return None;
+    }
+    let mut member = desired::member::joining(&world.cluster, &world.new_member_name, peer_tls::mode_for_new_members(world));
+    // The new member belongs to the same restore as the others. A later restore uses this to tell the members of this cluster from its own
+    // new ones.
+    let inherited = || world.members.iter().find_map(|member| member.object.spec.incarnation.clone());
+    member.spec.incarnation = world.restore.as_ref().map(|restore| restore.uid.clone()).or_else(inherited);
+    Some(scaling_up(format!("{} joins the cluster", member.name_any())).with_step(Step::CreateMember(Box::new(member))))
+}
+
+/// Reports a scale-up that is blocked because too many voters are unavailable.
+pub fn report_blocked(world: &World, view: &ClusterView) -> Option<Decision> {
+    if !lacks_members(world, view) || quorum_rules::can_add(view) {
+        return None;
+    }
+    let unready = view.voters().filter(|entry| !view.is_ready(entry.id));
+    let unready: Vec<String> = unready.map(|entry| world.describe_member(entry)).collect();
+    let message = format!("another member joins as soon as these serve: {}", unready.join(", "));
+    Some(Summary::new(Phase::Degraded, Reason::MembersMissing, message).waiting())
+}

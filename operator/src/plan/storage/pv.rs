@@ -1,0 +1,174 @@
+//! Plans PV retention. During restarts, hibernation and restores no pod protects a member's PVC, so deleting the PVC
+//! would delete the PV. The operator sets the reclaim policy to `Retain` for that time. With a retained PV, an
+//! irreplaceable member can also restart although its PVC was deleted.
+//!
+//! If RBAC forbids changing PVs, the operator instead puts a finalizer on the PVC while an irreplaceable member
+//! restarts. A deleted PVC then keeps its data until the user retains the PV. The PVCs of a hibernated cluster get no
+//! finalizer, because it would block their deletion once the operator is uninstalled.
+
+use super::deleted_pvc;
+use crate::crd::member::Begins;
+use crate::desired::name;
+use crate::observe::{EtcdState, Member, World, pod};
+use crate::plan::membership::{pods, quorum_rules};
+use crate::plan::step::Step;
+
+/// The next action for a member's PV or PVC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PvAction {
+    /// Set the reclaim policy to `Retain`: Kubernetes could delete the PV, which may hold the only copy of the data.
+    Retain,
+    /// Bind a new PVC to the retained PV.
+    RecreatePvc,
+    /// Restore the PV's original reclaim policy.
+    Release,
+    /// Remove the operator's finalizer from the PVC.
+    RemoveFinalizer,
+    Nothing,
+}
+
+pub fn next_action(world: &World, member: &Member) -> PvAction {
+    let is_running = is_running(member);
+    match &member.pvc {
+        _ if member.has_pvc_finalizer() && can_remove_finalizer(world, member) => PvAction::RemoveFinalizer,
+        _ if member.retained_pv().is_none() && is_at_risk(world, member) => PvAction::Retain,
+        _ if member.retained_pv().is_none() => PvAction::Nothing,
+        _ if !is_member_kept(world, member) => PvAction::Release,
+        None => PvAction::RecreatePvc,
+        // The PV stays retained until the new members serve, see `released`.
+        Some(_) if member.is_retired() => PvAction::Nothing,
+        Some(pvc) if pvc.metadata.deletion_timestamp.is_none() && is_running => PvAction::Release,
+        Some(_) => PvAction::Nothing,
+    }
+}
+
+fn is_running(member: &Member) -> bool {
+    member.pod.as_ref().is_some_and(|pod| !pod::is_terminating(pod) && pod::has_run(pod))
+}
+
+fn can_remove_finalizer(world: &World, member: &Member) -> bool {
+    !is_member_kept(world, member) || member.has_live_pvc() && (is_running(member) || is_hibernated(world))
+}
+
+/// Returns whether the cluster is hibernated, and all of its pods are gone.
+fn is_hibernated(world: &World) -> bool {
+    world.desired_replicas() == 0 && world.members.iter().all(|member| member.pod.is_none())
+}
+
+/// Returns whether the PVC needs a finalizer during a restart if the PV can't be retained: true unless the other
+/// members have quorum.
+pub fn needs_finalizer(world: &World, member: &Member) -> bool {
+    let is_redundant = match (&world.etcd, member.id()) {
+        (EtcdState::Available(view), Some(id)) => quorum_rules::has_quorum_without(view, id),
+        _ => false,
+    };
+    member.has_live_pvc() && !is_redundant
+}
+
+fn is_at_risk(world: &World, member: &Member) -> bool {
+    let is_stopped = world.desired_replicas() == 0 && member.pod.is_none() && member.pvc.is_some();
+    // Kubernetes deletes a PVC at once if its pod isn't scheduled yet.
+    let is_scheduled = member.pod.as_ref().is_some_and(pod::is_scheduled);
+    let is_unprotected =
+        !is_scheduled && member.pvc.is_some() && !pods::may_start_empty(member) && !quorum_rules::has_quorum(world);
+    // Don't retain the PV of a crashing member: users delete its PVC to have it replaced.
+    let needs_restart = member.pod.as_ref().is_some_and(pod::lacks_dependency) && !deleted_pvc::is_data_safe(world);
+    let is_irreplaceable = member.would_lose_data() && (needs_restart || !quorum_rules::has_quorum(world));
+    (is_stopped || is_unprotected || is_irreplaceable) && member.object.spec.begins != Begins::Joining && is_member_kept(world, member)
+}
+
+/// Returns whether the member's data survives the deletion of both its pod and its PVC.
+pub fn is_retained(world: &World, member: &Member) -> bool {
+    member.retained_pv().is_some() && is_member_kept(world, member)
+}
+
+/// Returns whether the member's PVC is terminating, so that only the retained PV makes a restart safe.
+pub fn depends_on_retention(member: &Member) -> bool {
+    member.retained_pv().is_some() && member.would_lose_data()
+}
+
+/// Returns whether the EtcdMember will be kept. Only its annotation tells the operator that it has retained the PV.
+fn is_member_kept(world: &World, member: &Member) -> bool {
+    member.is_retired() || !pods::is_removed(world, member)
+}
+
+/// Returns the member whose PV must be retained before this step, because the step deletes the member's pod.
+pub fn to_retain_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
+    let Step::DeletePod { pod, .. } = step else { return None };
+    let mut members = world.members.iter().chain(&world.retired);
+    members.find(|member| member.name() == *pod && is_member_kept(world, member))
+}
+
+/// Returns the retired member whose PV and PVC must be released before this step, because the step deletes the member's objects.
+pub fn to_release_before<'a>(world: &'a World, step: &Step) -> Option<&'a Member> {
+    let is_deleted = |member: &&Member| match step {
+        Step::DeleteMember { member: name } => *name == member.name(),
+        Step::DeletePvc { pvc, .. } => *pvc == name::pvc(&member.name()),
+        _ => false,
+    };
+    world.retired.iter().filter(|member| member.retained_pv().is_some() || member.has_pvc_finalizer()).find(is_deleted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crd::label;
+    use crate::plan::fixture::Sim;
+
+    #[test]
+    fn pv_is_retained_until_pod_runs_again() {
+        let sim = Sim::converged(1);
+        let world = sim.world();
+        let member = || {
+            let mut member = world.members[0].clone();
+            member.object.metadata.annotations.get_or_insert_default().insert(label::DISK.to_owned(), "d".to_owned());
+            member
+        };
+        assert_eq!(next_action(&world, &world.members[0]), PvAction::Nothing);
+        assert_eq!(next_action(&world, &member()), PvAction::Release);
+        assert_eq!(next_action(&world, &Member { pod: None, ..member() }), PvAction::Nothing);
+        assert_eq!(next_action(&world, &Member { pod: None, pvc: None, ..member() }), PvAction::RecreatePvc);
+        let mut removed = sim.world();
+        if let EtcdState::Available(view) = &mut removed.etcd {
+            view.entries.clear();
+        }
+        assert_eq!(next_action(&removed, &Member { pod: None, ..member() }), PvAction::Release);
+    }
+
+    #[test]
+    fn single_member_pv_is_retained_while_pod_is_unscheduled() {
+        let mut sim = Sim::converged(1);
+        let name = sim.name_of(sim.leader);
+        sim.down = vec![sim.leader];
+        let unready = sim.world();
+        assert_eq!(next_action(&unready, &unready.members[0]), PvAction::Nothing);
+        let pod = sim.pods.get_mut(&name).and_then(|pod| pod.spec.as_mut());
+        pod.into_iter().for_each(|spec| spec.node_name = None);
+        let waits = sim.world();
+        assert_eq!(next_action(&waits, &waits.members[0]), PvAction::Retain);
+    }
+
+    #[test]
+    fn pvs_are_retained_during_hibernation() {
+        let mut sim = Sim::converged(3);
+        sim.can_retain_pvs = true;
+        let is_retained = |sim: &Sim| sim.world().members.iter().all(|member| member.retained_pv().is_some());
+        sim.scale(0);
+        sim.converge();
+        // An earlier release of the operator may have released the PVs.
+        let names: Vec<String> = sim.etcd_members.keys().cloned().collect();
+        names.iter().for_each(|name| sim.set_pv_retained(name, false));
+        sim.converge();
+        for _ in 0..3 {
+            assert!(is_retained(&sim));
+            sim.delete_pvcs(&names);
+            sim.tick();
+            sim.converge();
+        }
+        assert_eq!(sim.pvcs.len(), 3);
+        sim.scale(3);
+        sim.converge();
+        assert!(sim.world().members.iter().all(|member| member.retained_pv().is_none()));
+        assert!(sim.etcd_members.keys().eq(&names));
+    }
+}
