@@ -68,8 +68,8 @@ fn out_dir() -> Result<PathBuf, Box<dyn Error>> {
     Ok(PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo sets OUT_DIR for build scripts")?))
 }
 
-fn generate(pass: tonic_prost_build::Builder, folder: &str, files: &[&str]) -> Result<(), Box<dyn Error>> {
-    let out = out_dir()?.join(folder);
+fn generate(pass: tonic_prost_build::Builder, dir: &str, files: &[&str]) -> Result<(), Box<dyn Error>> {
+    let out = out_dir()?.join(dir);
     fs::create_dir_all(&out)?;
     let descriptors = protox::compile(files, [ROOT])?;
     // Use `Bytes` for all `bytes` fields: a decoded request then shares the receive buffer instead of copying from it.

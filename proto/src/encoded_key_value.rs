@@ -62,19 +62,19 @@ impl Message for EncodedKeyValue {
         let length = match wire_type {
             WireType::Varint => {
                 let value = encoding::decode_varint(buf)?;
-                let mut whole = self.open(tag, wire_type, encoding::encoded_len_varint(value));
-                encoding::encode_varint(value, &mut whole);
-                self.0 = whole.freeze();
+                let mut encoded = self.start_field(tag, wire_type, encoding::encoded_len_varint(value));
+                encoding::encode_varint(value, &mut encoded);
+                self.0 = encoded.freeze();
                 return Ok(());
             }
             WireType::LengthDelimited => {
                 let mut value = Bytes::new();
                 encoding::bytes::merge(wire_type, &mut value, buf, ctx)?;
-                let mut whole =
-                    self.open(tag, wire_type, encoding::encoded_len_varint(value.len() as u64) + value.len());
-                encoding::encode_varint(value.len() as u64, &mut whole);
-                whole.put_slice(&value);
-                self.0 = whole.freeze();
+                let mut encoded =
+                    self.start_field(tag, wire_type, encoding::encoded_len_varint(value.len() as u64) + value.len());
+                encoding::encode_varint(value.len() as u64, &mut encoded);
+                encoded.put_slice(&value);
+                self.0 = encoded.freeze();
                 return Ok(());
             }
             WireType::SixtyFourBit => 8,
@@ -86,9 +86,9 @@ impl Message for EncodedKeyValue {
             // `skip_field` detects that the field is truncated, and returns the appropriate error.
             return encoding::skip_field(wire_type, tag, buf, ctx);
         }
-        let mut whole = self.open(tag, wire_type, length);
-        whole.put(buf.take(length));
-        self.0 = whole.freeze();
+        let mut encoded = self.start_field(tag, wire_type, length);
+        encoded.put(buf.take(length));
+        self.0 = encoded.freeze();
         Ok(())
     }
 
@@ -103,11 +103,11 @@ impl Message for EncodedKeyValue {
 
 impl EncodedKeyValue {
     /// Takes the encoded fields, appends the next field's tag, and reserves `length` bytes for its value.
-    fn open(&mut self, tag: u32, wire_type: WireType, length: usize) -> BytesMut {
-        let mut whole = BytesMut::from(std::mem::take(&mut self.0));
-        whole.reserve(encoding::key_len(tag) + length);
-        encoding::encode_key(tag, wire_type, &mut whole);
-        whole
+    fn start_field(&mut self, tag: u32, wire_type: WireType, length: usize) -> BytesMut {
+        let mut encoded = BytesMut::from(std::mem::take(&mut self.0));
+        encoded.reserve(encoding::key_len(tag) + length);
+        encoding::encode_key(tag, wire_type, &mut encoded);
+        encoded
     }
 }
 
@@ -174,8 +174,8 @@ mod tests {
 
     #[test]
     fn truncated_key_value_fails_to_decode() {
-        let whole = pair().encode_to_vec();
-        assert!(<EncodedKeyValue as Message>::decode(&whole[..whole.len() - 1]).is_err());
+        let encoded = pair().encode_to_vec();
+        assert!(<EncodedKeyValue as Message>::decode(&encoded[..encoded.len() - 1]).is_err());
         let mut fixed = Vec::new();
         encoding::fixed64::encode(100, &8, &mut fixed);
         assert!(<EncodedKeyValue as Message>::decode(&fixed[..fixed.len() - 1]).is_err());

@@ -44,10 +44,10 @@ mod tests {
     #[test]
     fn status_messages_match_grpc_go() {
         assert_eq!(describe(&Status::cancelled("x")), "rpc error: code = Canceled desc = x");
-        let tonics =
+        let tonic_status =
             Status::out_of_range("Error, decoded message length too large: found 42 bytes, the limit is: 1 bytes");
         let text = "rpc error: code = ResourceExhausted desc = grpc: received message larger than max (42 vs. 1)";
-        assert_eq!(too_large(&tonics).as_ref().map(describe).as_deref(), Some(text));
+        assert_eq!(too_large(&tonic_status).as_ref().map(describe).as_deref(), Some(text));
         assert!(too_large(&Status::out_of_range("x")).is_none());
     }
 }
