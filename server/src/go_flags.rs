@@ -6,12 +6,12 @@ use quorate_config::flag::value::parse_bool;
 /// Returns the arguments with the subcommand first, such as `start`. Booleans may have a value. A flag with an empty value counts
 /// as not set, unless that value replaces a default. If a flag is repeated, the last value counts, but lists are joined. A list may
 /// end with a comma, and have spaces around its items.
-pub fn prepare(program: &Command, arguments: &[String]) -> Vec<String> {
+pub fn prepare(command: &Command, arguments: &[String]) -> Vec<String> {
     let (mut subcommand, mut flags) = (None, Vec::new());
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
-        let Some((flag, value)) = find(program, word) else {
-            match program.find_subcommand(word) {
+        let Some((flag, value)) = find(command, word) else {
+            match command.find_subcommand(word) {
                 Some(_) if subcommand.is_none() => subcommand = Some(word.clone()),
                 _ => flags.push(word.clone()),
             }
@@ -25,7 +25,7 @@ pub fn prepare(program: &Command, arguments: &[String]) -> Vec<String> {
             // Leave a missing value for clap to report.
             let value = value.or_else(|| words.next().map(String::as_str));
             let value = value.map(|value| match flag.get_value_delimiter() {
-                Some(comma) => tidy(value, comma),
+                Some(comma) => trim_list(value, comma),
                 None => value.to_owned(),
             });
             if value.as_deref() != Some("") || !flag.get_default_values().is_empty() {
@@ -43,15 +43,15 @@ pub fn prepare(program: &Command, arguments: &[String]) -> Vec<String> {
 }
 
 /// Returns a list without the spaces around its items, and without commas at its end.
-fn tidy(list: &str, comma: char) -> String {
+fn trim_list(list: &str, comma: char) -> String {
     let items: Vec<&str> = list.trim_end_matches([comma, ' ']).split(comma).map(str::trim).collect();
     items.join(&comma.to_string())
 }
 
 /// Returns the flag that a word names, and the value after its equals sign.
-fn find<'a, 'w>(program: &'a Command, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
+fn find<'a, 'w>(command: &'a Command, word: &'w str) -> Option<(&'a Arg, Option<&'w str>)> {
     let text = word.strip_prefix("--")?;
     let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
-    let mut flags = program.get_subcommands().flat_map(Command::get_arguments);
+    let mut flags = command.get_subcommands().flat_map(Command::get_arguments);
     flags.find(|flag| flag.get_long() == Some(name)).map(|flag| (flag, value))
 }

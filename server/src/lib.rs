@@ -1,6 +1,6 @@
 //! Quorate's server: an etcd-compatible key-value store, replicated by Raft. This crate is internal to Quorate's binaries.
 //!
-//! [`program`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or corrupt data. [`node`] starts and
+//! [`subcommand`] selects the command, [`bootstrap`] prepares a first start, and [`recovery`] handles lost or corrupt data. [`node`] starts and
 //! connects the crates that do the work:
 //!
 //! - [`quorate_api`] receives requests.
@@ -15,5 +15,5 @@ pub mod memory;
 pub mod node;
 pub mod open_files;
 mod own_address;
-pub mod program;
+pub mod subcommand;
 pub mod recovery;

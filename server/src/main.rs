@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_config::{self as config, Command, Config, Error as ConfigError, Gate, Log, Notice, Output, Sources};
 use quorate_format::exit::Reason;
 use quorate_member::last_words;
-use quorate_server::program::{self, Program};
+use quorate_server::subcommand::{self, EtcdCommand};
 use quorate_server::{memory, node, open_files};
 use quorate_store::backend::MEMTABLE_BLOCK_BYTES;
 use quorate_telemetry::metrics::Metrics;
@@ -18,7 +18,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// Log target for this file, chosen so that the server library's level filter applies.
-const LOG: &str = "quorate_server::main";
+const LOG_TARGET: &str = "quorate_server::main";
 
 /// mimalloc needs less memory and time than the C library's allocator if there are many small buffers.
 #[global_allocator]
@@ -26,8 +26,8 @@ static ALLOCATOR: Profiled<mimalloc::MiMalloc> = Profiled(mimalloc::MiMalloc);
 
 fn main() -> ExitCode {
     quorate_tls::disable_nss_modules();
-    refuse_huge_pages();
-    memory::return_blocks(MEMTABLE_BLOCK_BYTES);
+    disable_huge_pages();
+    memory::set_mmap_threshold(MEMTABLE_BLOCK_BYTES);
     // Best effort: a failure only lowers the connection limit.
     let _ = open_files::raise_limit();
     if let Some(commit) = option_env!("QUORATE_GIT_SHA") {
@@ -36,22 +36,22 @@ fn main() -> ExitCode {
     }
     let sources = Sources::of_process();
     let threads = config::threads(&sources.variables, std::thread::available_parallelism().map_or(1, usize::from));
-    match program::read(&sources.args) {
-        Some(Ok(program)) => leave(serve_program(program, threads)),
+    match subcommand::read(&sources.args) {
+        Some(Ok(command)) => exit_now(run_subcommand(command, threads)),
         // clap prints help to standard output, and errors to standard error.
         Some(Err(error)) => error.exit(),
         None => {}
     }
     match Command::read(&sources) {
         Command::Print(output) => print(&output),
-        Command::Refuse { notices, error } => refuse(&notices, &error),
-        Command::Serve { config, notices } => leave(serve(*config, &notices, threads)),
+        Command::Refuse { notices, error } => report_config_error(&notices, &error),
+        Command::Serve { config, notices } => exit_now(serve(*config, &notices, threads)),
     }
 }
 
 /// Disables transparent huge pages. Some systems give them to every process, and a store of small values would then occupy
 /// twice the memory that it uses.
-fn refuse_huge_pages() {
+fn disable_huge_pages() {
     // SAFETY: the call sets a flag of this process and passes no pointers. If it fails, the process only needs more memory.
     unsafe {
         libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0);
@@ -63,13 +63,13 @@ fn print(output: &Output) -> ExitCode {
     let _ = std::io::stdout().write_all(output.stdout.as_bytes());
     let _ = std::io::stderr().write_all(output.stderr.as_bytes());
     // For invalid flags, the first line is the error, and the rest explains the usage.
-    if let (true, Some(complaint)) = (output.status != 0, output.stderr.lines().next()) {
-        leave_last_words(complaint);
+    if let (true, Some(error_line)) = (output.status != 0, output.stderr.lines().next()) {
+        report_exit(error_line);
     }
     ExitCode::from(output.status)
 }
 
-fn refuse(notices: &[Notice], error: &ConfigError) -> ExitCode {
+fn report_config_error(notices: &[Notice], error: &ConfigError) -> ExitCode {
     if let Err(failure) = telemetry::init(&Log::default()) {
         eprintln!("{failure}");
     }
@@ -77,15 +77,15 @@ fn refuse(notices: &[Notice], error: &ConfigError) -> ExitCode {
     command_line::announce(std::env::args_os());
     match error {
         ConfigError::EnvConflict { .. } => error.log(),
-        _ => tracing::warn!(target: LOG, error = error as &dyn std::error::Error, "failed to verify flags"),
+        _ => tracing::warn!(target: LOG_TARGET, error = error as &dyn std::error::Error, "failed to verify flags"),
     }
-    leave_last_words(&format!("failed to verify flags: {}", last_words::chain(error)));
+    report_exit(&format!("failed to verify flags: {}", last_words::chain(error)));
     ExitCode::FAILURE
 }
 
 /// Exits without running exit handlers, which would destroy RocksDB's globals while tasks still use the store, and
 /// abort. All durable data is already on disk.
-fn leave(status: i32) -> ! {
+fn exit_now(status: i32) -> ! {
     // SAFETY: no code runs after this call, and the kernel frees everything that the process holds.
     unsafe { libc::_exit(status) }
 }
@@ -94,20 +94,20 @@ const SUCCESS: i32 = 0;
 const FAILURE: i32 = 1;
 
 /// Runs a subcommand. Returns the exit status.
-fn serve_program(program: Program, threads: usize) -> i32 {
-    if let Err(error) = telemetry::init(&program.log()) {
+fn run_subcommand(command: EtcdCommand, threads: usize) -> i32 {
+    if let Err(error) = telemetry::init(&command.log()) {
         eprintln!("{error}");
         return FAILURE;
     }
-    end_on_panic();
+    exit_on_panic();
     let run = async {
-        let (ended, signal) = until_signal(|stop| program::run(program, stop)).await?;
-        ended.map(|()| signal)
+        let (outcome, signal) = until_signal(|stop| subcommand::run(command, stop)).await?;
+        outcome.map(|()| signal)
     };
     match runtime(threads).map_err(Failure::from).and_then(|runtime| runtime.block_on(run)) {
-        Ok(signal) => end_as(signal),
+        Ok(signal) => exit_by_signal(signal),
         Err(error) => {
-            tracing::error!(target: LOG, error = error.as_ref(), fatal = true, "the command failed");
+            tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "the command failed");
             FAILURE
         }
     }
@@ -120,92 +120,92 @@ fn serve(config: Config, notices: &[Notice], threads: usize) -> i32 {
         Err(error) => {
             let reason = last_words::chain(&error);
             eprintln!("{reason}");
-            leave_last_words(&reason);
+            report_exit(&reason);
             return FAILURE;
         }
     };
-    end_on_panic();
+    exit_on_panic();
     notices.iter().for_each(Notice::log);
     command_line::announce(std::env::args_os());
     let runtime = match runtime(threads) {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(target: LOG, %error, fatal = true, "failed to start the runtime");
-            leave_last_words(&format!("failed to start the runtime: {error}"));
+            tracing::error!(target: LOG_TARGET, %error, fatal = true, "failed to start the runtime");
+            report_exit(&format!("failed to start the runtime: {error}"));
             return FAILURE;
         }
     };
-    let ended = runtime.block_on(run(config, log));
+    let outcome = runtime.block_on(run(config, log));
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
-    match ended {
-        Ok((node::Ended::Stopped, signal)) => end_as(signal),
-        Ok((node::Ended::Removed, _)) => {
+    match outcome {
+        Ok((node::ExitReason::Stopped, signal)) => exit_by_signal(signal),
+        Ok((node::ExitReason::Removed, _)) => {
             // The status is 0, as in etcd, because a supervisor that restarts failed processes must not restart this one.
-            tracing::warn!(target: LOG, error = REMOVED, "server error");
-            tracing::warn!(target: LOG, "data-dir used by this member must be removed");
-            leave_reason(Reason::DataLost, &format!("{REMOVED}; the data-dir used by this member must be removed"));
+            tracing::warn!(target: LOG_TARGET, error = REMOVED_MESSAGE, "server error");
+            tracing::warn!(target: LOG_TARGET, "data-dir used by this member must be removed");
+            report_exit_reason(Reason::DataLost, &format!("{REMOVED_MESSAGE}; the data-dir used by this member must be removed"));
             SUCCESS
         }
-        Ok((node::Ended::Failed(reason), _)) => {
-            tracing::error!(target: LOG, reason, fatal = true, "the member exited because a component failed");
-            leave_last_words(&format!("the member exited because a component failed: {reason}"));
+        Ok((node::ExitReason::Failed(reason), _)) => {
+            tracing::error!(target: LOG_TARGET, reason, fatal = true, "the member exited because a component failed");
+            report_exit(&format!("the member exited because a component failed: {reason}"));
             FAILURE
         }
-        Ok((node::Ended::Lost { reason, .. }, _)) => {
+        Ok((node::ExitReason::Lost { reason, .. }, _)) => {
             tracing::error!(
-                target: LOG,
+                target: LOG_TARGET,
                 reason,
                 "restarting the member, because it can't continue with its data in the current state"
             );
-            start_anew()
+            re_exec()
         }
         Err(error) => {
-            tracing::error!(target: LOG, error = error.as_ref(), fatal = true, "failed to start the member");
+            tracing::error!(target: LOG_TARGET, error = error.as_ref(), fatal = true, "failed to start the member");
             let is_lost = error.downcast_ref().is_some_and(node::Error::is_loss);
             let reason = if is_lost { Reason::DataLost } else { Reason::Other };
-            leave_reason(reason, &format!("failed to start the member: {}", last_words::chain(error.as_ref())));
+            report_exit_reason(reason, &format!("failed to start the member: {}", last_words::chain(error.as_ref())));
             FAILURE
         }
     }
 }
 
 /// Re-executes the binary with the same arguments, so that nothing keeps using the old data. Returns only on failure.
-fn start_anew() -> i32 {
+fn re_exec() -> i32 {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "etcd".into());
     // `/proc/self/exe` works even if the binary was replaced or deleted.
     let error = std::process::Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
-    tracing::error!(target: LOG, %error, fatal = true, "failed to restart the member; start it again");
-    leave_last_words(&format!("failed to restart the member; start it again: {error}"));
+    tracing::error!(target: LOG_TARGET, %error, fatal = true, "failed to restart the member; start it again");
+    report_exit(&format!("failed to restart the member; start it again: {error}"));
     FAILURE
 }
 
-const REMOVED: &str = "the member has been permanently removed from the cluster";
+const REMOVED_MESSAGE: &str = "the member has been permanently removed from the cluster";
 
-fn leave_last_words(message: &str) {
-    leave_reason(Reason::Other, message);
+fn report_exit(message: &str) {
+    report_exit_reason(Reason::Other, message);
 }
 
-fn leave_reason(reason: Reason, message: &str) {
+fn report_exit_reason(reason: Reason, message: &str) {
     if let Err(error) = last_words::leave(last_words::TERMINATION_LOG.as_ref(), &reason.before(message)) {
-        tracing::warn!(target: LOG, %error, "failed to write the container's termination log");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to write the container's termination log");
     }
 }
 
 type Failure = Box<dyn std::error::Error>;
 
-async fn run(config: Config, log: telemetry::Handle) -> Result<(node::Ended, SignalKind), Failure> {
+async fn run(config: Config, log: telemetry::Handle) -> Result<(node::ExitReason, SignalKind), Failure> {
     let metrics = Arc::new(Metrics::new(config.extensive_metrics));
     for gate in Gate::ALL {
         metrics.server.set_feature(gate.name(), gate.stage().as_str(), config.feature_gates.enabled(gate));
     }
-    let (ended, signal) = until_signal(|stop| node::fallback::run(config, metrics, log, stop)).await?;
-    Ok((ended?, signal))
+    let (outcome, signal) = until_signal(|stop| node::fallback::run(config, metrics, log, stop)).await?;
+    Ok((outcome?, signal))
 }
 
 /// Signals that kill a process by default, but that the Go runtime ignores. Scripts may send them to etcd, for example
 /// on log rotation.
-const HARMLESS: [i32; 9] = [
+const IGNORED_SIGNALS: [i32; 9] = [
     libc::SIGUSR1,
     libc::SIGUSR2,
     libc::SIGALRM,
@@ -221,9 +221,9 @@ const HARMLESS: [i32; 9] = [
 async fn until_signal<F: Future>(
     start: impl FnOnce(CancellationToken) -> F,
 ) -> Result<(F::Output, SignalKind), Failure> {
-    for harmless in HARMLESS {
+    for ignored in IGNORED_SIGNALS {
         // tokio keeps its handler installed after the drop, so the signal stays ignored.
-        drop(signal(SignalKind::from_raw(harmless))?);
+        drop(signal(SignalKind::from_raw(ignored))?);
     }
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut terminations = signal(SignalKind::terminate())?;
@@ -233,9 +233,9 @@ async fn until_signal<F: Future>(
     let mut received = SignalKind::terminate();
     loop {
         tokio::select! {
-            ended = &mut running => return Ok((ended, received)),
+            outcome = &mut running => return Ok((outcome, received)),
             kind = next(&mut interrupts, &mut terminations), if !stop.is_cancelled() => {
-                tracing::info!(target: LOG, signal = signal_name(kind), "received signal; shutting down");
+                tracing::info!(target: LOG_TARGET, signal = signal_name(kind), "received signal; shutting down");
                 received = kind;
                 stop.cancel();
             }
@@ -257,7 +257,7 @@ fn signal_name(kind: SignalKind) -> &'static str {
 /// Creates the tokio runtime, and starts the thread that returns freed memory to the OS.
 fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     // If this thread can't start, the allocator returns memory by itself.
-    let _ = memory::give_back();
+    let _ = memory::spawn_purge_thread();
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
@@ -266,18 +266,18 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Makes any panic exit the process. Otherwise, the surviving tasks could serve stale state.
-fn end_on_panic() {
+fn exit_on_panic() {
     telemetry::log_panics();
     let log = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         log(panic);
-        leave_last_words(&panic.to_string());
-        leave(101);
+        report_exit(&panic.to_string());
+        exit_now(101);
     }));
 }
 
 /// Re-raises the shutdown signal, as etcd does. PID 1 in a container exits with status 0 instead.
-fn end_as(signal: SignalKind) -> i32 {
+fn exit_by_signal(signal: SignalKind) -> i32 {
     if std::process::id() == 1 {
         return SUCCESS;
     }
@@ -285,7 +285,7 @@ fn end_as(signal: SignalKind) -> i32 {
         if signal == SignalKind::interrupt() { rustix::process::Signal::INT } else { rustix::process::Signal::TERM };
     restore_default(signal);
     if let Err(error) = rustix::process::kill_process(rustix::process::getpid(), signal) {
-        tracing::warn!(target: LOG, %error, "failed to re-raise the received signal");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to re-raise the received signal");
     }
     SUCCESS
 }

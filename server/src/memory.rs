@@ -7,11 +7,11 @@ use quorate_machine::background;
 
 /// Shorter than the allocator's own delay of one second. After this delay, the next thread that frees memory would return all of it, which
 /// takes milliseconds after a large response and would delay other requests.
-const INTERVAL: Duration = Duration::from_millis(500);
+const PURGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sets glibc's mmap threshold, so that freed blocks of at least `bytes` go back to the OS. By default, the threshold
 /// grows dynamically up to 32 MiB. Call this before other threads start.
-pub fn return_blocks(bytes: usize) {
+pub fn set_mmap_threshold(bytes: usize) {
     #[cfg(target_env = "gnu")]
     {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
@@ -28,10 +28,10 @@ pub fn return_blocks(bytes: usize) {
 }
 
 /// Starts a low-priority thread that periodically returns mimalloc's free memory to the OS.
-pub fn give_back() -> io::Result<()> {
+pub fn spawn_purge_thread() -> io::Result<()> {
     background::spawn("memory", || {
         loop {
-            thread::park_timeout(INTERVAL);
+            thread::park_timeout(PURGE_INTERVAL);
             // SAFETY: `mi_collect` may be called from any thread at any time, even if mimalloc isn't the global
             // allocator.
             unsafe { libmimalloc_sys::mi_collect(true) };

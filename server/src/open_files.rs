@@ -20,19 +20,19 @@ const DATABASES: u64 = 3;
 
 /// The split of the open file limit. If clients could use up the store's share, a flush would fail.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Shares {
+pub struct FdLimits {
     /// Maximum number of open files per RocksDB database.
     pub store: i32,
     /// Maximum number of connections, not counting peers.
     pub connections: u64,
 }
 
-impl Shares {
-    pub fn of_process() -> Self {
-        Self::of(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
+impl FdLimits {
+    pub fn current() -> Self {
+        Self::from_limit(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))
     }
 
-    fn of(limit: u64) -> Self {
+    fn from_limit(limit: u64) -> Self {
         let store = (limit / 16).clamp(STORE_MIN, STORE_MAX);
         // Even the lowest limit leaves clients a sixteenth.
         let connections = limit.saturating_sub(RESERVED + DATABASES * store).max(limit / 16);
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn connection_limit_leaves_file_descriptors_for_store() {
-        let shares = [200, 1024, 65_536].map(Shares::of).map(|shares| (shares.store, shares.connections));
+        let shares = [200, 1024, 65_536].map(FdLimits::from_limit).map(|shares| (shares.store, shares.connections));
         assert_eq!(shares, [(20, 12), (64, 682), (1024, 62_314)]);
     }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use quorate_config::{Config, Url};
 
 /// Returns whether this process advertises or listens at any of `peer_urls`.
-pub async fn is_called_here(config: &Config, peer_urls: &[Url], listens_at: impl AsyncFn(&Url) -> bool) -> bool {
+pub async fn serves_peer_urls(config: &Config, peer_urls: &[Url], listens_at: impl AsyncFn(&Url) -> bool) -> bool {
     for url in peer_urls {
         if config.advertise_peer_urls.contains(url) || listens_at(url).await {
             return true;
@@ -23,20 +23,20 @@ pub async fn listens_at(url: &Url, listening: &[Url]) -> bool {
     let Ok(addresses) = tokio::net::lookup_host((url.host(), url.port())).await else { return true };
     let mut addresses = addresses.peekable();
     let is_ours = |address: SocketAddr| {
-        listening.iter().any(|own| own.port() == address.port()) && is_of_this_machine(address.ip())
+        listening.iter().any(|own| own.port() == address.port()) && is_local_ip(address.ip())
     };
     addresses.peek().is_none() || addresses.any(is_ours)
 }
 
 /// Returns whether `ip` is an address of this machine. If so, the system also chooses it as the source of a connection to it.
 /// Connecting a UDP socket sends nothing.
-fn is_of_this_machine(ip: IpAddr) -> bool {
+fn is_local_ip(ip: IpAddr) -> bool {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let way = UdpSocket::bind((any, 0)).and_then(|socket| {
+    let source = UdpSocket::bind((any, 0)).and_then(|socket| {
         socket.connect((ip, 9))?;
         socket.local_addr()
     });
-    way.is_ok_and(|from| from.ip() == ip)
+    source.is_ok_and(|from| from.ip() == ip)
 }
 
 #[cfg(test)]

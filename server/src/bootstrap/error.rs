@@ -35,17 +35,17 @@ pub enum Error {
         "cannot fetch cluster info from peer urls: no other member of --initial-cluster={0} responds; \
          joining with --initial-cluster-state=existing needs a running cluster"
     )]
-    NoPeerAnswers(String),
+    NoPeerResponds(String),
     #[error("the members of --initial-cluster belong to different clusters, {0:x} and {1:x}")]
     SeveralClusters(u64, u64),
     #[error("error validating peerURLs of --initial-cluster ({list}): {reason}")]
     ListDiffers { list: String, reason: String },
     #[error(transparent)]
-    Folder(#[from] data_folder::Error),
+    DataDir(#[from] data_folder::Error),
     #[error("cannot import the data directory of etcd: {}", path.display())]
     Import { path: PathBuf, source: io::Error },
     #[error("cannot import the data directory of etcd: another process uses {}; stop etcd first", .0.display())]
-    EtcdRuns(PathBuf),
+    EtcdRunning(PathBuf),
     #[error(
         "cannot import the data directory of etcd: {} isn't the database that this member has imported, and {} has what the member has \
          written since then. Move the former away to continue with this member's data, or the latter to continue with etcd's",
@@ -54,7 +54,7 @@ pub enum Error {
     )]
     NewDatabase { database: PathBuf, store: PathBuf },
     #[error("cannot import the data directory of etcd: its WAL {} is corrupt; restore the member from a snapshot", path.display())]
-    ImportLog { path: PathBuf, source: wal_format::Error },
+    ImportWal { path: PathBuf, source: wal_format::Error },
     #[error("cannot import the data directory of etcd: its WAL {} has no metadata", .0.display())]
     NoMetadata(PathBuf),
     #[error("cannot import the data directory of etcd: {} names no members", .0.display())]
@@ -64,7 +64,7 @@ pub enum Error {
          Start etcd on it again, stop all clients, and then stop etcd with SIGTERM. Or restore a snapshot of etcd by `etcdutl snapshot restore`",
         log.display()
     )]
-    LogAhead { log: PathBuf, last: u64, applied: u64 },
+    WalAhead { log: PathBuf, last: u64, applied: u64 },
     #[error("cannot import the data directory of etcd: its database {} can't be read", path.display())]
     Database { path: PathBuf, source: bbolt::Error },
     #[error(

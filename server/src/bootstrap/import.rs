@@ -28,16 +28,16 @@ use super::Error;
 use super::etcd_cluster::{EtcdCluster, members_in};
 
 /// Suffix added to an empty etcd database when it is moved aside.
-const BLANK: &str = "empty";
+const EMPTY_DB_SUFFIX: &str = "empty";
 
 /// A prepared import: the new store is complete under a temporary name, and etcd's files are untouched. If it is
 /// dropped, etcd can still start on the directory.
 pub struct Import<'a> {
-    note: Note<'a>,
+    marker: ImportMarker<'a>,
     database: PathBuf,
     wal_dir: PathBuf,
     options: wal::Options,
-    found: Found,
+    summary: WalSummary,
     /// Position of the last entry that etcd has applied.
     applied: Position,
     cluster: EtcdCluster,
@@ -47,41 +47,41 @@ pub struct Import<'a> {
 impl<'a> Import<'a> {
     /// Copies `member/snap/db` to a new store, unless there is one already. Fails if a new database has appeared next
     /// to a store in use: the administrator may have rolled back to etcd meanwhile.
-    pub fn prepare(folder: &'a DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
-        let database = folder.etcd_database();
+    pub fn prepare(data_dir: &'a DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<Option<Self>, Error> {
+        let database = data_dir.etcd_database();
         if !database.exists() {
             // An earlier import may have crashed just before deleting its marker.
-            folder.forget_import()?;
+            data_dir.forget_import()?;
             return Ok(None);
         }
         let _lock = lock(&database)?;
-        let note = Note::of(folder, &database)?;
-        if folder.has_begun() && is_blank(&database) {
+        let marker = ImportMarker::new(data_dir, &database)?;
+        if data_dir.has_begun() && is_blank(&database) {
             tracing::warn!(database = %database.display(), "etcd was started on this data directory and left an empty database: moving it aside");
-            return rename(&database, &with_suffix(&database, BLANK)).map(|()| None);
+            return rename(&database, &with_suffix(&database, EMPTY_DB_SUFFIX)).map(|()| None);
         }
-        if folder.store().exists() {
-            if folder.has_begun() && note.read().is_none() {
-                return Err(Error::NewDatabase { database, store: folder.store() });
+        if data_dir.store().exists() {
+            if data_dir.has_begun() && marker.read().is_none() {
+                return Err(Error::NewDatabase { database, store: data_dir.store() });
             }
-            return finish(folder, &database).map(|()| None);
+            return finish(data_dir, &database).map(|()| None);
         }
         // Older releases wrote the new WAL to a separate directory, and then swapped the two.
-        remove_folder(&with_suffix(wal_dir, "importing"))?;
+        remove_dir(&with_suffix(wal_dir, "importing"))?;
         let renamed = with_suffix(wal_dir, PUT_ASIDE);
         let log = if renamed.exists() && !Wal::exists(wal_dir, options)? { &renamed } else { wal_dir };
-        let found = note.read().map_or_else(|| read_log(log), Ok)?;
+        let summary = marker.read().map_or_else(|| read_etcd_wal(log), Ok)?;
         tracing::info!(database = %database.display(), "importing the database of etcd");
-        let new_store = new_store(folder);
-        remove_folder(&new_store)?;
+        let new_store = new_store(data_dir);
+        remove_dir(&new_store)?;
         let applied = copy(&database, &new_store)?;
         let members = members_in(&database).map_err(|source| Error::Database { path: database.clone(), source })?;
-        let identity = Identity { cluster_id: found.metadata.cluster_id, member_id: found.metadata.node_id };
+        let identity = Identity { cluster_id: summary.metadata.cluster_id, member_id: summary.metadata.node_id };
         let (cluster, log) = (EtcdCluster { identity, members }, log.to_owned());
         let (wal_dir, options) = (wal_dir.to_owned(), options.clone());
-        let import = Self { note, database, wal_dir, options, found, applied, cluster, _lock };
-        if found.last_request > applied.index {
-            return Err(Error::LogAhead { log, last: found.last_request, applied: applied.index });
+        let import = Self { marker, database, wal_dir, options, summary, applied, cluster, _lock };
+        if summary.last_request > applied.index {
+            return Err(Error::WalAhead { log, last: summary.last_request, applied: applied.index });
         }
         Ok(Some(import))
     }
@@ -89,7 +89,7 @@ impl<'a> Import<'a> {
     /// Returns whether to wait for a quorum, because etcd could still rejoin its cluster with this directory. False if
     /// an import has already changed it, or if it was restored from a snapshot and has never run.
     pub fn needs_quorum(&self) -> bool {
-        self.found.last_request > 0 && self.note.read().is_none() && self.cluster.members.len() > 1
+        self.summary.last_request > 0 && self.marker.read().is_none() && self.cluster.members.len() > 1
     }
 
     /// Returns the process ID to serve at the peer URLs while waiting for a quorum.
@@ -104,44 +104,44 @@ impl<'a> Import<'a> {
     /// Commits the import: replaces etcd's WAL, and renames the new store into place. After a crash, the import starts
     /// over.
     pub fn complete(self) -> Result<(), Error> {
-        let Self { note, database, wal_dir, options, found, applied, .. } = &self;
-        let given = wal_dir.join(PUT_ASIDE);
-        if note.read().is_none() {
+        let Self { marker, database, wal_dir, options, summary, applied, .. } = &self;
+        let backup_dir = wal_dir.join(PUT_ASIDE);
+        if marker.read().is_none() {
             // With `--wal-dir`, these directories may be left from an import into a different data directory.
-            remove_folder(&given)?;
-            remove_folder(&with_suffix(&given, "part"))?;
-            note.write(*found)?;
+            remove_dir(&backup_dir)?;
+            remove_dir(&with_suffix(&backup_dir, "part"))?;
+            marker.write(*summary)?;
         }
-        put_aside(wal_dir, &given)?;
+        move_wal_aside(wal_dir, &backup_dir)?;
         // Removes what an interrupted import has written.
         Wal::remove(wal_dir, options)?;
         // The new WAL records a vote for this member in the last entry's term, so it can't vote for anyone else in that
         // term.
-        Wal::write_after(wal_dir, found.metadata, *applied, options)?;
+        Wal::write_after(wal_dir, summary.metadata, *applied, options)?;
         // Renaming the store is the commit point. The WAL may be on another disk, so it must be durable first.
-        rename(&new_store(note.folder), &note.folder.store())?;
+        rename(&new_store(marker.data_dir), &marker.data_dir.store())?;
         tracing::info!("imported the database of etcd");
-        finish(note.folder, database)
+        finish(marker.data_dir, database)
     }
 }
 
 impl Drop for Import<'_> {
     fn drop(&mut self) {
         // Best effort: a leftover only wastes space until the next import deletes it.
-        let _ = remove_folder(&new_store(self.note.folder));
+        let _ = remove_dir(&new_store(self.marker.data_dir));
     }
 }
 
-fn new_store(folder: &DataFolder) -> PathBuf {
-    with_suffix(&folder.store(), "importing")
+fn new_store(data_dir: &DataFolder) -> PathBuf {
+    with_suffix(&data_dir.store(), "importing")
 }
 
 /// Cleans up after a committed import: moves etcd's database aside, and deletes the marker.
-fn finish(folder: &DataFolder, database: &Path) -> Result<(), Error> {
+fn finish(data_dir: &DataFolder, database: &Path) -> Result<(), Error> {
     // Under its original name, the database would look as if etcd had run again since the import.
     rename(database, &with_suffix(database, PUT_ASIDE))?;
     // Delete the marker last: until the rename, it identifies the database as already imported.
-    Ok(folder.forget_import()?)
+    Ok(data_dir.forget_import()?)
 }
 
 /// Returns whether a database has neither members nor keys. etcd leaves such a file when it fails to start on a Quorate
@@ -164,16 +164,16 @@ fn is_blank(database: &Path) -> bool {
 /// Renames a file or directory durably.
 fn rename(from: &Path, to: &Path) -> Result<(), Error> {
     fs::rename(from, to).map_err(failed(from))?;
-    sync_folder_of(to)
+    sync_parent_dir(to)
 }
 
-/// Moves etcd's WAL segments to `given`, one by one, because the WAL directory may be a mount point. Idempotent:
-/// `given` only appears once the move is complete.
-fn put_aside(wal_dir: &Path, given: &Path) -> Result<(), Error> {
-    if given.exists() {
+/// Moves etcd's WAL segments to `backup_dir`, one by one, because the WAL directory may be a mount point. Idempotent:
+/// `backup_dir` only appears once the move is complete.
+fn move_wal_aside(wal_dir: &Path, backup_dir: &Path) -> Result<(), Error> {
+    if backup_dir.exists() {
         return Ok(());
     }
-    let part = with_suffix(given, "part");
+    let part = with_suffix(backup_dir, "part");
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&part).map_err(failed(&part))?;
     for entry in fs::read_dir(wal_dir).map_err(failed(wal_dir))? {
         let path = entry.map_err(failed(wal_dir))?.path();
@@ -181,15 +181,15 @@ fn put_aside(wal_dir: &Path, given: &Path) -> Result<(), Error> {
             fs::rename(&path, part.join(name)).map_err(failed(&path))?;
         }
     }
-    sync_folder_of(&part.join("any file"))?;
-    rename(&part, given)
+    sync_parent_dir(&part.join("any file"))?;
+    rename(&part, backup_dir)
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> Error {
     move |source| Error::Import { path: path.to_owned(), source }
 }
 
-fn remove_folder(path: &Path) -> Result<(), Error> {
+fn remove_dir(path: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(path)(error)),
         _ => Ok(()),
@@ -197,32 +197,32 @@ fn remove_folder(path: &Path) -> Result<(), Error> {
 }
 
 /// Marker file of an import in progress. It preserves the summary of etcd's WAL, which may have been moved already.
-struct Note<'a> {
-    folder: &'a DataFolder,
+struct ImportMarker<'a> {
+    data_dir: &'a DataFolder,
     /// Size and mtime of the database. If they change, etcd has run again, and the marker is stale.
     database: (u64, i64, i64),
 }
 
-impl<'a> Note<'a> {
-    fn of(folder: &'a DataFolder, database: &Path) -> Result<Self, Error> {
-        let about = fs::metadata(database).map_err(failed(database))?;
-        Ok(Self { folder, database: (about.len(), about.mtime(), about.mtime_nsec()) })
+impl<'a> ImportMarker<'a> {
+    fn new(data_dir: &'a DataFolder, database: &Path) -> Result<Self, Error> {
+        let metadata = fs::metadata(database).map_err(failed(database))?;
+        Ok(Self { data_dir, database: (metadata.len(), metadata.mtime(), metadata.mtime_nsec()) })
     }
 
-    fn read(&self) -> Option<Found> {
-        let text = self.folder.import_note()?;
+    fn read(&self) -> Option<WalSummary> {
+        let text = self.data_dir.import_note()?;
         let numbers: Vec<u64> = text.split_whitespace().map_while(|number| number.parse().ok()).collect();
         let [node_id, cluster_id, last_request] = numbers[..] else { return None };
-        let found = Found { metadata: wal::Metadata { node_id, cluster_id }, last_request };
-        (text == self.text(found)).then_some(found)
+        let summary = WalSummary { metadata: wal::Metadata { node_id, cluster_id }, last_request };
+        (text == self.encode(summary)).then_some(summary)
     }
 
-    fn write(&self, found: Found) -> Result<(), Error> {
-        Ok(self.folder.note_import(&self.text(found))?)
+    fn write(&self, summary: WalSummary) -> Result<(), Error> {
+        Ok(self.data_dir.note_import(&self.encode(summary))?)
     }
 
-    fn text(&self, found: Found) -> String {
-        let Found { metadata: wal::Metadata { node_id, cluster_id }, last_request } = found;
+    fn encode(&self, summary: WalSummary) -> String {
+        let WalSummary { metadata: wal::Metadata { node_id, cluster_id }, last_request } = summary;
         format!("{node_id} {cluster_id} {last_request}\n{:?}\n", self.database)
     }
 }
@@ -234,17 +234,17 @@ fn lock(database: &Path) -> Result<File, Error> {
     let file = File::options().read(true).write(true).open(database).or_else(|_| File::open(database));
     let file = file.map_err(failed(database))?;
     match file.try_lock() {
-        Err(TryLockError::WouldBlock) => Err(Error::EtcdRuns(database.to_owned())),
+        Err(TryLockError::WouldBlock) => Err(Error::EtcdRunning(database.to_owned())),
         // Some network file systems have no such locks.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
     }
 }
 
 /// Fsyncs the parent directory of `path`.
-fn sync_folder_of(path: &Path) -> Result<(), Error> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let synced = File::open(folder).and_then(|folder| folder.sync_all());
-    synced.map_err(failed(folder))
+fn sync_parent_dir(path: &Path) -> Result<(), Error> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let synced = File::open(parent).and_then(|parent| parent.sync_all());
+    synced.map_err(failed(parent))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -256,13 +256,13 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 /// The values that an import needs from etcd's WAL.
 #[derive(Debug, Clone, Copy)]
-struct Found {
+struct WalSummary {
     metadata: wal::Metadata,
     /// Index of the last request. Membership changes don't count, because the database has their result.
     last_request: u64,
 }
 
-fn read_log(dir: &Path) -> Result<Found, Error> {
+fn read_etcd_wal(dir: &Path) -> Result<WalSummary, Error> {
     let mut segments: Vec<(SegmentName, PathBuf)> = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed(dir))? {
         let path = entry.map_err(failed(dir))?.path();
@@ -280,8 +280,8 @@ fn read_log(dir: &Path) -> Result<Found, Error> {
         let file = File::open(&path).map_err(failed(&path))?;
         let bytes = file.metadata().map_err(failed(&path))?.len();
         let mut decoder = Decoder::new(BufReader::new(file), bytes, chain, number + 1 == count);
-        let damaged = |error| Error::ImportLog { path: path.clone(), source: error };
-        while let Some(record) = decoder.next().map_err(damaged)? {
+        let corrupt = |error| Error::ImportWal { path: path.clone(), source: error };
+        while let Some(record) = decoder.next().map_err(corrupt)? {
             match record {
                 Record::Metadata { node_id, cluster_id } => metadata = Some(wal::Metadata { node_id, cluster_id }),
                 Record::Entry(entry) if entry.entry_type == EntryType::Normal && !entry.data.is_empty() => {
@@ -293,7 +293,7 @@ fn read_log(dir: &Path) -> Result<Found, Error> {
         chain = Some(decoder.crc());
     }
     let metadata = metadata.ok_or_else(|| Error::NoMetadata(dir.to_owned()))?;
-    Ok(Found { metadata, last_request })
+    Ok(WalSummary { metadata, last_request })
 }
 
 /// Copies the database to a new store. Returns the position of the last entry that etcd has applied.
@@ -326,8 +326,8 @@ mod tests {
 
     use super::*;
 
-    fn import(folder: &DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<(), Error> {
-        Import::prepare(folder, wal_dir, options)?.map_or(Ok(()), Import::complete)
+    fn import(data_dir: &DataFolder, wal_dir: &Path, options: &wal::Options) -> Result<(), Error> {
+        Import::prepare(data_dir, wal_dir, options)?.map_or(Ok(()), Import::complete)
     }
 
     fn options() -> wal::Options {
@@ -335,24 +335,24 @@ mod tests {
     }
 
     /// Creates the same layout as `etcdutl snapshot restore --wal-dir`.
-    fn restore(data_dir: &Path, wal_dir: &Path, member_id: u64) -> DataFolder {
+    fn restore(data_path: &Path, wal_dir: &Path, member_id: u64) -> DataFolder {
         let metadata = wal::Metadata { node_id: member_id, cluster_id: 7 };
         block_on(Wal::create(wal_dir, metadata, options()).unwrap().close()).unwrap();
-        let folder = DataFolder::open(data_dir).unwrap();
-        let mut rows = RowWriter::create(File::create(folder.etcd_database()).unwrap()).unwrap();
+        let data_dir = DataFolder::open(data_path).unwrap();
+        let mut rows = RowWriter::create(File::create(data_dir.etcd_database()).unwrap()).unwrap();
         let member = format!(r#"{{"id":{member_id},"peerURLs":["http://127.0.0.1:2380"]}}"#);
         rows.put("members", format!("{member_id:x}").as_bytes(), member.as_bytes()).unwrap();
         for name in ["consistent_index", "term"] {
             rows.put("meta", name.as_bytes(), &1_u64.to_be_bytes()).unwrap();
         }
         rows.finish().unwrap();
-        folder
+        data_dir
     }
 
     /// Runs the import, and returns the member ID in the new WAL.
-    fn imported(folder: &DataFolder, wal_dir: &Path) -> u64 {
-        import(folder, wal_dir, &options()).unwrap();
-        assert!(folder.store().exists() && !folder.etcd_database().exists());
+    fn imported(data_dir: &DataFolder, wal_dir: &Path) -> u64 {
+        import(data_dir, wal_dir, &options()).unwrap();
+        assert!(data_dir.store().exists() && !data_dir.etcd_database().exists());
         let (wal, recovered) = Wal::open(wal_dir, options()).unwrap();
         block_on(wal.close()).unwrap();
         recovered.metadata.node_id
@@ -371,52 +371,52 @@ mod tests {
     fn import_fails_while_etcd_holds_database_lock() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
-        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
-        let held = File::open(folder.etcd_database()).unwrap();
+        let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
+        let held = File::open(data_dir.etcd_database()).unwrap();
         held.lock().unwrap();
-        assert!(matches!(import(&folder, &wal_dir, &options()), Err(Error::EtcdRuns(_))));
+        assert!(matches!(import(&data_dir, &wal_dir, &options()), Err(Error::EtcdRunning(_))));
         drop(held);
-        assert_eq!(imported(&folder, &wal_dir), 1);
+        assert_eq!(imported(&data_dir, &wal_dir), 1);
         // Simulate a rollback to etcd that leaves the store in place.
-        let database = folder.etcd_database();
+        let database = data_dir.etcd_database();
         fs::rename(with_suffix(&database, PUT_ASIDE), &database).unwrap();
         let held = File::open(&database).unwrap();
         held.lock().unwrap();
-        assert!(matches!(import(&folder, &wal_dir, &options()), Err(Error::EtcdRuns(_))));
+        assert!(matches!(import(&data_dir, &wal_dir, &options()), Err(Error::EtcdRunning(_))));
         assert!(database.exists());
     }
 
     #[test]
     fn new_etcd_database_next_to_used_store_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let (data_dir, wal_dir) = (dir.path().join("data"), dir.path().join("wal"));
-        let folder = restore(&data_dir, &wal_dir, 1);
-        imported(&folder, &wal_dir);
-        folder.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
-        drop(folder);
+        let (data_path, wal_dir) = (dir.path().join("data"), dir.path().join("wal"));
+        let data_dir = restore(&data_path, &wal_dir, 1);
+        imported(&data_dir, &wal_dir);
+        data_dir.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+        drop(data_dir);
 
         // Simulate a rollback to etcd, followed by a second migration.
         fs::remove_dir_all(&wal_dir).unwrap();
-        let folder = restore(&data_dir, &wal_dir, 1);
-        assert!(matches!(import(&folder, &wal_dir, &options()), Err(Error::NewDatabase { .. })));
-        assert!(folder.etcd_database().exists());
-        fs::rename(folder.store(), dir.path().join("moved")).unwrap();
-        assert_eq!(imported(&folder, &wal_dir), 1);
+        let data_dir = restore(&data_path, &wal_dir, 1);
+        assert!(matches!(import(&data_dir, &wal_dir, &options()), Err(Error::NewDatabase { .. })));
+        assert!(data_dir.etcd_database().exists());
+        fs::rename(data_dir.store(), dir.path().join("moved")).unwrap();
+        assert_eq!(imported(&data_dir, &wal_dir), 1);
     }
 
     #[test]
     fn empty_etcd_database_next_to_store_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
-        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
-        imported(&folder, &wal_dir);
-        folder.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+        let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
+        imported(&data_dir, &wal_dir);
+        data_dir.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
         for has_pages in [false, true] {
-            let file = File::create(folder.etcd_database()).unwrap();
+            let file = File::create(data_dir.etcd_database()).unwrap();
             if has_pages {
                 RowWriter::create(file).unwrap().finish().unwrap();
             }
-            assert_eq!(imported(&folder, &wal_dir), 1);
+            assert_eq!(imported(&data_dir, &wal_dir), 1);
         }
     }
 
@@ -424,11 +424,11 @@ mod tests {
     fn prepared_import_leaves_etcd_files_untouched() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
-        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
+        let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
         let names = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect::<BTreeSet<_>>();
-        let all = || [&wal_dir, folder.member(), &folder.member().join("snap")].map(names);
+        let all = || [&wal_dir, data_dir.member(), &data_dir.member().join("snap")].map(names);
         let before = all();
-        drop(Import::prepare(&folder, &wal_dir, &options()).unwrap().unwrap());
+        drop(Import::prepare(&data_dir, &wal_dir, &options()).unwrap().unwrap());
         assert_eq!(all(), before);
     }
 
@@ -437,13 +437,13 @@ mod tests {
     fn imported_wal_is_empty_and_starts_after_applied_index() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
-        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
-        imported(&folder, &wal_dir);
+        let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
+        imported(&data_dir, &wal_dir);
         let (wal, recovered) = Wal::open(&wal_dir, options()).unwrap();
         block_on(wal.close()).unwrap();
         let applied = Position::new(1, 1);
         assert_eq!((recovered.purged, recovered.last), (applied, applied));
-        let (store, _writer) = store::Store::open(&folder.store(), store::Options::default()).unwrap();
+        let (store, _writer) = store::Store::open(&data_dir.store(), store::Options::default()).unwrap();
         let (position, members) = store.membership().unwrap();
         assert_eq!((position, consensus::members_of(&members).unwrap()[0].id), (applied, 1));
     }
@@ -453,22 +453,22 @@ mod tests {
         for step in 0..8 {
             let dir = tempfile::tempdir().unwrap();
             let wal_dir = dir.path().join("wal");
-            let folder = restore(&dir.path().join("data"), &wal_dir, 1);
-            let (database, given) = (folder.etcd_database(), wal_dir.join(PUT_ASIDE));
-            let (note, found) = (Note::of(&folder, &database).unwrap(), read_log(&wal_dir).unwrap());
+            let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
+            let (database, backup_dir) = (data_dir.etcd_database(), wal_dir.join(PUT_ASIDE));
+            let (marker, summary) = (ImportMarker::new(&data_dir, &database).unwrap(), read_etcd_wal(&wal_dir).unwrap());
             if step == 0 {
                 // An older release crashed halfway through swapping the WAL directories.
                 fs::rename(&wal_dir, with_suffix(&wal_dir, PUT_ASIDE)).unwrap();
                 fs::create_dir(with_suffix(&wal_dir, "importing")).unwrap();
             } else {
-                note.write(found).unwrap();
+                marker.write(summary).unwrap();
             }
             if step > 1 {
-                put_aside(&wal_dir, &given).unwrap();
+                move_wal_aside(&wal_dir, &backup_dir).unwrap();
             }
             if step == 2 {
                 // Crash after moving the segments, but before their directory was renamed.
-                fs::rename(&given, with_suffix(&given, "part")).unwrap();
+                fs::rename(&backup_dir, with_suffix(&backup_dir, "part")).unwrap();
             }
             if step > 3 {
                 let metadata = wal::Metadata { node_id: 9, cluster_id: 9 };
@@ -476,19 +476,19 @@ mod tests {
             }
             if step > 4 {
                 // Crash after the commit, but before the database was moved aside.
-                imported(&folder, &wal_dir);
+                imported(&data_dir, &wal_dir);
                 fs::rename(with_suffix(&database, PUT_ASIDE), &database).unwrap();
             }
             if step > 5 {
-                note.write(found).unwrap();
+                marker.write(summary).unwrap();
             }
             if step > 6 {
                 // The store of an earlier import was used, and then deleted.
-                folder.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
+                data_dir.mark_begun(Identity { cluster_id: 7, member_id: 1 }).unwrap();
             }
-            assert_eq!(imported(&folder, &wal_dir), 1, "{step}");
-            assert_eq!(fs::read_dir(&given).unwrap().count(), usize::from(step > 0), "{step}");
-            assert!(!folder.member().join("importing").exists() && !with_suffix(&wal_dir, "importing").exists());
+            assert_eq!(imported(&data_dir, &wal_dir), 1, "{step}");
+            assert_eq!(fs::read_dir(&backup_dir).unwrap().count(), usize::from(step > 0), "{step}");
+            assert!(!data_dir.member().join("importing").exists() && !with_suffix(&wal_dir, "importing").exists());
             assert_eq!(fs::metadata(&wal_dir).unwrap().mode() & 0o077, 0, "{step}");
         }
     }
@@ -497,30 +497,30 @@ mod tests {
     fn import_marker_is_invalid_after_database_changes() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("wal");
-        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
-        let database = folder.etcd_database();
-        let note = || Note::of(&folder, &database).unwrap();
-        note().write(read_log(&wal_dir).unwrap()).unwrap();
-        assert!(note().read().is_some());
+        let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
+        let database = data_dir.etcd_database();
+        let marker = || ImportMarker::new(&data_dir, &database).unwrap();
+        marker().write(read_etcd_wal(&wal_dir).unwrap()).unwrap();
+        assert!(marker().read().is_some());
         File::options().append(true).open(&database).unwrap().set_len(1 << 20).unwrap();
-        assert!(note().read().is_none());
+        assert!(marker().read().is_none());
     }
 
     #[test]
     fn import_keeps_wal_dir_that_may_be_mount_point() {
         let dir = tempfile::tempdir().unwrap();
         let wal_dir = dir.path().join("volume");
-        let folder = restore(&dir.path().join("data"), &wal_dir, 1);
+        let data_dir = restore(&dir.path().join("data"), &wal_dir, 1);
         fs::create_dir(wal_dir.join("lost+found")).unwrap();
         let number = || fs::metadata(&wal_dir).unwrap().ino();
         let before = number();
-        assert_eq!(imported(&folder, &wal_dir), 1);
+        assert_eq!(imported(&data_dir, &wal_dir), 1);
         assert_eq!(number(), before);
         assert!(wal_dir.join("lost+found").exists());
     }
 
     #[test]
     fn sync_parent_dir_accepts_relative_path() {
-        sync_folder_of(Path::new("wal")).unwrap();
+        sync_parent_dir(Path::new("wal")).unwrap();
     }
 }

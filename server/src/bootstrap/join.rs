@@ -9,30 +9,30 @@ use quorate_config::{Config, Url};
 use quorate_tls::net::dial::Dialer;
 use tokio::time::Instant;
 
-use super::peers::{self, Answer, Peers};
+use super::peers::{self, MemberList, PeerHttpClient};
 use super::static_list::{self, check_advertised, same_hosts};
-use super::{Error, Identified};
+use super::{Error, BootstrapInfo};
 
 /// How long to retry. Peers may be electing a leader, restarting or lagging, but a wrong `--initial-cluster` should
 /// fail soon.
-const PATIENCE: Duration = Duration::from_secs(5);
-const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_millis(500));
 
 /// Finds this member's ID. The list on the command line must have the same members as the running cluster. Their names
 /// don't matter, except this member's own.
-pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Identified, Error> {
+pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<BootstrapInfo, Error> {
     let named = static_list::parse(list)?;
     let own_urls =
         named.get(&config.name).ok_or_else(|| static_list::Error::LocalNameMissing(config.name.clone()))?.clone();
     check_advertised(&config.name, &own_urls, &config.advertise_peer_urls).await?;
     let others: Vec<Url> =
         named.iter().filter(|(name, _)| **name != config.name).flat_map(|(_, urls)| urls.clone()).collect();
-    let deadline = Instant::now() + PATIENCE;
-    let mut backoff = RETRY;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    let mut backoff = RETRY_BACKOFF;
     loop {
         let pause = backoff.next_delay();
-        match ask_once(list, Peers::new(config, dial), &named, &own_urls, &others).await {
-            Err(error @ (Error::NoPeerAnswers(_) | Error::ListDiffers { .. })) if Instant::now() + pause < deadline => {
+        match try_join(list, PeerHttpClient::new(config, dial), &named, &own_urls, &others).await {
+            Err(error @ (Error::NoPeerResponds(_) | Error::ListDiffers { .. })) if Instant::now() + pause < deadline => {
                 tracing::warn!(%error, "cannot join yet; retrying");
                 tokio::time::sleep(pause).await;
             }
@@ -41,36 +41,36 @@ pub async fn join(config: &Config, list: &str, dial: &Dialer) -> Result<Identifi
     }
 }
 
-async fn ask_once(
+async fn try_join(
     list: &str,
-    peers: Peers<'_>,
+    peers: PeerHttpClient<'_>,
     named: &BTreeMap<String, Vec<Url>>,
     own_urls: &[Url],
     others: &[Url],
-) -> Result<Identified, Error> {
-    let mut answers = peers.ask(others).await;
-    answers.retain(|answer| answer.cluster_id != 0 && !answer.members.is_empty());
-    if let Some((first, rest)) = answers.split_first()
+) -> Result<BootstrapInfo, Error> {
+    let mut responses = peers.member_lists(others).await;
+    responses.retain(|response| response.cluster_id != 0 && !response.members.is_empty());
+    if let Some((first, rest)) = responses.split_first()
         && let Some(other) = rest.iter().find(|other| other.cluster_id != first.cluster_id)
     {
         return Err(Error::SeveralClusters(first.cluster_id, other.cluster_id));
     }
-    peers.refuse_etcd(&answers).await?;
+    peers.reject_etcd(&responses).await?;
     // A lagging peer may not know this member yet, so one matching list is enough.
-    let mut refusal = Error::NoPeerAnswers(list.to_owned());
-    for Answer { cluster_id, members, .. } in answers {
+    let mut last_error = Error::NoPeerResponds(list.to_owned());
+    for MemberList { cluster_id, members, .. } in responses {
         match own_id(own_urls, named, &members).await {
             Ok(member_id) => {
                 let joined = Some(texts(others));
-                return Ok(Identified { member_id, cluster_id, first_members: None, joined });
+                return Ok(BootstrapInfo { member_id, cluster_id, initial_members: None, joined });
             }
-            Err(error) => refusal = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(refusal)
+    Err(last_error)
 }
 
-async fn own_id(own_urls: &[Url], named: &BTreeMap<String, Vec<Url>>, members: &[peers::Listed]) -> Result<u64, Error> {
+async fn own_id(own_urls: &[Url], named: &BTreeMap<String, Vec<Url>>, members: &[peers::ListedMember]) -> Result<u64, Error> {
     let list = || named.iter().map(|(name, urls)| format!("{name}={urls:?}")).collect::<Vec<_>>().join(",");
     if members.len() != named.len() {
         return Err(Error::ListDiffers {

@@ -14,22 +14,22 @@ use super::Error;
 
 /// HTTP client for the peers, used before this member starts Raft.
 #[derive(Clone, Copy)]
-pub struct Peers<'a> {
+pub struct PeerHttpClient<'a> {
     pub dial: &'a Dialer,
     /// Timeout per request.
-    pub limit: Duration,
+    pub timeout: Duration,
 }
 
 /// One peer's response to `GET /members`.
-pub struct Answer {
+pub struct MemberList {
     pub url: Url,
     /// 0 if the response has no cluster ID.
     pub cluster_id: u64,
-    pub members: Vec<Listed>,
+    pub members: Vec<ListedMember>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Listed {
+pub struct ListedMember {
     pub id: u64,
     #[serde(rename = "peerURLs", default)]
     pub peer_urls: Vec<String>,
@@ -41,7 +41,7 @@ pub struct Listed {
     pub is_learner: bool,
 }
 
-impl Listed {
+impl ListedMember {
     /// Returns whether the members in `ids` are more than half of the voters.
     pub fn are_quorum(members: &[Self], ids: &[u64]) -> bool {
         let voters = members.iter().filter(|member| !member.is_learner).map(|voter| voter.id).collect();
@@ -54,36 +54,36 @@ pub fn parse_urls<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
     urls.into_iter().filter_map(|url| Url::parse(url).ok()).collect()
 }
 
-impl<'a> Peers<'a> {
+impl<'a> PeerHttpClient<'a> {
     pub fn new(config: &Config, dial: &'a Dialer) -> Self {
-        Self { dial, limit: Timing::of(config).fetch }
+        Self { dial, timeout: Timing::of(config).fetch }
     }
 
     /// Fetches the member list from all URLs concurrently, skipping unresponsive ones.
-    pub async fn ask(self, urls: &[Url]) -> Vec<Answer> {
-        let questions = urls.iter().map(|url| async move {
-            let answer = fetch::get(self.dial, url.as_str(), "/members", self.limit).await?;
-            let cluster_id = answer.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
+    pub async fn member_lists(self, urls: &[Url]) -> Vec<MemberList> {
+        let requests = urls.iter().map(|url| async move {
+            let response = fetch::get(self.dial, url.as_str(), "/members", self.timeout).await?;
+            let cluster_id = response.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
             let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or_default();
-            let members = serde_json::from_slice(answer.body()).ok()?;
-            Some(Answer { url: url.clone(), cluster_id, members })
+            let members = serde_json::from_slice(response.body()).ok()?;
+            Some(MemberList { url: url.clone(), cluster_id, members })
         });
-        futures::future::join_all(questions).await.into_iter().flatten().collect()
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Fetches the member lists, and keeps only those of cluster `cluster_id`.
-    pub async fn ask_cluster(self, cluster_id: u64, urls: &[Url]) -> Vec<Answer> {
-        let mut answers = self.ask(urls).await;
-        answers.retain(|answer| answer.cluster_id == cluster_id);
-        answers
+    pub async fn member_lists_in(self, cluster_id: u64, urls: &[Url]) -> Vec<MemberList> {
+        let mut responses = self.member_lists(urls).await;
+        responses.retain(|response| response.cluster_id == cluster_id);
+        responses
     }
 
     /// Returns whether any of the peers can serve a linearizable read, which proves that it has a leader and a quorum.
-    pub async fn can_read(self, urls: &[Url]) -> bool {
-        let questions = urls.iter().map(|url| fetch::get(self.dial, url.as_str(), "/downgrade/enabled", self.limit));
-        let mut answers: FuturesUnordered<_> = questions.collect();
-        while let Some(answer) = answers.next().await {
-            if answer.is_some_and(|answer| answer.status().is_success()) {
+    pub async fn has_quorum(self, urls: &[Url]) -> bool {
+        let requests = urls.iter().map(|url| fetch::get(self.dial, url.as_str(), "/downgrade/enabled", self.timeout));
+        let mut responses: FuturesUnordered<_> = requests.collect();
+        while let Some(response) = responses.next().await {
+            if response.is_some_and(|response| response.status().is_success()) {
                 return true;
             }
         }
@@ -92,16 +92,16 @@ impl<'a> Peers<'a> {
 
     /// Returns whether the peer at `url` runs etcd, or `None` if it doesn't respond. Only etcd serves `/raft/probing`.
     async fn is_etcd(self, url: &Url) -> Option<bool> {
-        let answer = fetch::get(self.dial, url.as_str(), "/raft/probing", self.limit).await?;
-        let probe = serde_json::from_slice::<serde_json::Value>(answer.body());
-        Some(answer.status().is_success() && probe.is_ok_and(|probe| probe.get("OK").is_some()))
+        let response = fetch::get(self.dial, url.as_str(), "/raft/probing", self.timeout).await?;
+        let probe = serde_json::from_slice::<serde_json::Value>(response.body());
+        Some(response.status().is_success() && probe.is_ok_and(|probe| probe.get("OK").is_some()))
     }
 
     /// Probes the peers that sent these member lists. Fails if any runs etcd, and otherwise returns the URLs of those
     /// confirmed to run Quorate.
-    pub async fn refuse_etcd(self, answers: impl IntoIterator<Item = &Answer>) -> Result<Vec<Url>, Error> {
+    pub async fn reject_etcd(self, responses: impl IntoIterator<Item = &MemberList>) -> Result<Vec<Url>, Error> {
         let probes =
-            answers.into_iter().map(|Answer { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
+            responses.into_iter().map(|MemberList { url, .. }| async move { Some((url.clone(), self.is_etcd(url).await?)) });
         let probed = futures::future::join_all(probes).await.into_iter().flatten();
         let (etcd, quorate): (Vec<_>, Vec<_>) = probed.partition(|(_, is_etcd)| *is_etcd);
         if !etcd.is_empty() {
@@ -112,9 +112,9 @@ impl<'a> Peers<'a> {
 
     /// Fetches the client URLs of all members.
     pub async fn client_urls(self, urls: &[Url]) -> Vec<String> {
-        let answers = self.ask(urls).await;
+        let responses = self.member_lists(urls).await;
         let mut found: Vec<String> =
-            answers.into_iter().flat_map(|answer| answer.members).flat_map(|member| member.client_urls).collect();
+            responses.into_iter().flat_map(|response| response.members).flat_map(|member| member.client_urls).collect();
         found.sort();
         found.dedup();
         found
@@ -127,10 +127,10 @@ mod tests {
 
     #[test]
     fn quorum_needs_majority_of_voters_and_ignores_learners() {
-        let members: Vec<Listed> =
+        let members: Vec<ListedMember> =
             serde_json::from_str(r#"[{"id":1},{"id":2},{"id":3},{"id":4,"isLearner":true}]"#).unwrap();
         for (ids, expected) in [(vec![], false), (vec![1, 4], false), (vec![1, 2], true)] {
-            assert_eq!(Listed::are_quorum(&members, &ids), expected, "{ids:?}");
+            assert_eq!(ListedMember::are_quorum(&members, &ids), expected, "{ids:?}");
         }
     }
 }

@@ -20,7 +20,7 @@ pub enum Error {
         "cannot find local etcd member {name:?} in SRV records: none of {found} is one of \
          --initial-advertise-peer-urls={advertised}{details}"
     )]
-    NotAmong { name: String, found: String, advertised: String, details: String },
+    LocalMemberMissing { name: String, found: String, advertised: String, details: String },
 }
 
 /// Returns the members in `--initial-cluster` format.
@@ -34,7 +34,7 @@ pub async fn list(config: &Config, domain: &str) -> Result<String, Error> {
     let services = quorate_dns::lookup_srv("etcd-server", name, domain).await;
     let secured = members(Scheme::Https, services.tls, domain, &config.name, &own).await;
     let plain = members(Scheme::Http, services.plain, domain, &config.name, &own).await;
-    let ServiceMembers { members: found, left_out } = match (secured, plain) {
+    let ServiceMembers { members: found, skipped } = match (secured, plain) {
         (Err(first), Err(second)) => {
             tracing::warn!(error = %second, "found no members without TLS in DNS");
             return Err(first);
@@ -42,7 +42,7 @@ pub async fn list(config: &Config, domain: &str) -> Result<String, Error> {
         (secured, plain) => {
             let (mut secured, plain) = (secured.unwrap_or_default(), plain.unwrap_or_default());
             secured.members.extend(plain.members);
-            secured.left_out.extend(plain.left_out);
+            secured.skipped.extend(plain.skipped);
             secured
         }
     };
@@ -55,8 +55,8 @@ pub async fn list(config: &Config, domain: &str) -> Result<String, Error> {
         true => Ok(list),
         false => {
             let advertised = quorate_config::url::join(&config.advertise_peer_urls);
-            let details = left_out.iter().map(|reason| format!("; {reason}")).collect();
-            Err(Error::NotAmong { name: config.name.clone(), found: list, advertised, details })
+            let details = skipped.iter().map(|reason| format!("; {reason}")).collect();
+            Err(Error::LocalMemberMissing { name: config.name.clone(), found: list, advertised, details })
         }
     }
 }
@@ -66,7 +66,7 @@ struct ServiceMembers {
     /// The members, each as `name=url`.
     members: Vec<String>,
     /// Reasons why records were left out.
-    left_out: Vec<String>,
+    skipped: Vec<String>,
 }
 
 /// Finds the members in the records of one service.
@@ -91,13 +91,13 @@ async fn members(
             Ok(address) => address,
             Err(error) => {
                 tracing::warn!(host = target.host, %error, "a host in the SRV records has no address");
-                found.left_out.push(format!("{}: {error}", target.host));
+                found.skipped.push(format!("{}: {error}", target.host));
                 continue;
             }
         };
         let name = match own.iter().find(|(known, _)| *known == address) {
             Some((_, expected)) if expected.scheme() != scheme => {
-                found.left_out.push(format!(
+                found.skipped.push(format!(
                     "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {expected}"
                 ));
                 continue;
@@ -111,7 +111,7 @@ async fn members(
         found.members.push(format!("{name}={url}"));
     }
     match found.members.is_empty() {
-        true => Err(failed(found.left_out.join("; "))),
+        true => Err(failed(found.skipped.join("; "))),
         false => Ok(found),
     }
 }

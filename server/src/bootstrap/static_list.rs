@@ -60,13 +60,13 @@ pub async fn new_cluster(config: &Config, list: &str, token: &str) -> Result<Ini
 }
 
 /// Returns the peer URLs in the list that aren't this member's own.
-pub fn others(config: &Config) -> Vec<Url> {
+pub fn other_peer_urls(config: &Config) -> Vec<Url> {
     let named = parse(&config.initial_cluster).unwrap_or_default();
     named.into_values().flatten().filter(|url| !config.advertise_peer_urls.contains(url)).collect()
 }
 
 /// Returns the IDs that this member would have in a new single-member cluster.
-pub fn alone(config: &Config) -> Result<Identity, Error> {
+pub fn standalone_identity(config: &Config) -> Result<Identity, Error> {
     let named = BTreeMap::from([(config.name.clone(), config.advertise_peer_urls.clone())]);
     let InitialCluster { own, cluster_id, .. } = assemble(&config.initial_cluster_token, &config.name, named)?;
     Ok(Identity { cluster_id, member_id: own })

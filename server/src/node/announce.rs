@@ -54,7 +54,7 @@ pub(super) fn serving_clients(config: &Config) {
 }
 
 /// Logs a shutdown `message`, with the fields that etcd uses to identify the member.
-pub(super) fn end(config: &Config, message: &str) {
+pub(super) fn shutdown(config: &Config, message: &str) {
     tracing::info!(
         name = config.name,
         data_dir = %config.data_dir.display(),
@@ -114,7 +114,7 @@ mod tests {
     fn shutdown_log_line_identifies_member() {
         let config = config(&["--name=a", "--data-dir=data"]);
         assert_eq!(
-            capture::lines(|| end(&config, "closed etcd server")),
+            capture::lines(|| shutdown(&config, "closed etcd server")),
             [concat!(
                 r#"{"level":"info","msg":"closed etcd server","name":"a","data-dir":"data","#,
                 r#""advertise-peer-urls":["http://localhost:2380"],"advertise-client-urls":["http://localhost:2379"]}"#
@@ -124,7 +124,7 @@ mod tests {
 
     /// Free-form string flags whose values may be logged. A new flag belongs here, unless `quorate_format::secret`
     /// redacts it.
-    const SHOWN: [&str; 47] = [
+    const LOGGABLE_FLAGS: [&str; 47] = [
         "auth-token",
         "auto-compaction-mode",
         "auto-compaction-retention",
@@ -175,18 +175,18 @@ mod tests {
     ];
 
     /// Base command lines, because some flags take effect only with discovery or tracing.
-    const BEGINNINGS: [&[&str]; 3] = [
+    const BASE_ARGS: [&[&str]; 3] = [
         &[],
         &["--discovery=http://a.test/token", "--enable-distributed-tracing"],
         &["--discovery-endpoints=http://a.test", "--discovery-token=t"],
     ];
 
     /// Runs the startup logging for a configuration. Returns the output that would go to stderr.
-    fn begin(args: Vec<String>, variables: Vec<(String, String)>, file: String) -> String {
+    fn log_startup(args: Vec<String>, env: Vec<(String, String)>, file: String) -> String {
         command_line::announce(args.iter().map(OsString::from));
         let command = Command::read(&Sources {
             args,
-            variables,
+            variables: env,
             read_file: Box::new(move |_| Ok(file.clone().into_bytes())),
             default_host: Box::new(|| None),
             exists: Box::new(|_| false),
@@ -207,18 +207,18 @@ mod tests {
     }
 
     /// Returns all output from setting `flag` to `value` by command line, environment and config file.
-    fn written(flag: &str, value: &str) -> String {
+    fn output_for(flag: &str, value: &str) -> String {
         let variable = format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"));
         let mut printed = String::new();
         let lines = capture::lines(|| {
-            for beginning in BEGINNINGS {
+            for base in BASE_ARGS {
                 let with =
-                    |own: &[String]| beginning.iter().map(ToString::to_string).chain(own.iter().cloned()).collect();
-                printed += &begin(with(&[format!("--{flag}={value}")]), Vec::new(), String::new());
-                printed += &begin(with(&[format!("--{flag}"), value.to_owned()]), Vec::new(), String::new());
-                printed += &begin(with(&[]), vec![(variable.clone(), value.to_owned())], String::new());
+                    |own: &[String]| base.iter().map(ToString::to_string).chain(own.iter().cloned()).collect();
+                printed += &log_startup(with(&[format!("--{flag}={value}")]), Vec::new(), String::new());
+                printed += &log_startup(with(&[format!("--{flag}"), value.to_owned()]), Vec::new(), String::new());
+                printed += &log_startup(with(&[]), vec![(variable.clone(), value.to_owned())], String::new());
             }
-            printed += &begin(vec!["--config-file=f".to_owned()], Vec::new(), format!("{flag}: {value}"));
+            printed += &log_startup(vec!["--config-file=f".to_owned()], Vec::new(), format!("{flag}: {value}"));
         });
         lines.join("\n") + &printed
     }
@@ -228,13 +228,13 @@ mod tests {
         let Command::Print(help) = read(&["--help"]) else { panic!("--help prints") };
         let flags = help.stdout.lines().filter_map(|line| Some(line.strip_prefix("  --")?.split_once(' ')?.0));
         let flags: Vec<&str> = flags.collect();
-        assert!(flags.len() > 90 && SHOWN.iter().all(|shown| flags.contains(shown)), "{flags:?}");
+        assert!(flags.len() > 90 && LOGGABLE_FLAGS.iter().all(|shown| flags.contains(shown)), "{flags:?}");
         for flag in flags {
-            let by_url = written(flag, "http://me:hunter2@a.test:1/token");
+            let by_url = output_for(flag, "http://me:hunter2@a.test:1/token");
             assert!(!by_url.contains("hunter2"), "--{flag}: {by_url}");
-            let takes_text = !matches!(read(&[&format!("--{flag}=me:hunter2")]), Command::Print(_));
-            if takes_text && !SHOWN.contains(&flag) {
-                let whole = written(flag, "me:hunter2");
+            let takes_string = !matches!(read(&[&format!("--{flag}=me:hunter2")]), Command::Print(_));
+            if takes_string && !LOGGABLE_FLAGS.contains(&flag) {
+                let whole = output_for(flag, "me:hunter2");
                 assert!(!whole.contains("hunter2"), "--{flag}: {whole}");
             }
         }

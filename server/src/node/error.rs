@@ -15,7 +15,7 @@ use crate::{bootstrap, recovery};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Folder(#[from] data_folder::Error),
+    DataDir(#[from] data_folder::Error),
     #[error(transparent)]
     Bootstrap(#[from] bootstrap::Error),
     #[error(transparent)]
@@ -83,10 +83,10 @@ mod tests {
     ];
 
     /// Messages exempt from the table: the first occurs only in tests, the second only in subcommands.
-    const UNEXPLAINED: [&str; 2] = ["logging is already initialized", "the command failed"];
+    const UNDOCUMENTED: [&str; 2] = ["logging is already initialized", "the command failed"];
 
     /// Strips the tests from a source file, and joins continued string literals.
-    fn product(source: &str) -> String {
+    fn without_tests(source: &str) -> String {
         let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let mut pieces = code.split("\\\n");
         let first = pieces.next().unwrap_or_default().to_owned();
@@ -95,13 +95,13 @@ mod tests {
 
     /// Returns each string literal that directly follows `text` in `source`.
     fn strings(source: &str, text: &str) -> Vec<String> {
-        let code = product(source);
+        let code = without_tests(source);
         let found = code.split(text).skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"'));
         found.filter_map(|found| Some(found[..found.find('"')?].to_owned())).collect()
     }
 
     /// Returns the error types wrapped by `#[error(transparent)]` variants.
-    fn passed_on(source: &str) -> Vec<&str> {
+    fn transparent_types(source: &str) -> Vec<&str> {
         let variants = source.split("#[error(transparent)]").skip(1);
         variants.filter_map(|variant| variant.split(['(', ')', ' ']).find(|word| word.contains("::"))).collect()
     }
@@ -144,7 +144,7 @@ mod tests {
             // Some messages consist only of values.
             let is_text = message.split(['{', '}']).step_by(2).any(|text| text.contains(char::is_alphabetic));
             let is_explained =
-                rows.iter().any(|row| explains(row, &message)) || UNEXPLAINED.contains(&message.as_str());
+                rows.iter().any(|row| explains(row, &message)) || UNDOCUMENTED.contains(&message.as_str());
             assert!(!is_text || is_explained, "docs/recovery.md doesn't explain {message:?}");
         }
     }
@@ -152,13 +152,13 @@ mod tests {
     #[test]
     fn error_list_includes_all_transparently_wrapped_types() {
         for (name, source) in ERRORS {
-            for inner in passed_on(&product(source)) {
+            for inner in transparent_types(&without_tests(source)) {
                 let is_listed = ERRORS.iter().any(|(listed, _)| *listed == inner);
                 assert!(is_listed, "{name} passes on the messages of {inner}: add that to the list");
             }
         }
         assert_eq!(
-            passed_on("#[error(transparent)]\n    A(#[from] a::Error),\n    #[error(\"b\")]\n    B,"),
+            transparent_types("#[error(transparent)]\n    A(#[from] a::Error),\n    #[error(\"b\")]\n    B,"),
             ["a::Error"]
         );
     }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn every_documented_error_exists_in_source() {
         let errors = ERRORS.map(|(_, source)| source);
-        let sources: Vec<String> = errors.into_iter().chain(QUOTED).chain([MAIN]).map(product).collect();
+        let sources: Vec<String> = errors.into_iter().chain(QUOTED).chain([MAIN]).map(without_tests).collect();
         for row in rows() {
             assert!(sources.iter().any(|source| has(source, &row)), "no message has {row:?}");
         }

@@ -21,16 +21,16 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::security::{self, Security};
-use super::{Ended, Error};
-use crate::bootstrap::{self, Peers, discovery_url};
+use super::{ExitReason, Error};
+use crate::bootstrap::{self, PeerHttpClient, discovery_url};
 
 /// Interval between refreshes of the members' client URLs.
-const REFRESH: Duration = Duration::from_secs(30);
-const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
-const CONNECT: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(1));
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a member to accept a stream.
-const ANSWER: Duration = Duration::from_secs(5);
-const DRAIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Content of the file `cluster`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub fn run(
     metrics: Arc<Metrics>,
     log: telemetry::Handle,
     stop: CancellationToken,
-) -> LocalBoxFuture<'static, Result<Ended, Error>> {
+) -> LocalBoxFuture<'static, Result<ExitReason, Error>> {
     Box::pin(async move {
         let falls_back = matches!(&config.discovery, Some(Discovery::Url(discovery)) if discovery.falls_back);
         if !falls_back {
@@ -66,11 +66,11 @@ pub fn run(
                     record(&config, &file, &peer_urls).map_err(failed)?;
                     peer_urls
                 }
-                ended => return ended,
+                outcome => return outcome,
             },
         };
         serve(&config, &peer_urls, stop).await?;
-        Ok(Ended::Stopped)
+        Ok(ExitReason::Stopped)
     })
 }
 
@@ -85,8 +85,8 @@ fn read(file: &Path) -> io::Result<Option<Cluster>> {
 /// Records that this process is a proxy, and deletes its member directory, which has no WAL yet.
 fn record(config: &Config, file: &Path, peer_urls: &[String]) -> io::Result<()> {
     let text = serde_json::to_vec(&Cluster { peer_urls: peer_urls.to_vec() }).map_err(io::Error::other)?;
-    if let Some(folder) = file.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(parent) = file.parent() {
+        fs::create_dir_all(parent)?;
     }
     let new = file.with_extension("new");
     fs::write(&new, text)?;
@@ -104,20 +104,20 @@ fn peer_urls(members: &[String]) -> Vec<String> {
 async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -> Result<(), Error> {
     let security = Security::load(config)?;
     let peers: Vec<Url> = peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-    let Some(endpoints) = stop.run_until_cancelled(endpoints(Peers::new(config, &security.to_peers), &peers)).await
+    let Some(endpoints) = stop.run_until_cancelled(endpoints(PeerHttpClient::new(config, &security.peer_dialer), &peers)).await
     else {
         return Ok(());
     };
     let settings = grpc::Settings {
-        connect: CONNECT,
-        answer: ANSWER,
+        connect: CONNECT_TIMEOUT,
+        answer: RESPONSE_TIMEOUT,
         keepalive: Some(config.raft_read_timeout),
         keepalive_timeout: config.raft_write_timeout,
         keepalive_while_idle: false,
         answer_bytes: i32::MAX as usize,
         request_bytes: i32::MAX as usize,
     };
-    let dial = to_members(config, &security.to_peers)?;
+    let dial = member_dialer(config, &security.peer_dialer)?;
     let options = grpc::Options {
         listen: config.listen_client_urls.clone(),
         metrics: config.listen_metrics_urls.clone(),
@@ -127,12 +127,12 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
             keepalive_interval: config.grpc_keepalive_interval,
             keepalive_timeout: super::keepalive_timeout(config),
             reuse_port: config.socket_reuse_port,
-            drain: DRAIN,
+            drain: DRAIN_TIMEOUT,
         },
         upstream: grpc::Upstream::new(&endpoints, false, dial, settings).map_err(grpc::Error::from)?,
         namespace: grpc::Namespace::default(),
         advertised: None,
-        refresh: Some(REFRESH),
+        refresh: Some(REFRESH_INTERVAL),
         linearizable: false,
         log_calls: false,
         request_bytes: config.max_request_bytes,
@@ -141,8 +141,8 @@ async fn serve(config: &Config, peer_urls: &[String], stop: CancellationToken) -
 }
 
 /// Fetches the members' client URLs. Retries until there are some, because the members may still be starting.
-async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
-    let mut backoff = RETRY;
+async fn endpoints(client: PeerHttpClient<'_>, peers: &[Url]) -> Vec<String> {
+    let mut backoff = RETRY_BACKOFF;
     loop {
         let found = client.client_urls(peers).await;
         if !found.is_empty() {
@@ -154,10 +154,10 @@ async fn endpoints(client: Peers<'_>, peers: &[Url]) -> Vec<String> {
 }
 
 /// Returns a dialer with the client certificate and CA, or the peer dialer if neither is configured.
-fn to_members(config: &Config, to_peers: &Dialer) -> Result<Dialer, Error> {
+fn member_dialer(config: &Config, peer_dialer: &Dialer) -> Result<Dialer, Error> {
     let tls = &config.client_tls;
     if tls.is_empty() && tls.trusted_ca_file.is_none() {
-        return Ok(to_peers.clone());
+        return Ok(peer_dialer.clone());
     }
     let own = |own: &Option<PathBuf>, given: &Option<PathBuf>| own.clone().or_else(|| given.clone());
     let pair = own(&tls.client_cert_file, &tls.cert_file).zip(own(&tls.client_key_file, &tls.key_file));

@@ -11,14 +11,14 @@ use quorate_store as store;
 use quorate_telemetry::metrics::Metrics;
 use quorate_wal as wal;
 
-use super::observers::WalTimes;
+use super::observers::WalObserver;
 use super::sockets::Sockets;
 use crate::{open_files, own_address, recovery};
 
 pub struct Host<'a> {
     pub config: &'a Config,
     pub metrics: &'a Arc<Metrics>,
-    pub patience: &'a Patience,
+    pub disk_full_gate: &'a Patience,
     /// `None` after startup, once the member's services own the sockets.
     pub sockets: Option<&'a Sockets>,
 }
@@ -26,19 +26,19 @@ pub struct Host<'a> {
 impl recovery::Host for Host<'_> {
     fn wal_options(&self) -> wal::Options {
         wal::Options {
-            observer: Arc::new(WalTimes(self.metrics.clone())),
+            observer: Arc::new(WalObserver(self.metrics.clone())),
             disk: Arc::new(RealDisk { skips_syncs: self.config.unsafe_no_fsync }),
-            patience: self.patience.clone(),
+            patience: self.disk_full_gate.clone(),
             ..wal::Options::default()
         }
     }
 
     fn store_options(&self) -> store::Options {
         store::Options {
-            max_open_files: open_files::Shares::of_process().store,
+            max_open_files: open_files::FdLimits::current().store,
             compaction_batch_rows: self.config.compaction_batch_limit,
             compaction_pause: self.config.compaction_sleep_interval,
-            patience: self.patience.clone(),
+            patience: self.disk_full_gate.clone(),
             compaction_hashes: self.config.feature_gates.enabled(Gate::CompactHashCheck),
             ..store::Options::default()
         }
@@ -48,9 +48,9 @@ impl recovery::Host for Host<'_> {
         own_address::listens_at(url, &self.config.listen_peer_urls).await
     }
 
-    async fn answer_during<T>(&self, reason: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+    async fn serve_during<T>(&self, reason: String, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         let Some(sockets) = self.sockets else { return work.await };
-        let work = sockets.answer_during(self.config, self.metrics, Waiting::Replacement { reason }, work);
-        sockets.answer_peers_during(process_id, work).await
+        let work = sockets.serve_during(self.config, self.metrics, Waiting::Replacement { reason }, work);
+        sockets.serve_peers_during(process_id, work).await
     }
 }

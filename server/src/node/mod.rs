@@ -6,7 +6,7 @@ pub mod fallback;
 pub(crate) mod host;
 mod observers;
 mod open;
-mod parts;
+mod components;
 mod security;
 mod settings;
 mod sockets;
@@ -18,8 +18,8 @@ use std::time::Duration;
 
 pub use error::Error;
 use host::Host;
-use observers::RaftTimes;
-pub use parts::{client_member, raft_options, run_jobs};
+use observers::RaftObserver;
+pub use components::{client_member, raft_options, run_jobs};
 use quorate_api::listener::Listener;
 use quorate_api::waiting::Waiting;
 use quorate_api::{admin, client, gateway, peer};
@@ -42,8 +42,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use crate::recovery::Ended;
-use crate::recovery::{Opened, Recovery, Supervisor};
+pub use crate::recovery::ExitReason;
+use crate::recovery::{OpenedMember, Recovery, Supervisor};
 use crate::{bootstrap, open_files};
 
 /// Runs a member until `stop` is cancelled or a component fails.
@@ -52,31 +52,31 @@ pub async fn run(
     metrics: Arc<Metrics>,
     log: telemetry::Handle,
     stop: CancellationToken,
-) -> Result<Ended, Error> {
+) -> Result<ExitReason, Error> {
     let security = Security::load(&config)?;
-    bootstrap::refuse_beside_etcd(&config, &security.to_peers).await?;
+    bootstrap::reject_mixed_cluster(&config, &security.peer_dialer).await?;
     // Binds the sockets before it creates the data directory. Scripts take an existing directory as a sign that the member has
     // run.
     let sockets = Sockets::bind(&config, &security).await?;
-    let folder = DataFolder::open(&config.data_dir)?;
+    let data_dir = DataFolder::open(&config.data_dir)?;
     announce::start(&config);
     // Must come before anything is written: on a full disk, this frees the reserved space.
-    let disks = look_at_disks(&config, &folder);
-    let patience = Patience::new();
+    let disks = check_disks(&config, &data_dir);
+    let disk_full_gate = Patience::new();
     let gateway_routes = config.enable_grpc_gateway.then(gateway::Routes::load).transpose()?;
-    let host = Host { config: &config, metrics: &metrics, patience: &patience, sockets: Some(&sockets) };
-    let recovery = Recovery { config: &config, folder: &folder, dial: &security.to_peers, host: &host };
+    let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: Some(&sockets) };
+    let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
     // Boxed, so that this large future's memory is freed after startup.
     let opening = Box::pin(open::open(&recovery, &sockets));
-    let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(Ended::Stopped) };
-    let Some(opened) = opened? else { return Ok(Ended::Removed) };
-    let host = Host { config: &config, metrics: &metrics, patience: &patience, sockets: None };
-    let recovery = Recovery { config: &config, folder: &folder, dial: &security.to_peers, host: &host };
-    run_opened(&recovery, log, &stop, Prepared { sockets, disks, gateway_routes }, opened).await
+    let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(ExitReason::Stopped) };
+    let Some(opened) = opened? else { return Ok(ExitReason::Removed) };
+    let host = Host { config: &config, metrics: &metrics, disk_full_gate: &disk_full_gate, sockets: None };
+    let recovery = Recovery { config: &config, data_dir: &data_dir, dial: &security.peer_dialer, host: &host };
+    run_opened(&recovery, log, &stop, StartupResources { sockets, disks, gateway_routes }, opened).await
 }
 
 /// Resources acquired before the WAL and the store are opened.
-struct Prepared {
+struct StartupResources {
     sockets: Sockets,
     disks: Disks,
     /// `None` if the JSON gateway is disabled.
@@ -88,82 +88,82 @@ async fn run_opened(
     recovery: &Recovery<'_, Host<'_>>,
     log: telemetry::Handle,
     stop: &CancellationToken,
-    prepared: Prepared,
-    opened: Opened,
-) -> Result<Ended, Error> {
-    let Recovery { config, folder, dial, host: &Host { metrics, patience, .. } } = *recovery;
-    let Prepared { sockets, disks, gateway_routes } = prepared;
-    let Opened { identity, wal, store, writer, was_here } = opened;
-    let observer = Arc::new(RaftTimes::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
-    let options = raft_options(config, identity, folder, dial.clone(), observer.clone());
-    let is_rebuilt = was_here && store.applied().index == 0;
+    prepared: StartupResources,
+    opened: OpenedMember,
+) -> Result<ExitReason, Error> {
+    let Recovery { config, data_dir, dial, host: &Host { metrics, disk_full_gate, .. } } = *recovery;
+    let StartupResources { sockets, disks, gateway_routes } = prepared;
+    let OpenedMember { identity, wal, store, writer, is_restart } = opened;
+    let observer = Arc::new(RaftObserver::new(metrics.clone(), identity.member_id, config.warning_apply_duration));
+    let options = raft_options(config, identity, data_dir, dial.clone(), observer.clone());
+    let is_rebuilt = is_restart && store.applied().index == 0;
     let starting = consensus::start(options, wal.clone(), store.clone(), writer);
     let started = match is_rebuilt {
-        true => sockets.answer_if_slow(config, metrics, Waiting::Rebuild, starting).await,
+        true => sockets.serve_if_slow(config, metrics, Waiting::Rebuild, starting).await,
         false => starting.await,
     };
     let raft = match started {
-        Err(error) if patience.needs_restart() => {
+        Err(error) if disk_full_gate.needs_restart() => {
             // Close the listeners, so that clients and peers fail fast.
             drop(sockets);
             return Ok(wait_for_space(&error, disks, stop).await);
         }
         started => started?,
     };
-    patience.expect_restarts();
+    disk_full_gate.expect_restarts();
     let supervisor = Supervisor::new(recovery, raft.clone(), wal, store.clone())?;
     let lessor = Lessor::start(raft.clone(), store.clone(), metrics.clone(), config.election_timeout);
-    let member = client_member(config, &raft, &store, folder)?;
+    let member = client_member(config, &raft, &store, data_dir)?;
     let traces = config.tracing.as_ref().map(Traces::start).transpose()?;
-    let running = Running::new(config, member, lessor.clone(), metrics.clone(), observer, traces.clone(), log);
+    let running = RunningMember::new(config, member, lessor.clone(), metrics.clone(), observer, traces.clone(), log);
 
     // Serves peers first, because without them there is no quorum. Then serves metrics, so that a member that can't join
     // can be observed.
-    running.serve_peers(sockets.peers, folder);
+    running.serve_peers(sockets.peers, data_dir);
     running.serve_metrics(sockets.metrics);
     announce::serving_peers(config, identity.member_id);
-    let jobs = running.start_jobs(config, folder, dial, disks, patience);
+    let jobs = running.start_jobs(config, data_dir, dial, disks, disk_full_gate);
 
     let serve = async {
-        get_ready(config, &raft, &store, was_here).await;
+        prepare_to_serve(config, &raft, &store, is_restart).await;
         running.serve_clients(sockets.clients, sockets.client_http, gateway_routes);
         announce::serving_clients(config);
         notify::ready();
         std::future::pending().await
     };
-    let ended = tokio::select! {
-        ended = serve => ended,
-        () = stop.cancelled() => Ended::Stopped,
-        ended = supervisor.wait_for_end(patience) => ended,
+    let outcome = tokio::select! {
+        outcome = serve => outcome,
+        () = stop.cancelled() => ExitReason::Stopped,
+        outcome = supervisor.wait_for_exit(disk_full_gate) => outcome,
     };
-    announce::end(config, "closing etcd server");
-    if matches!(ended, Ended::Stopped) {
+    announce::shutdown(config, "closing etcd server");
+    if matches!(outcome, ExitReason::Stopped) {
         lessor.record_all(config.election_timeout).await;
-        hand_over(&raft, config.election_timeout).await;
+        transfer_leadership(&raft, config.election_timeout).await;
     }
-    patience.end();
+    disk_full_gate.end();
     jobs.cancel();
     running.stop().await;
     if let Some(traces) = traces {
         traces.stop().await;
     }
-    supervisor.finish(&ended).await?;
-    announce::end(config, "closed etcd server");
-    Ok(ended)
+    supervisor.finish(&outcome).await?;
+    announce::shutdown(config, "closed etcd server");
+    Ok(outcome)
 }
 
 /// After WAL replay has failed on a full disk, waits for enough free space to restart.
-async fn wait_for_space(error: &consensus::StartError, disks: Disks, stop: &CancellationToken) -> Ended {
+async fn wait_for_space(error: &consensus::StartError, disks: Disks, stop: &CancellationToken) -> ExitReason {
     let reason = last_words::chain(error);
     tracing::error!(reason, "no space left on the disk of this member to start: waiting for some; nothing is lost");
     match stop.run_until_cancelled(jobs::wait_for_space(disks)).await {
-        Some(()) => Ended::Lost { reason, is_replaced: false },
-        None => Ended::Stopped,
+        Some(()) => ExitReason::Lost { reason, is_replaced: false },
+        None => ExitReason::Stopped,
     }
 }
 
-fn look_at_disks(config: &Config, folder: &DataFolder) -> Disks {
-    let mut disks = Disks::new(&config.data_dir, folder.member(), &config.wal_path(), folder.reserve());
+fn check_disks(config: &Config, data_dir: &DataFolder) -> Disks {
+    let mut disks = Disks::new(&config.data_dir, data_dir.member(), &config.wal_path(), data_dir.reserve());
     if let Err(error) = disks.make_room_for_start() {
         tracing::warn!(%error, "can't find out how much space the disk has");
     }
@@ -171,7 +171,7 @@ fn look_at_disks(config: &Config, folder: &DataFolder) -> Disks {
 }
 
 /// Prepares to serve clients: publishes the member's name and client URLs, and runs the initial corruption check.
-async fn get_ready(config: &Config, raft: &consensus::Handle, store: &Store, was_here: bool) {
+async fn prepare_to_serve(config: &Config, raft: &consensus::Handle, store: &Store, is_restart: bool) {
     let identity = raft.identity();
     let client_urls = texts(&config.advertise_client_urls);
     jobs::publish_attributes(raft, store, &config.name, client_urls.clone()).await;
@@ -182,19 +182,19 @@ async fn get_ready(config: &Config, raft: &consensus::Handle, store: &Store, was
         publish_timeout = ?config.request_timeout(),
         "published local member to cluster through raft"
     );
-    if was_here && config.feature_gates.enabled(Gate::InitialCorruptCheck) {
+    if is_restart && config.feature_gates.enabled(Gate::InitialCorruptCheck) {
         jobs::compare_before_serving(&jobs::Members { raft: raft.clone(), store: store.clone() }).await;
     }
 }
 
 /// Transfers the leadership before a leader stops, so that no client has to wait for an election. Waits no longer than
 /// an election would take, because the other members may be stopping too.
-async fn hand_over(raft: &consensus::Handle, limit: Duration) {
+async fn transfer_leadership(raft: &consensus::Handle, timeout: Duration) {
     if !raft.is_leader() {
         return;
     }
     let Some(successor) = raft.successor() else { return };
-    match raft.move_leader(successor, limit).await {
+    match raft.move_leader(successor, timeout).await {
         Ok(()) => tracing::info!(to = format!("{successor:x}"), "leadership transferred before stopping"),
         Err(error) => tracing::warn!(
             local_member_id = format!("{:x}", raft.identity().member_id),
@@ -215,23 +215,23 @@ fn access(config: &Config) -> admin::Access {
 }
 
 /// The parts of a running member that its listeners and background tasks use.
-struct Running {
+struct RunningMember {
     member: client::Member,
     lessor: Lessor,
     metrics: Arc<Metrics>,
     traces: Option<Traces>,
     observer: Arc<dyn consensus::Observer>,
     access: admin::Access,
-    rests_on_defrag: bool,
+    stop_grpc_on_defrag: bool,
     watch: client::watch::Service,
     admin: admin::Admin<client::Member>,
-    places: Places,
+    limits: ConnectionLimits,
     client_traffic: Arc<Totals>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl Running {
+impl RunningMember {
     fn new(
         config: &Config,
         member: client::Member,
@@ -253,13 +253,13 @@ impl Running {
         Self {
             watch: client::watch_service(config, &member, stop.clone()).timed(metrics.clone()),
             admin,
-            places: Places::new(connections(), !config.listen_metrics_urls.is_empty()),
+            limits: ConnectionLimits::new(max_connections(), !config.listen_metrics_urls.is_empty()),
             member,
             lessor,
             metrics,
             traces,
             observer,
-            rests_on_defrag: config.feature_gates.enabled(Gate::StopGrpcServiceOnDefrag),
+            stop_grpc_on_defrag: config.feature_gates.enabled(Gate::StopGrpcServiceOnDefrag),
             access: access(config),
             client_traffic,
             stop,
@@ -267,12 +267,12 @@ impl Running {
         }
     }
 
-    fn serve_peers(&self, listeners: Vec<Listener>, folder: &DataFolder) {
+    fn serve_peers(&self, listeners: Vec<Listener>, data_dir: &DataFolder) {
         let service = peer::Service {
             raft: self.member.raft().clone(),
             store: self.member.store().clone(),
             lessor: self.lessor.clone(),
-            snapshot_dir: folder.member().to_owned(),
+            snapshot_dir: data_dir.member().to_owned(),
         };
         let services = peer::services(service, self.member.clone(), self.admin.version_router());
         let connections = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
@@ -289,7 +289,7 @@ impl Running {
         for listener in listeners {
             let router = self.admin.metrics_router().fallback(admin::not_found);
             let serve = move |request, _: &Totals| admin::serve(router.clone(), request);
-            self.tasks.spawn(listener.serve(serve, self.places.metrics.clone(), Arc::default, self.stop.clone()));
+            self.tasks.spawn(listener.serve(serve, self.limits.metrics.clone(), Arc::default, self.stop.clone()));
         }
     }
 
@@ -301,7 +301,7 @@ impl Running {
             watch: self.watch.clone(),
             metrics: self.metrics.clone(),
             traces: self.traces.clone(),
-            rests_on_defrag: self.rests_on_defrag,
+            rests_on_defrag: self.stop_grpc_on_defrag,
         };
         let mut services = client::services(parts);
         let mut router = self.admin.client_router().merge(client::v2_members(self.member.clone()));
@@ -319,26 +319,26 @@ impl Running {
             let serve = move |request, _: &Totals| services.serve(request);
             let traffic = self.client_traffic.clone();
             let meter = move || traffic.clone();
-            self.tasks.spawn(listener.serve(serve, self.places.clients.clone(), meter, self.stop.clone()));
+            self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), meter, self.stop.clone()));
         }
         for listener in http {
             let router = router.clone();
             let serve = move |request, _: &Totals| admin::serve(router.clone(), request);
-            self.tasks.spawn(listener.serve(serve, self.places.clients.clone(), Arc::default, self.stop.clone()));
+            self.tasks.spawn(listener.serve(serve, self.limits.clients.clone(), Arc::default, self.stop.clone()));
         }
     }
 
     fn start_jobs(
         &self,
         config: &Config,
-        folder: &DataFolder,
+        data_dir: &DataFolder,
         dial: &Dialer,
         mut disks: Disks,
-        patience: &Patience,
+        disk_full_gate: &Patience,
     ) -> CancellationToken {
         let (stop, store) = (CancellationToken::new(), self.member.store().clone());
-        let look = move || disks.look(|| store.temporary_bytes());
-        let jobs = run_jobs(config, &self.member, folder, dial, look, patience);
+        let check_space = move || disks.look(|| store.temporary_bytes());
+        let jobs = run_jobs(config, &self.member, data_dir, dial, check_space, disk_full_gate);
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(jobs));
         stop
     }
@@ -351,13 +351,13 @@ impl Running {
 }
 
 /// Connection limits. Health probes have their own, so that clients can't starve them and get the member restarted.
-struct Places {
+struct ConnectionLimits {
     clients: Arc<Semaphore>,
     /// Permits for `--listen-metrics-urls`.
     metrics: Arc<Semaphore>,
 }
 
-impl Places {
+impl ConnectionLimits {
     /// Splits the connection limit. `--listen-metrics-urls`, if set, gets a tenth.
     fn new(all: usize, has_metrics_urls: bool) -> Self {
         let metrics = if has_metrics_urls { (all / 10).max(1) } else { 0 };
@@ -367,8 +367,8 @@ impl Places {
 }
 
 /// Returns the limit on client and metrics connections: the open file limit minus the member's own needs.
-fn connections() -> usize {
-    let connections = open_files::Shares::of_process().connections;
+fn max_connections() -> usize {
+    let connections = open_files::FdLimits::current().connections;
     usize::try_from(connections).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
@@ -379,7 +379,7 @@ mod tests {
     #[test]
     fn metrics_listener_has_reserved_connections() {
         let free = |all, has_metrics_urls| {
-            let Places { clients, metrics } = Places::new(all, has_metrics_urls);
+            let ConnectionLimits { clients, metrics } = ConnectionLimits::new(all, has_metrics_urls);
             (clients.available_permits(), metrics.available_permits())
         };
         assert_eq!((free(1000, true), free(1000, false)), ((900, 100), (1000, 0)));

@@ -15,10 +15,10 @@ use quorate_wal as wal;
 /// A WAL fsync slower than this logs a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-pub struct WalTimes(pub Arc<Metrics>);
+pub struct WalObserver(pub Arc<Metrics>);
 
-impl wal::Observer for WalTimes {
-    fn fsync(&self, took: Duration) {
+impl wal::Observer for WalObserver {
+    fn on_fsync(&self, took: Duration) {
         self.0.disk.wal_fsync_duration.observe(took.as_secs_f64());
         if took > SLOW_SYNC {
             let note = "slow fdatasync: the disk is overloaded or failing";
@@ -26,14 +26,14 @@ impl wal::Observer for WalTimes {
         }
     }
 
-    fn written(&self, bytes: usize, took: Duration) {
+    fn on_write(&self, bytes: usize, took: Duration) {
         self.0.disk.wal_write_bytes.inc_by(bytes as i64);
         self.0.disk.wal_write_duration.observe(took.as_secs_f64());
     }
 }
 
 /// Records peer, proposal and apply metrics.
-pub struct RaftTimes {
+pub struct RaftObserver {
     metrics: Arc<Metrics>,
     member_id: u64,
     /// Applying a batch more slowly than this logs a warning.
@@ -41,7 +41,7 @@ pub struct RaftTimes {
     peers: Mutex<HashMap<u64, Arc<Peer>>>,
 }
 
-impl RaftTimes {
+impl RaftObserver {
     pub fn new(metrics: Arc<Metrics>, member_id: u64, slow_apply: Duration) -> Self {
         Self { metrics, member_id, slow_apply, peers: Mutex::default() }
     }
@@ -53,7 +53,7 @@ impl RaftTimes {
     }
 }
 
-impl consensus::Observer for RaftTimes {
+impl consensus::Observer for RaftObserver {
     fn meter(&self, member_id: u64) -> Arc<dyn Meter> {
         Arc::new(PeerMeter(self.peer(member_id)))
     }
@@ -62,9 +62,9 @@ impl consensus::Observer for RaftTimes {
         self.metrics.server.heartbeat_send_failures.inc();
     }
 
-    fn read_barrier_failed(&self, gave_up: bool) {
+    fn read_barrier_failed(&self, timed_out: bool) {
         let server = &self.metrics.server;
-        if gave_up {
+        if timed_out {
             server.read_indexes_failed.inc()
         } else {
             server.slow_read_indexes.inc()
@@ -116,7 +116,7 @@ impl consensus::Observer for RaftTimes {
         }
     }
 
-    fn transfer_began(&self, member_id: u64, direction: Direction) {
+    fn snapshot_transfer_started(&self, member_id: u64, direction: Direction) {
         let peer = self.peer(member_id);
         match direction {
             Direction::Send => peer.snapshot_send_inflights.inc(),
@@ -124,7 +124,7 @@ impl consensus::Observer for RaftTimes {
         };
     }
 
-    fn transfer_ended(&self, member_id: u64, direction: Direction, took: Option<Duration>) {
+    fn snapshot_transfer_finished(&self, member_id: u64, direction: Direction, took: Option<Duration>) {
         let peer = self.peer(member_id);
         let (inflights, succeeded, failed, duration) = match direction {
             Direction::Send => (
@@ -155,19 +155,19 @@ impl consensus::Observer for RaftTimes {
         }
     }
 
-    fn installing(&self, begins: bool) {
-        self.metrics.server.snapshot_apply_in_progress.set(i64::from(begins));
+    fn installing(&self, in_progress: bool) {
+        self.metrics.server.snapshot_apply_in_progress.set(i64::from(in_progress));
     }
 }
 
-pub struct StoreTimes(pub Arc<Metrics>);
+pub struct StoreObserver(pub Arc<Metrics>);
 
-impl store::Observer for StoreTimes {
-    fn executed(&self, operation: Operation, success: bool, took: Duration) {
+impl store::Observer for StoreObserver {
+    fn on_request(&self, operation: Operation, success: bool, took: Duration) {
         self.0.server.apply_duration.observe(operation, success, took);
     }
 
-    fn wrote(&self, done: &Done) {
+    fn on_batch(&self, done: &Done) {
         let (mvcc, lease) = (&self.0.mvcc, &self.0.lease);
         mvcc.range.inc_by(done.ranges);
         mvcc.put.inc_by(done.puts);
@@ -179,36 +179,36 @@ impl store::Observer for StoreTimes {
         done.granted.iter().for_each(|ttl_s| lease.ttl.observe(*ttl_s as f64));
     }
 
-    fn ranged(&self, ranges: u64) {
+    fn on_ranges(&self, ranges: u64) {
         self.0.mvcc.range.inc_by(ranges);
         self.0.mvcc.txn.inc_by(u64::from(ranges > 1));
     }
 
-    fn holds_rows(&self, begins: bool) {
-        self.0.mvcc.db_open_read_transactions.inc_by(if begins { 1 } else { -1 });
+    fn on_read_snapshot(&self, in_progress: bool) {
+        self.0.mvcc.db_open_read_transactions.inc_by(if in_progress { 1 } else { -1 });
     }
 
-    fn hashed(&self, up_to_revision: bool, took: Duration) {
+    fn on_hash(&self, up_to_revision: bool, took: Duration) {
         let mvcc = &self.0.mvcc;
         let duration = if up_to_revision { &mvcc.hash_rev_duration } else { &mvcc.hash_duration };
         duration.observe(took.as_secs_f64());
     }
 
-    fn defragmenting(&self, took: Option<Duration>) {
+    fn on_defragment(&self, took: Option<Duration>) {
         self.0.disk.defrag_inflight.set(i64::from(took.is_none()));
         if let Some(took) = took {
             self.0.disk.backend_defrag_duration.observe(took.as_secs_f64());
         }
     }
 
-    fn compaction_step(&self, rows: u64, took: Duration, index_held: Duration) {
+    fn on_compaction_step(&self, rows: u64, took: Duration, index_held: Duration) {
         let mvcc = &self.0.mvcc;
         mvcc.compaction_keys.inc_by(rows);
         mvcc.compaction_pause_ms.observe(took.as_secs_f64() * 1000.0);
         mvcc.index_compaction_pause_ms.observe(index_held.as_secs_f64() * 1000.0);
     }
 
-    fn compacted(&self, took: Duration) {
+    fn on_compaction_done(&self, took: Duration) {
         self.0.mvcc.compaction_total_ms.observe(took.as_secs_f64() * 1000.0);
         self.0.mvcc.compaction_last.set(jiff::Timestamp::now().as_second());
     }
@@ -238,10 +238,10 @@ mod tests {
     fn slow_fsync_and_apply_are_logged_like_etcd() {
         let metrics = Arc::new(Metrics::new(false));
         let lines = capture::lines(|| {
-            let log = WalTimes(metrics.clone());
-            log.fsync(SLOW_SYNC);
-            log.fsync(Duration::from_millis(1500));
-            RaftTimes::new(metrics, 1, Duration::from_millis(100)).applied(3, 7, Duration::from_millis(250));
+            let log = WalObserver(metrics.clone());
+            log.on_fsync(SLOW_SYNC);
+            log.on_fsync(Duration::from_millis(1500));
+            RaftObserver::new(metrics, 1, Duration::from_millis(100)).applied(3, 7, Duration::from_millis(250));
         });
         assert_eq!(
             lines,

@@ -8,30 +8,30 @@ use quorate_store::{self as store, Store};
 
 use super::Error;
 use super::host::Host;
-use super::observers::StoreTimes;
+use super::observers::StoreObserver;
 use super::sockets::Sockets;
 use crate::bootstrap;
-use crate::recovery::{self, Host as _, Opened, Recovery, Start};
+use crate::recovery::{self, Host as _, OpenedMember, Recovery, StartOutcome};
 
 /// Opens or creates the member's data. Returns `None` if it was removed from the cluster.
-pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<Option<Opened>, Error> {
-    let Recovery { config, folder, dial, host } = *recovery;
-    if let Some(import) = bootstrap::Import::prepare(folder, &config.wal_path(), &host.wal_options())? {
+pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Result<Option<OpenedMember>, Error> {
+    let Recovery { config, data_dir, dial, host } = *recovery;
+    if let Some(import) = bootstrap::Import::prepare(data_dir, &config.wal_path(), &host.wal_options())? {
         if import.needs_quorum() && !config.force_new_cluster {
             let process_id = import.process_id();
             let quorum =
-                sockets.answer_if_slow(config, host.metrics, Waiting::Import, import.wait_for_quorum(config, dial));
-            sockets.answer_peers_during(process_id, quorum).await?;
+                sockets.serve_if_slow(config, host.metrics, Waiting::Import, import.wait_for_quorum(config, dial));
+            sockets.serve_peers_during(process_id, quorum).await?;
         }
         import.complete()?;
     }
     let opened = match recovery.start().await? {
-        Start::Member(opened) => *opened,
-        Start::Empty => begin(recovery).await?,
-        Start::Removed => return Ok(None),
+        StartOutcome::Member(opened) => *opened,
+        StartOutcome::Empty => bootstrap_member(recovery).await?,
+        StartOutcome::Removed => return Ok(None),
     };
-    opened.store.observe(Arc::new(StoreTimes(host.metrics.clone())));
-    if opened.was_here {
+    opened.store.observe(Arc::new(StoreObserver(host.metrics.clone())));
+    if opened.is_restart {
         let defragmented = defragment_at_start(&opened.store, config.bootstrap_defrag_threshold_megabytes).await;
         defragmented.map_err(recovery::Error::from)?;
     }
@@ -39,15 +39,15 @@ pub async fn open(recovery: &Recovery<'_, Host<'_>>, sockets: &Sockets) -> Resul
 }
 
 /// Starts a new member for the first time.
-async fn begin(recovery: &Recovery<'_, Host<'_>>) -> Result<Opened, Error> {
-    let identified = bootstrap::begin(recovery.config, recovery.dial).await?;
-    if let Some(others) = &identified.joined {
-        recovery.folder.note_peers(others);
+async fn bootstrap_member(recovery: &Recovery<'_, Host<'_>>) -> Result<OpenedMember, Error> {
+    let info = bootstrap::identify(recovery.config, recovery.dial).await?;
+    if let Some(others) = &info.joined {
+        recovery.data_dir.note_peers(others);
     }
-    let opened = recovery.create(identified.identity(), bootstrap::first_entry(&identified)?.as_slice()).await?;
+    let opened = recovery.create(info.identity(), bootstrap::first_entry(&info)?.as_slice()).await?;
     tracing::info!(
-        local_member_id = format!("{:x}", identified.member_id),
-        cluster_id = format!("{:x}", identified.cluster_id),
+        local_member_id = format!("{:x}", info.member_id),
+        cluster_id = format!("{:x}", info.cluster_id),
         "starting local member"
     );
     Ok(opened)

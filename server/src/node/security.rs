@@ -14,7 +14,7 @@ use quorate_tls::{AllowedNames, client, self_signed, server};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("--{prefix}cert-file and --{prefix}key-file must both be given, or neither")]
-    HalfAPair { prefix: &'static str },
+    IncompleteKeyPair { prefix: &'static str },
     #[error(
         "cannot listen on TLS for {url}: --{prefix}cert-file and --{prefix}key-file are not given, nor --{prefix}auto-tls"
     )]
@@ -35,7 +35,7 @@ impl Error {
 pub struct Security {
     pub clients: Option<Secured>,
     pub peers: Option<Secured>,
-    pub to_peers: Dialer,
+    pub peer_dialer: Dialer,
 }
 
 impl Security {
@@ -51,14 +51,14 @@ impl Security {
         let years = config.self_signed_cert_validity_years;
 
         let client_urls = [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
-        let clients = Side {
+        let clients = ListenerTls {
             prefix: "",
             tls: &config.client_tls,
             urls: client_urls.into_iter().flatten().collect(),
             fixtures: fixtures("client"),
         };
         let clients_pair = clients.pair(years)?;
-        let peers = Side {
+        let peers = ListenerTls {
             prefix: "peer-",
             tls: &config.peer_tls,
             urls: config.listen_peer_urls.iter().collect(),
@@ -68,24 +68,24 @@ impl Security {
         Ok(Self {
             clients: clients.listen(clients_pair.as_ref(), Endpoint::Client, &protocol)?,
             peers: peers.listen(peers_pair.as_ref(), Endpoint::Peer, &protocol)?,
-            to_peers: to_peers(config, peers_pair, protocol)?,
+            peer_dialer: peer_dialer(config, peers_pair, protocol)?,
         })
     }
 }
 
-type Pair = (PathBuf, PathBuf);
+type KeyPair = (PathBuf, PathBuf);
 
 /// Flags and URLs of either the client or the peer listeners.
-struct Side<'a> {
+struct ListenerTls<'a> {
     prefix: &'static str,
     tls: &'a Tls,
     urls: Vec<&'a Url>,
     fixtures: PathBuf,
 }
 
-impl Side<'_> {
+impl ListenerTls<'_> {
     /// Returns the certificate and key files. Generates them if `--auto-tls` asks for it and no files are given.
-    fn pair(&self, years: u32) -> Result<Option<Pair>, Error> {
+    fn pair(&self, years: u32) -> Result<Option<KeyPair>, Error> {
         match (&self.tls.cert_file, &self.tls.key_file) {
             (Some(cert), Some(key)) => {
                 if self.tls.auto {
@@ -101,7 +101,7 @@ impl Side<'_> {
                 Ok(Some(pair))
             }
             (None, None) => Ok(None),
-            _ => Err(Error::HalfAPair { prefix: self.prefix }),
+            _ => Err(Error::IncompleteKeyPair { prefix: self.prefix }),
         }
     }
 
@@ -117,7 +117,7 @@ impl Side<'_> {
         }
     }
 
-    fn listen(&self, pair: Option<&Pair>, endpoint: Endpoint, protocol: &Protocol) -> Result<Option<Secured>, Error> {
+    fn listen(&self, pair: Option<&KeyPair>, endpoint: Endpoint, protocol: &Protocol) -> Result<Option<Secured>, Error> {
         if self.tls.client_cert_auth {
             let flag = format!("--{}client-cert-auth", self.prefix);
             self.warn_about_plain_urls(&format!("{flag} is enabled; ignoring client cert auth for this URL"));
@@ -139,13 +139,13 @@ impl Side<'_> {
             protocol: protocol.clone(),
         })
         .map_err(Error::tls(self.prefix))?;
-        let check_names = matches!(endpoint, Endpoint::Peer) && !self.tls.skip_client_san_verification;
-        Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint, check_names }))
+        let verify_san = matches!(endpoint, Endpoint::Peer) && !self.tls.skip_client_san_verification;
+        Ok(Some(Secured { acceptor: Arc::new(acceptor), endpoint, check_names: verify_san }))
     }
 }
 
 /// Returns the dialer for peers. Without `--peer-trusted-ca-file`, it trusts the system CAs, if any.
-fn to_peers(config: &Config, pair: Option<Pair>, protocol: Protocol) -> Result<Dialer, Error> {
+fn peer_dialer(config: &Config, pair: Option<KeyPair>, protocol: Protocol) -> Result<Dialer, Error> {
     let tls = &config.peer_tls;
     let is_generated = tls.auto && tls.cert_file.is_none();
     let own = |own: &Option<PathBuf>, given: &Path| own.clone().unwrap_or_else(|| given.to_owned());
@@ -207,7 +207,7 @@ mod tests {
     fn ignored_tls_settings_are_logged_like_etcd() {
         let url = Url::parse("http://localhost:2380").unwrap();
         let tls = Tls { client_cert_auth: true, ..Tls::default() };
-        let side = |prefix| Side { prefix, tls: &tls, urls: vec![&url], fixtures: PathBuf::new() };
+        let side = |prefix| ListenerTls { prefix, tls: &tls, urls: vec![&url], fixtures: PathBuf::new() };
         let protocol = Protocol::default();
         let lines = capture::lines(|| {
             for (prefix, endpoint) in [("", Endpoint::Client), ("peer-", Endpoint::Peer)] {
@@ -239,8 +239,8 @@ mod tests {
             ),
         ] {
             let Err(error) = Security::load(&config(&flags)) else { panic!("{flags:?}") };
-            let said = last_words::chain(&error);
-            assert!(said.starts_with(expected), "{said}");
+            let message = last_words::chain(&error);
+            assert!(message.starts_with(expected), "{message}");
         }
     }
 }

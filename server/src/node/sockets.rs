@@ -15,7 +15,7 @@ use super::{access, keepalive_timeout};
 
 /// How long connections wait during a store rebuild before they get "not ready" responses. Most rebuilds finish sooner,
 /// and `etcdctl` times out after five seconds.
-const SILENCE: Duration = Duration::from_secs(4);
+const NOT_READY_DELAY: Duration = Duration::from_secs(4);
 
 /// All listening sockets. They are bound before anything is written, so that a port in use can't leave an incomplete
 /// data directory.
@@ -54,7 +54,7 @@ impl Sockets {
     }
 
     /// Serves health probes, and "not ready" errors to clients, until `work` completes.
-    pub async fn answer_during<T>(
+    pub async fn serve_during<T>(
         &self,
         config: &Config,
         metrics: &Arc<Metrics>,
@@ -72,7 +72,7 @@ impl Sockets {
     }
 
     /// Runs `work`, and starts serving "not ready" responses if it is slow. Until then, connections wait.
-    pub async fn answer_if_slow<T>(
+    pub async fn serve_if_slow<T>(
         &self,
         config: &Config,
         metrics: &Arc<Metrics>,
@@ -80,14 +80,14 @@ impl Sockets {
         work: impl Future<Output = T>,
     ) -> T {
         tokio::pin!(work);
-        match tokio::time::timeout(SILENCE, &mut work).await {
+        match tokio::time::timeout(NOT_READY_DELAY, &mut work).await {
             Ok(output) => output,
-            Err(_) => self.answer_during(config, metrics, waiting, work).await,
+            Err(_) => self.serve_during(config, metrics, waiting, work).await,
         }
     }
 
     /// Serves `process_id` on the peer listeners until `work` completes.
-    pub async fn answer_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
+    pub async fn serve_peers_during<T>(&self, process_id: ProcessId, work: impl Future<Output = T>) -> T {
         waiting::serve_during(work, self.peers.iter(), waiting::answer_peers(process_id)).await
     }
 }
@@ -102,8 +102,8 @@ mod tests {
     /// The fake rebuild sends the requests itself, so it finishes only if they are served.
     #[tokio::test]
     async fn probes_and_clients_get_responses_during_slow_rebuild() {
-        let folder = tempfile::tempdir().unwrap();
-        let (socket, clients) = listen_in(folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, clients) = listen_in(dir.path()).await;
         let sockets = Sockets { clients, ..Sockets::default() };
         let rebuild = async {
             for (path, status, text) in [
@@ -111,12 +111,12 @@ mod tests {
                 ("/readyz", " 503 ", "rebuilds its store"),
                 ("/v3/kv/put", " 503 ", "this member rebuilds"),
             ] {
-                let answer = ask(&socket, path, "application/json").await;
-                assert!(answer.contains(status) && answer.contains(text), "{path}: {answer}");
+                let response = ask(&socket, path, "application/json").await;
+                assert!(response.contains(status) && response.contains(text), "{path}: {response}");
             }
         };
         let (config, metrics) = (test_config::config(&[]), Arc::new(Metrics::new(false)));
-        let rebuilt = sockets.answer_if_slow(&config, &metrics, Waiting::Rebuild, rebuild);
+        let rebuilt = sockets.serve_if_slow(&config, &metrics, Waiting::Rebuild, rebuild);
         tokio::time::timeout(Duration::from_secs(60), rebuilt).await.unwrap();
     }
 }

@@ -7,12 +7,12 @@ use quorate_config::OnDataLoss;
 /// How long a possibly transient fault must persist before the member is replaced, which is irreversible.
 pub const GRACE_BEFORE_REPLACEMENT: Duration = Duration::from_secs(60);
 /// How long an I/O error at startup must persist before any action that keeps the member ID.
-pub const GRACE: Duration = Duration::from_secs(10);
+pub const IO_ERROR_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The WAL has a checksum mismatch, or has lost entries.
-    WalDamaged,
+    WalCorrupt,
     /// The disk returns I/O errors.
     WalUnreadable,
     /// The WAL directory is gone, or has files but no segments.
@@ -23,15 +23,15 @@ pub enum Fault {
     /// wrong disk.
     WalVolumeMissing,
     /// The store has a checksum mismatch, or lacks entries that were purged from the WAL.
-    StoreDamaged,
+    StoreCorrupt,
     StoreUnreadable,
     /// An earlier run recorded a replacement, or data loss that inspection can't detect.
     Recorded,
 }
 
 impl Fault {
-    fn is_of_store(self) -> bool {
-        matches!(self, Self::StoreDamaged | Self::StoreUnreadable)
+    fn affects_store(self) -> bool {
+        matches!(self, Self::StoreCorrupt | Self::StoreUnreadable)
     }
 
     pub fn is_io_error(self) -> bool {
@@ -41,7 +41,7 @@ impl Fault {
 
 /// Whether the member has peers that could replace it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Others {
+pub enum PeerPresence {
     /// The cluster has no other members, or this member's ID is lost.
     Absent,
     /// The readable data doesn't show whether there are peers.
@@ -51,7 +51,7 @@ pub enum Others {
 
 /// The state of `--force-new-cluster`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Force {
+pub enum ForceNewCluster {
     Unset,
     Requested,
     /// The flag took effect on an earlier start, and was left set.
@@ -59,7 +59,7 @@ pub enum Force {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
+pub struct FaultState {
     pub fault: Fault,
     /// How long this process has observed a fault without interruption.
     pub lasted: Duration,
@@ -67,13 +67,13 @@ pub struct Facts {
     pub is_running: bool,
     /// Whether the WAL is intact and starts at index 1.
     pub wal_is_complete: bool,
-    pub others: Others,
-    pub force: Force,
+    pub peers: PeerPresence,
+    pub force: ForceNewCluster,
     pub on_data_loss: OnDataLoss,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum RecoveryAction {
     /// Change nothing, and inspect the data again later.
     Wait,
     /// Replay the whole WAL into an empty store. A running member must restart first.
@@ -85,58 +85,58 @@ pub enum Action {
     /// Keep serving the readable data, and log repair instructions.
     Serve,
     /// Exit with the reason.
-    Stop(Obstacle),
+    Stop(StopReason),
 }
 
 /// Why a member exits instead of being replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum StopReason {
     /// The fault needs manual repair.
     Fault,
-    OthersUnknown,
+    PeersUnknown,
     /// `--on-data-loss=stop`.
     Policy,
 }
 
-pub fn decide(facts: Facts) -> Action {
-    let action = if facts.is_running { while_running(facts) } else { at_start(facts) };
-    let grace = match (action, facts.fault) {
-        (Action::Replace, Fault::WalEmpty) => GRACE_BEFORE_REPLACEMENT,
+pub fn decide(state: FaultState) -> RecoveryAction {
+    let action = if state.is_running { while_running(state) } else { at_start(state) };
+    let grace = match (action, state.fault) {
+        (RecoveryAction::Replace, Fault::WalEmpty) => GRACE_BEFORE_REPLACEMENT,
         (_, fault) if !fault.is_io_error() => Duration::ZERO,
         // Waiting costs a running member nothing.
-        _ if action == Action::Replace || facts.is_running => GRACE_BEFORE_REPLACEMENT,
-        _ => GRACE,
+        _ if action == RecoveryAction::Replace || state.is_running => GRACE_BEFORE_REPLACEMENT,
+        _ => IO_ERROR_GRACE,
     };
-    if facts.lasted < grace { Action::Wait } else { action }
+    if state.lasted < grace { RecoveryAction::Wait } else { action }
 }
 
-fn at_start(facts: Facts) -> Action {
-    let Facts { fault, wal_is_complete, others, force, .. } = facts;
-    let continues_alone = force == Force::Requested || force == Force::StillSet && others == Others::Absent;
+fn at_start(state: FaultState) -> RecoveryAction {
+    let FaultState { fault, wal_is_complete, peers, force, .. } = state;
+    let continues_alone = force == ForceNewCluster::Requested || force == ForceNewCluster::StillSet && peers == PeerPresence::Absent;
     match fault {
-        _ if fault.is_of_store() && wal_is_complete => Action::RebuildStore,
-        _ if fault.is_of_store() && continues_alone => Action::Stop(Obstacle::Fault),
-        Fault::Recorded => replace(facts),
-        _ if continues_alone => Action::SalvageWal,
-        Fault::WalVolumeMissing => Action::Stop(Obstacle::Fault),
-        _ => replace(facts),
+        _ if fault.affects_store() && wal_is_complete => RecoveryAction::RebuildStore,
+        _ if fault.affects_store() && continues_alone => RecoveryAction::Stop(StopReason::Fault),
+        Fault::Recorded => replace(state),
+        _ if continues_alone => RecoveryAction::SalvageWal,
+        Fault::WalVolumeMissing => RecoveryAction::Stop(StopReason::Fault),
+        _ => replace(state),
     }
 }
 
-fn while_running(facts: Facts) -> Action {
-    match facts.others {
-        Others::Known => replace(facts),
-        _ if facts.fault.is_of_store() && facts.wal_is_complete => Action::RebuildStore,
-        _ => Action::Serve,
+fn while_running(state: FaultState) -> RecoveryAction {
+    match state.peers {
+        PeerPresence::Known => replace(state),
+        _ if state.fault.affects_store() && state.wal_is_complete => RecoveryAction::RebuildStore,
+        _ => RecoveryAction::Serve,
     }
 }
 
-fn replace(facts: Facts) -> Action {
-    match (facts.others, facts.on_data_loss) {
-        (Others::Absent, _) => Action::Stop(Obstacle::Fault),
-        (Others::Unknown, _) => Action::Stop(Obstacle::OthersUnknown),
-        (Others::Known, OnDataLoss::Stop) => Action::Stop(Obstacle::Policy),
-        (Others::Known, OnDataLoss::Replace) => Action::Replace,
+fn replace(state: FaultState) -> RecoveryAction {
+    match (state.peers, state.on_data_loss) {
+        (PeerPresence::Absent, _) => RecoveryAction::Stop(StopReason::Fault),
+        (PeerPresence::Unknown, _) => RecoveryAction::Stop(StopReason::PeersUnknown),
+        (PeerPresence::Known, OnDataLoss::Stop) => RecoveryAction::Stop(StopReason::Policy),
+        (PeerPresence::Known, OnDataLoss::Replace) => RecoveryAction::Replace,
     }
 }
 
@@ -145,92 +145,92 @@ mod tests {
     use super::*;
 
     const FAULTS: [Fault; 8] = [
-        Fault::WalDamaged,
+        Fault::WalCorrupt,
         Fault::WalUnreadable,
         Fault::WalMissing,
         Fault::WalEmpty,
         Fault::WalVolumeMissing,
-        Fault::StoreDamaged,
+        Fault::StoreCorrupt,
         Fault::StoreUnreadable,
         Fault::Recorded,
     ];
 
     /// Returns the state of a starting member that has peers and a long-standing `fault`.
-    fn facts(fault: Fault) -> Facts {
-        Facts {
+    fn fault_state(fault: Fault) -> FaultState {
+        FaultState {
             fault,
             lasted: Duration::MAX,
             is_running: false,
             wal_is_complete: false,
-            others: Others::Known,
-            force: Force::Unset,
+            peers: PeerPresence::Known,
+            force: ForceNewCluster::Unset,
             on_data_loss: OnDataLoss::Replace,
         }
     }
 
-    fn all_facts() -> impl Iterator<Item = Facts> {
-        let all = FAULTS.into_iter().map(facts);
-        let all = all.flat_map(|facts| [0, 10, 59, 60].map(|s| Facts { lasted: Duration::from_secs(s), ..facts }));
-        let all = all.flat_map(|facts| [false, true].map(|is_running| Facts { is_running, ..facts }));
-        let all = all.flat_map(|facts| [false, true].map(|wal_is_complete| Facts { wal_is_complete, ..facts }));
+    fn all_states() -> impl Iterator<Item = FaultState> {
+        let all = FAULTS.into_iter().map(fault_state);
+        let all = all.flat_map(|state| [0, 10, 59, 60].map(|s| FaultState { lasted: Duration::from_secs(s), ..state }));
+        let all = all.flat_map(|state| [false, true].map(|is_running| FaultState { is_running, ..state }));
+        let all = all.flat_map(|state| [false, true].map(|wal_is_complete| FaultState { wal_is_complete, ..state }));
         let all = all
-            .flat_map(|facts| [Others::Absent, Others::Unknown, Others::Known].map(|others| Facts { others, ..facts }));
+            .flat_map(|state| [PeerPresence::Absent, PeerPresence::Unknown, PeerPresence::Known].map(|peers| FaultState { peers, ..state }));
         let all = all
-            .flat_map(|facts| [Force::Unset, Force::Requested, Force::StillSet].map(|force| Facts { force, ..facts }));
-        all.flat_map(|facts| {
-            [OnDataLoss::Replace, OnDataLoss::Stop].map(|on_data_loss| Facts { on_data_loss, ..facts })
+            .flat_map(|state| [ForceNewCluster::Unset, ForceNewCluster::Requested, ForceNewCluster::StillSet].map(|force| FaultState { force, ..state }));
+        all.flat_map(|state| {
+            [OnDataLoss::Replace, OnDataLoss::Stop].map(|on_data_loss| FaultState { on_data_loss, ..state })
         })
     }
 
     #[test]
     fn replacement_respects_grace_period_and_on_data_loss_flag() {
-        for facts in all_facts().filter(|facts| decide(*facts) == Action::Replace) {
-            let can_pass = facts.fault.is_io_error() || facts.fault == Fault::WalEmpty;
-            assert!(!can_pass || facts.lasted >= GRACE_BEFORE_REPLACEMENT, "{facts:?}");
-            assert_eq!((facts.others, facts.on_data_loss), (Others::Known, OnDataLoss::Replace), "{facts:?}");
-            assert!(facts.is_running || facts.fault != Fault::WalVolumeMissing, "{facts:?}");
+        for state in all_states().filter(|state| decide(*state) == RecoveryAction::Replace) {
+            let is_transient = state.fault.is_io_error() || state.fault == Fault::WalEmpty;
+            assert!(!is_transient || state.lasted >= GRACE_BEFORE_REPLACEMENT, "{state:?}");
+            assert_eq!((state.peers, state.on_data_loss), (PeerPresence::Known, OnDataLoss::Replace), "{state:?}");
+            assert!(state.is_running || state.fault != Fault::WalVolumeMissing, "{state:?}");
         }
     }
 
     #[test]
     fn data_is_discarded_only_with_force_flag_or_complete_wal() {
-        for facts in all_facts() {
-            match decide(facts) {
-                Action::SalvageWal => assert!(facts.force != Force::Unset && !facts.is_running, "{facts:?}"),
-                Action::RebuildStore => assert!(facts.wal_is_complete && facts.fault.is_of_store(), "{facts:?}"),
-                Action::Serve => assert!(facts.is_running, "{facts:?}"),
-                Action::Wait => assert!(facts.lasted < GRACE_BEFORE_REPLACEMENT, "{facts:?}"),
-                Action::Replace | Action::Stop(_) => {}
+        for state in all_states() {
+            match decide(state) {
+                RecoveryAction::SalvageWal => assert!(state.force != ForceNewCluster::Unset && !state.is_running, "{state:?}"),
+                RecoveryAction::RebuildStore => assert!(state.wal_is_complete && state.fault.affects_store(), "{state:?}"),
+                RecoveryAction::Serve => assert!(state.is_running, "{state:?}"),
+                RecoveryAction::Wait => assert!(state.lasted < GRACE_BEFORE_REPLACEMENT, "{state:?}"),
+                RecoveryAction::Replace | RecoveryAction::Stop(_) => {}
             }
         }
     }
 
     #[test]
     fn each_fault_maps_to_expected_recovery_action() {
-        let stop = Action::Stop(Obstacle::Fault);
-        let (wal, store) = (facts(Fault::WalDamaged), facts(Fault::StoreDamaged));
-        let alone = |facts| Facts { others: Others::Absent, ..facts };
-        let running = |facts| Facts { is_running: true, ..facts };
-        for (facts, expected) in [
-            (Facts { lasted: Duration::ZERO, ..wal }, Action::Replace),
+        let stop = RecoveryAction::Stop(StopReason::Fault);
+        let (wal, store) = (fault_state(Fault::WalCorrupt), fault_state(Fault::StoreCorrupt));
+        let alone = |state| FaultState { peers: PeerPresence::Absent, ..state };
+        let running = |state| FaultState { is_running: true, ..state };
+        for (state, expected) in [
+            (FaultState { lasted: Duration::ZERO, ..wal }, RecoveryAction::Replace),
             (alone(wal), stop),
-            (Facts { others: Others::Unknown, ..wal }, Action::Stop(Obstacle::OthersUnknown)),
-            (Facts { on_data_loss: OnDataLoss::Stop, ..wal }, Action::Stop(Obstacle::Policy)),
-            (Facts { force: Force::Requested, ..wal }, Action::SalvageWal),
-            (Facts { force: Force::StillSet, ..wal }, Action::Replace),
-            (Facts { force: Force::StillSet, ..alone(wal) }, Action::SalvageWal),
-            (facts(Fault::WalVolumeMissing), stop),
-            (Facts { lasted: GRACE, ..facts(Fault::WalUnreadable) }, Action::Wait),
-            (Facts { lasted: GRACE, ..alone(facts(Fault::WalUnreadable)) }, stop),
-            (store, Action::Replace),
-            (Facts { force: Force::Requested, ..store }, stop),
-            (Facts { wal_is_complete: true, ..store }, Action::RebuildStore),
-            (running(store), Action::Replace),
-            (running(alone(store)), Action::Serve),
-            (Facts { wal_is_complete: true, ..running(alone(store)) }, Action::RebuildStore),
-            (running(alone(wal)), Action::Serve),
+            (FaultState { peers: PeerPresence::Unknown, ..wal }, RecoveryAction::Stop(StopReason::PeersUnknown)),
+            (FaultState { on_data_loss: OnDataLoss::Stop, ..wal }, RecoveryAction::Stop(StopReason::Policy)),
+            (FaultState { force: ForceNewCluster::Requested, ..wal }, RecoveryAction::SalvageWal),
+            (FaultState { force: ForceNewCluster::StillSet, ..wal }, RecoveryAction::Replace),
+            (FaultState { force: ForceNewCluster::StillSet, ..alone(wal) }, RecoveryAction::SalvageWal),
+            (fault_state(Fault::WalVolumeMissing), stop),
+            (FaultState { lasted: IO_ERROR_GRACE, ..fault_state(Fault::WalUnreadable) }, RecoveryAction::Wait),
+            (FaultState { lasted: IO_ERROR_GRACE, ..alone(fault_state(Fault::WalUnreadable)) }, stop),
+            (store, RecoveryAction::Replace),
+            (FaultState { force: ForceNewCluster::Requested, ..store }, stop),
+            (FaultState { wal_is_complete: true, ..store }, RecoveryAction::RebuildStore),
+            (running(store), RecoveryAction::Replace),
+            (running(alone(store)), RecoveryAction::Serve),
+            (FaultState { wal_is_complete: true, ..running(alone(store)) }, RecoveryAction::RebuildStore),
+            (running(alone(wal)), RecoveryAction::Serve),
         ] {
-            assert_eq!(decide(facts), expected, "{facts:?}");
+            assert_eq!(decide(state), expected, "{state:?}");
         }
     }
 }

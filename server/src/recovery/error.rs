@@ -13,7 +13,7 @@ use crate::bootstrap;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Folder(#[from] data_folder::Error),
+    DataDir(#[from] data_folder::Error),
     #[error(transparent)]
     Bootstrap(#[from] bootstrap::Error),
     #[error("the log of this member can't be used")]
@@ -22,7 +22,7 @@ pub enum Error {
         "the log of this member can't be used, because it is corrupt or incomplete: remove the member from the cluster and add it again with an \
          empty data directory. If it is the only member, restore a snapshot, or use --force-new-cluster to continue with the readable data"
     )]
-    LogDamaged(#[source] wal::Error),
+    WalCorrupt(#[source] wal::Error),
     #[error(
         "the store of this member can't be used; if its files are corrupt, remove the member from the cluster and add it \
          again with an empty data directory. For a single member, try `etcdutl repair`, or restore a snapshot"
@@ -35,19 +35,19 @@ pub enum Error {
          --force-new-cluster continues with its store, which may lack the last writes",
         member.display(), wal.display()
     )]
-    LogMissing { member: PathBuf, wal: PathBuf },
+    WalMissing { member: PathBuf, wal: PathBuf },
     #[error(
         "the WAL ends at entry {last}, but the store in {} has applied entries through {applied}: the disk has lost the end of the WAL. A \
          single member may have lost its last writes: restore a snapshot, or continue with the data in the store by --force-new-cluster",
-        folder.display()
+        dir.display()
     )]
-    LogBehindStore { folder: PathBuf, last: u64, applied: u64 },
+    WalBehindStore { dir: PathBuf, last: u64, applied: u64 },
     #[error(
         "the store in {} ends at entry {applied}, and the WAL starts at entry {first}: the store is missing or too old for this WAL. Put the \
          store back, remove the member and add a new one, or restore a snapshot",
-        folder.display()
+        dir.display()
     )]
-    StoreTooOld { folder: PathBuf, applied: u64, first: u64 },
+    StoreTooOld { dir: PathBuf, applied: u64, first: u64 },
     /// Data loss recorded by an earlier run.
     #[error("{0}")]
     Recorded(String),
@@ -55,23 +55,23 @@ pub enum Error {
         "no readable file has the peer URLs of the other members: if there are any, start this member with --initial-cluster, and they \
          replace it ({0})"
     )]
-    OthersUnknown(String),
+    PeersUnknown(String),
     #[error("{}", stopped_by_policy(.0))]
     Policy(String),
-    #[error("{lost} ({said})")]
-    OthersLost { lost: consensus::CommittedLost, said: String },
+    #[error("{lost} ({detail})")]
+    PeersLostData { lost: consensus::CommittedLost, detail: String },
     #[error(
         "member {member_id:x} is running already, and {} is a copy of its data directory: add this one as a new member, with an empty directory{}",
         data_dir.display(),
         if at.is_empty() { String::new() } else { format!(". The other process listens at {}", at.join(", ")) }
     )]
-    FolderCopied { member_id: u64, data_dir: PathBuf, at: Vec<String> },
+    DuplicateMember { member_id: u64, data_dir: PathBuf, at: Vec<String> },
     #[error(
         "the other members expect member {member_id:x} at {}, where this process doesn't listen, so {} is a copy of its data directory. It is corrupt or incomplete ({reason}). To run it as a cluster of its own, start it with --force-new-cluster",
         at.join(", "),
         data_dir.display()
     )]
-    DamagedCopy { member_id: u64, data_dir: PathBuf, at: Vec<String>, reason: String },
+    CorruptCopy { member_id: u64, data_dir: PathBuf, at: Vec<String>, reason: String },
     #[error("--force-new-cluster is refused: {0}")]
     ForceRefused(&'static str),
     /// Lists the IDs and peer URLs of the running members.
@@ -79,11 +79,11 @@ pub enum Error {
         "--force-new-cluster is refused: the other members have a quorum without this one, and would exit ({0}). Start this member without the \
          flag. To continue with its data alone, stop the others first"
     )]
-    ClusterRuns(String),
+    ClusterHasQuorum(String),
     #[error("failed to write the new membership to the WAL")]
     Force(#[source] io::Error),
     #[error("failed to continue the WAL after the last entry that the store has applied")]
-    FollowStore(#[source] io::Error),
+    FastForwardWal(#[source] io::Error),
     #[error("the stored list of members is invalid")]
     Membership(#[from] consensus::MembershipError),
 }
@@ -95,22 +95,22 @@ impl Error {
             Self::Wal(error) => error.is_loss(),
             Self::Store(error) => error.is_loss(),
             Self::Bootstrap(error) => matches!(error, bootstrap::Error::AlreadyBootstrapped(_)),
-            Self::LogDamaged(_)
-            | Self::LogMissing { .. }
-            | Self::LogBehindStore { .. }
+            Self::WalCorrupt(_)
+            | Self::WalMissing { .. }
+            | Self::WalBehindStore { .. }
             | Self::StoreTooOld { .. }
             | Self::Recorded(_)
-            | Self::OthersUnknown(_)
+            | Self::PeersUnknown(_)
             | Self::Policy(_) => true,
-            Self::Folder(_)
+            Self::DataDir(_)
             | Self::DiskFull(_)
-            | Self::OthersLost { .. }
-            | Self::FolderCopied { .. }
-            | Self::DamagedCopy { .. }
+            | Self::PeersLostData { .. }
+            | Self::DuplicateMember { .. }
+            | Self::CorruptCopy { .. }
             | Self::ForceRefused(_)
-            | Self::ClusterRuns(_)
+            | Self::ClusterHasQuorum(_)
             | Self::Force(_)
-            | Self::FollowStore(_)
+            | Self::FastForwardWal(_)
             | Self::Membership(_) => false,
         }
     }

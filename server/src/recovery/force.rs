@@ -10,16 +10,16 @@ use quorate_format::position::Position;
 use quorate_member::identity::Identity;
 use quorate_wal::{self as wal, EntryKind, HardState, Wal, receipt};
 
-use super::decision::Force;
+use super::decision::ForceNewCluster;
 use super::{Error, Host, Recovery};
-use crate::bootstrap::{Listed, Peers, parse_urls};
+use crate::bootstrap::{ListedMember, PeerHttpClient, parse_urls};
 
 /// A running peer whose member list still includes this member.
-struct Running {
+struct RunningPeer {
     id: u64,
     urls: Vec<Url>,
     /// The peer's member list.
-    members: Vec<Listed>,
+    members: Vec<ListedMember>,
 }
 
 impl<H: Host> Recovery<'_, H> {
@@ -31,55 +31,55 @@ impl<H: Host> Recovery<'_, H> {
         identity: Identity,
     ) -> Result<(), Error> {
         let force = self.force();
-        if force == Force::Unset {
+        if force == ForceNewCluster::Unset {
             return Ok(());
         }
-        if force == Force::StillSet && self.others_run(members, identity).await {
+        if force == ForceNewCluster::StillSet && self.any_peer_running(members, identity).await {
             tracing::warn!(
                 "--force-new-cluster took effect on an earlier start, and other members of the cluster are running: ignoring it"
             );
             return Ok(());
         }
         force_new_cluster(wal, members, identity.member_id, texts(&self.config.advertise_peer_urls)).await?;
-        Ok(self.folder.mark_forced()?)
+        Ok(self.data_dir.mark_forced()?)
     }
 
     /// Returns whether any other member of this cluster responds.
-    async fn others_run(&self, members: &[consensus::Member], identity: Identity) -> bool {
+    async fn any_peer_running(&self, members: &[consensus::Member], identity: Identity) -> bool {
         let others = members.iter().filter(|member| member.id != identity.member_id);
         let urls = parse_urls(others.flat_map(|other| &other.peer_urls));
-        !Peers::new(self.config, self.dial).ask_cluster(identity.cluster_id, &urls).await.is_empty()
+        !PeerHttpClient::new(self.config, self.dial).member_lists_in(identity.cluster_id, &urls).await.is_empty()
     }
 
     /// Fails if the peers have a quorum without this member and still connect to it. After `--force-new-cluster`, it
     /// would tell them that they were removed, and they would exit. Peers that have removed this member don't count.
-    pub(super) async fn ensure_cluster_is_lost(
+    pub(super) async fn ensure_quorum_is_lost(
         &self,
         members: &[consensus::Member],
         identity: Identity,
     ) -> Result<(), Error> {
         let own = members.iter().find(|member| member.id == identity.member_id);
-        if !self.is_called_here(own.map_or(&[], |own| &own.peer_urls)).await {
+        if !self.serves_peer_urls(own.map_or(&[], |own| &own.peer_urls)).await {
             return Ok(());
         }
-        let peers = Peers::new(self.config, self.dial);
-        let ask = async |other: &consensus::Member| {
+        let peers = PeerHttpClient::new(self.config, self.dial);
+        let probe = async |other: &consensus::Member| {
             let urls = parse_urls(&other.peer_urls);
-            let answers = peers.ask_cluster(identity.cluster_id, &urls).await;
-            let mut lists = answers.into_iter().map(|answer| answer.members);
+            let responses = peers.member_lists_in(identity.cluster_id, &urls).await;
+            let mut lists = responses.into_iter().map(|response| response.members);
             let members = lists.find(|members| members.iter().any(|member| member.id == identity.member_id))?;
-            Some(Running { id: other.id, urls, members })
+            Some(RunningPeer { id: other.id, urls, members })
         };
-        let asked = members.iter().filter(|member| member.id != identity.member_id).map(ask);
-        let running: Vec<Running> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+        let probes = members.iter().filter(|member| member.id != identity.member_id).map(probe);
+        let running: Vec<RunningPeer> = futures::future::join_all(probes).await.into_iter().flatten().collect();
         let ids: Vec<u64> = running.iter().map(|other| other.id).collect();
         let urls: Vec<Url> = running.iter().flat_map(|other| other.urls.clone()).collect();
         // Also try a linearizable read: the quorum may include members whose URLs this one doesn't know.
-        if !running.iter().any(|other| Listed::are_quorum(&other.members, &ids)) && !peers.can_read(&urls).await {
+        if !running.iter().any(|other| ListedMember::are_quorum(&other.members, &ids)) && !peers.has_quorum(&urls).await {
             return Ok(());
         }
-        let named = running.iter().map(|Running { id, urls, .. }| format!("{id:x} at {}", texts(urls).join(", ")));
-        Err(Error::ClusterRuns(named.collect::<Vec<_>>().join("; ")))
+        let named = running.iter().map(|RunningPeer { id, urls, .. }| format!("{id:x} at {}", texts(urls).join(", ")));
+        Err(Error::ClusterHasQuorum(named.collect::<Vec<_>>().join("; ")))
     }
 }
 

@@ -13,21 +13,21 @@ use quorate_member::last_words;
 use quorate_store::{self as store, Store, Writer};
 use quorate_wal::{self as wal, EntryKind, Readable, Wal};
 
-use super::decision::{Fault, Others};
-use super::{Error, Host, Recovery, agreement};
+use super::decision::{Fault, PeerPresence};
+use super::{Error, Host, Recovery, consistency};
 use crate::bootstrap::static_list;
 
 /// Batch size for scanning the WAL.
 const CHUNK_BYTES: usize = 8 << 20;
 
 /// The result of inspecting a data directory.
-pub enum Found {
-    Nothing,
-    Whole(Box<Whole>),
-    Faulty(Box<Finding>),
+pub enum Inspection {
+    Empty,
+    Intact(Box<Intact>),
+    Faulty(Box<FaultReport>),
 }
 
-pub struct Whole {
+pub struct Intact {
     pub identity: Identity,
     pub wal: Wal,
     pub store: Store,
@@ -35,18 +35,18 @@ pub struct Whole {
 }
 
 /// A fault found by inspection. The WAL and the store have been closed again.
-pub struct Finding {
+pub struct FaultReport {
     pub fault: Fault,
     /// The error to exit with, including repair advice, if the member isn't replaced.
     pub error: Error,
     pub wal_is_complete: bool,
     /// `None` if there are no other members, or if this member's ID is lost.
-    pub remains: Option<Remains>,
+    pub surviving: Option<SurvivingState>,
 }
 
 /// The state that is still readable after a fault, as needed to request a replacement.
 #[derive(Debug, Clone)]
-pub struct Remains {
+pub struct SurvivingState {
     pub identity: Identity,
     /// The last entry that is known to be committed.
     pub committed: Position,
@@ -56,22 +56,22 @@ pub struct Remains {
     pub peer_urls: Vec<String>,
 }
 
-impl Finding {
+impl FaultReport {
     /// Describes the fault, without the repair advice.
     pub fn reason(&self) -> String {
         self.error.source().map_or_else(|| self.error.to_string(), last_words::chain)
     }
 
-    pub fn others(&self) -> Others {
-        match &self.remains {
-            None => Others::Absent,
-            Some(remains) if remains.peer_urls.is_empty() => Others::Unknown,
-            Some(_) => Others::Known,
+    pub fn peer_presence(&self) -> PeerPresence {
+        match &self.surviving {
+            None => PeerPresence::Absent,
+            Some(surviving) if surviving.peer_urls.is_empty() => PeerPresence::Unknown,
+            Some(_) => PeerPresence::Known,
         }
     }
 }
 
-impl Remains {
+impl SurvivingState {
     /// Builds the data loss record, with `successor` as the replacement's member ID.
     pub fn to_loss(&self, reason: String, successor: u64) -> Loss {
         let Self { identity: Identity { cluster_id, member_id }, committed, last, peer_urls } = self.clone();
@@ -92,23 +92,23 @@ impl Remains {
 
 impl<H: Host> Recovery<'_, H> {
     /// Returns the loss that an earlier process has recorded, if there is one.
-    pub(super) fn recorded(&self) -> Result<Option<Finding>, Error> {
-        let Some(loss) = self.folder.loss()? else { return Ok(None) };
+    pub(super) fn recorded_loss(&self) -> Result<Option<FaultReport>, Error> {
+        let Some(loss) = self.data_dir.loss()? else { return Ok(None) };
         let Loss { reason, cluster_id, former_id, id, is_readable, is_final, committed, last, peer_urls } = loss;
-        self.folder.note_successor(former_id, id)?;
+        self.data_dir.note_successor(former_id, id)?;
         // Release 90d04af5 also recorded startup faults, which may be transient. Drop such a record and inspect again,
         // unless a WAL salvage has hidden the fault.
         if !is_final && !is_readable && !Wal::was_salvaged(&self.config.wal_path(), &self.host.wal_options()) {
-            self.folder.forget_loss()?;
+            self.data_dir.forget_loss()?;
             return Ok(None);
         }
-        let peer_urls = if peer_urls.is_empty() { texts(&static_list::others(self.config)) } else { peer_urls };
-        let remains = Remains { identity: Identity { cluster_id, member_id: former_id }, committed, last, peer_urls };
+        let peer_urls = if peer_urls.is_empty() { texts(&static_list::other_peer_urls(self.config)) } else { peer_urls };
+        let surviving = SurvivingState { identity: Identity { cluster_id, member_id: former_id }, committed, last, peer_urls };
         let error = Error::Recorded(reason);
-        Ok(Some(Finding { fault: Fault::Recorded, error, wal_is_complete: false, remains: Some(remains) }))
+        Ok(Some(FaultReport { fault: Fault::Recorded, error, wal_is_complete: false, surviving: Some(surviving) }))
     }
 
-    pub(super) async fn inspect(&self) -> Result<Found, Error> {
+    pub(super) async fn inspect(&self) -> Result<Inspection, Error> {
         let (dir, options) = (self.config.wal_path(), self.host.wal_options());
         if !Wal::exists(&dir, &options)? {
             return self.inspect_without_wal().await;
@@ -117,53 +117,53 @@ impl<H: Host> Recovery<'_, H> {
             Ok(opened) => opened,
             Err(error) if error.is_loss() || error.is_unreadable() => {
                 // Release 82d7c89 didn't write the IDs to the marker file.
-                if self.folder.identity()?.is_none()
+                if self.data_dir.identity()?.is_none()
                     && let Some(owner) = Wal::owner(&dir, &options)
                 {
-                    self.folder.mark_begun(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
+                    self.data_dir.mark_begun(Identity { cluster_id: owner.cluster_id, member_id: owner.node_id })?;
                 }
-                let fault = if error.is_loss() { Fault::WalDamaged } else { Fault::WalUnreadable };
+                let fault = if error.is_loss() { Fault::WalCorrupt } else { Fault::WalUnreadable };
                 let store = self.open_store().await.ok();
                 return self
-                    .faulty(fault, Error::LogDamaged(error), None, store.as_ref().map(|(store, _)| store))
+                    .faulty(fault, Error::WalCorrupt(error), None, store.as_ref().map(|(store, _)| store))
                     .await;
             }
             Err(error) => return Err(error.into()),
         };
         let identity = Identity { cluster_id: recovered.metadata.cluster_id, member_id: recovered.metadata.node_id };
-        self.folder.mark_begun(identity)?;
+        self.data_dir.mark_begun(identity)?;
         let (store, writer) = match self.open_store().await {
             Ok(opened) => opened,
             Err(error) if error.is_loss() => {
-                return self.faulty(Fault::StoreDamaged, error.into(), Some(wal), None).await;
+                return self.faulty(Fault::StoreCorrupt, error.into(), Some(wal), None).await;
             }
             Err(error) if error.is_unreadable() => {
                 return self.faulty(Fault::StoreUnreadable, error.into(), Some(wal), None).await;
             }
             Err(error) => return Err(error.into()),
         };
-        let (fault, error) = match agreement::ensure(&wal, &store, &self.config.data_dir).await {
-            Ok(()) => return Ok(Found::Whole(Box::new(Whole { identity, wal, store, writer }))),
-            Err(error @ Error::LogBehindStore { .. }) => (Fault::WalDamaged, error),
-            Err(error @ Error::StoreTooOld { .. }) => (Fault::StoreDamaged, error),
+        let (fault, error) = match consistency::ensure(&wal, &store, &self.config.data_dir).await {
+            Ok(()) => return Ok(Inspection::Intact(Box::new(Intact { identity, wal, store, writer }))),
+            Err(error @ Error::WalBehindStore { .. }) => (Fault::WalCorrupt, error),
+            Err(error @ Error::StoreTooOld { .. }) => (Fault::StoreCorrupt, error),
             Err(error) => return Err(error),
         };
         self.faulty(fault, error, Some(wal), Some(&store)).await
     }
 
-    async fn inspect_without_wal(&self) -> Result<Found, Error> {
+    async fn inspect_without_wal(&self) -> Result<Inspection, Error> {
         // Bootstrap creates the WAL first. So a store or identity file without a WAL either belongs to another member,
         // or means that this member has lost its votes and acknowledged entries.
-        if !self.folder.has_store() && !self.folder.has_begun() {
-            return Ok(Found::Nothing);
+        if !self.data_dir.has_store() && !self.data_dir.has_begun() {
+            return Ok(Inspection::Empty);
         }
-        let (disk, dir) = (self.folder.disk(), self.config.wal_path());
+        let (disk, dir) = (self.data_dir.disk(), self.config.wal_path());
         let fault = match data_folder::contents(disk, &dir) {
             _ if self.config.wal_dir.is_some() || disk.is_link(&dir) => Fault::WalVolumeMissing,
             Ok(names) if !names.is_empty() || !disk.exists(&dir) => Fault::WalMissing,
             _ => Fault::WalEmpty,
         };
-        let error = Error::LogMissing { member: self.folder.member().to_owned(), wal: dir };
+        let error = Error::WalMissing { member: self.data_dir.member().to_owned(), wal: dir };
         if fault == Fault::WalVolumeMissing && !self.config.force_new_cluster {
             // The member is going to exit, so don't open the store, which would write to it.
             return self.faulty(fault, error, None, None).await;
@@ -176,7 +176,7 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     pub(super) async fn open_store(&self) -> Result<(Store, Writer), store::Error> {
-        let (dir, options) = (self.folder.store(), self.host.store_options());
+        let (dir, options) = (self.data_dir.store(), self.host.store_options());
         let opened = threads::spawn_blocking(move || Store::open(&dir, options)).await;
         opened.map_err(|error| store::Error::Folder(error.to_string()))?
     }
@@ -188,17 +188,17 @@ impl<H: Host> Recovery<'_, H> {
         error: Error,
         wal: Option<Wal>,
         store: Option<&Store>,
-    ) -> Result<Found, Error> {
-        let remains = self.remains(wal.as_ref(), store);
+    ) -> Result<Inspection, Error> {
+        let surviving = self.surviving_state(wal.as_ref(), store);
         let wal_is_complete = wal.as_ref().is_some_and(|wal| wal.purged().index == 0);
         if let Some(wal) = wal {
             wal.close().await?;
         }
-        Ok(Found::Faulty(Box::new(Finding { fault, error, wal_is_complete, remains: remains? })))
+        Ok(Inspection::Faulty(Box::new(FaultReport { fault, error, wal_is_complete, surviving: surviving? })))
     }
 
-    fn remains(&self, wal: Option<&Wal>, store: Option<&Store>) -> Result<Option<Remains>, Error> {
-        let Some(identity) = self.folder.identity()? else { return Ok(None) };
+    fn surviving_state(&self, wal: Option<&Wal>, store: Option<&Store>) -> Result<Option<SurvivingState>, Error> {
+        let Some(identity) = self.data_dir.identity()? else { return Ok(None) };
         let applied = store.map(Store::applied).unwrap_or_default();
         let Readable { last, members: changed } = match wal {
             Some(wal) => Readable { last: wal.last(), members: None },
@@ -216,18 +216,18 @@ impl<H: Host> Recovery<'_, H> {
         let others = members.iter().filter(|member| member.id != identity.member_id);
         let others = Some(others.flat_map(|member| member.peer_urls.clone()).collect()).filter(|_| !members.is_empty());
         // Prefer the peers file after `--force-new-cluster`: the entry that removed the other members may be lost.
-        let recorded = self.folder.peers().filter(|_| others.is_none() || self.folder.was_forced());
+        let recorded = self.data_dir.peers().filter(|_| others.is_none() || self.data_dir.was_forced());
         let peer_urls = match recorded.or(others) {
             Some(peer_urls) if peer_urls.is_empty() => return Ok(None),
             Some(peer_urls) => peer_urls,
-            None => texts(&static_list::others(self.config)),
+            None => texts(&static_list::other_peer_urls(self.config)),
         };
         let in_log = wal.and_then(|wal| {
             let index = wal.state()?.commit;
             Some(Position::new(wal.term_of(index)?, index))
         });
         let committed = applied.max(in_log.unwrap_or_default());
-        Ok(Some(Remains { identity, committed, last: last.max(applied), peer_urls }))
+        Ok(Some(SurvivingState { identity, committed, last: last.max(applied), peer_urls }))
     }
 }
 
@@ -236,12 +236,12 @@ pub fn newest_members(wal: Option<&Wal>, store: Option<&Store>) -> Result<Vec<co
     let mut newest = store.and_then(Store::membership).map(|(_, data)| data);
     let applied = store.map(Store::applied).unwrap_or_default();
     if let Some(wal) = wal {
-        newest = last_in_log(wal, applied.index + 1)?.or(newest);
+        newest = last_membership_in_wal(wal, applied.index + 1)?.or(newest);
     }
     Ok(newest.map_or(Ok(Vec::new()), |data| consensus::members_of(&data))?)
 }
 
-fn last_in_log(wal: &Wal, first: u64) -> Result<Option<Bytes>, Error> {
+fn last_membership_in_wal(wal: &Wal, first: u64) -> Result<Option<Bytes>, Error> {
     let (mut next, last) = (wal.first_index().max(first), wal.last().index);
     let mut newest = None;
     while next <= last {

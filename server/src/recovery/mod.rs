@@ -6,20 +6,20 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`start`] | the startup loop: inspect, decide, act |
-//! | [`inspect`], [`agreement`] | open the WAL and the store, and classify their faults |
+//! | [`inspect`], [`consistency`] | open the WAL and the store, and classify their faults |
 //! | [`running`], [`scrub`] | the same loop at runtime, and the daily scrub that finds faults |
-//! | [`replace`], [`former`] | request this member's replacement, and quarantine its old data |
+//! | [`replace`], [`quarantine`] | request this member's replacement, and quarantine its old data |
 //! | [`force`], [`salvage`] | `--force-new-cluster`, also with a corrupt WAL |
 //! | [`peers`] | record the peer URLs, for a start without data |
 //!
 //! Every inspection detects faults afresh, so a transient fault leaves no trace. The data directory records only what
 //! inspection can't find: data loss that peers have reported, and a completed replacement.
 
-mod agreement;
+mod consistency;
 mod decision;
 mod error;
 mod force;
-mod former;
+mod quarantine;
 mod inspect;
 mod peers;
 mod replace;
@@ -38,8 +38,8 @@ use quorate_member::process_id::ProcessId;
 use quorate_store as store;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{self as wal, Wal};
-pub use running::{Ended, Supervisor};
-pub use start::{Opened, Start};
+pub use running::{ExitReason, Supervisor};
+pub use start::{OpenedMember, StartOutcome};
 
 /// The environment that recovery runs in, apart from the disk ([`DataFolder`]) and the network ([`Dialer`]).
 pub trait Host {
@@ -61,7 +61,7 @@ pub trait Host {
     fn listens_at(&self, url: &Url) -> impl Future<Output = bool>;
 
     /// Until `work` completes, serves `reason` to clients and health probes, and `process_id` to peers.
-    fn answer_during<T>(
+    fn serve_during<T>(
         &self,
         reason: String,
         process_id: ProcessId,
@@ -72,7 +72,7 @@ pub trait Host {
 /// The context shared by all recovery steps.
 pub struct Recovery<'a, H> {
     pub config: &'a Config,
-    pub folder: &'a DataFolder,
+    pub data_dir: &'a DataFolder,
     pub dial: &'a Dialer,
     pub host: &'a H,
 }

@@ -6,14 +6,14 @@ use quorate_member::data_folder::DataFolder;
 use tokio::sync::watch;
 
 /// Records the other members' peer URLs in the data directory whenever they change.
-pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, folder: DataFolder) {
+pub async fn record_peers(own_id: u64, mut changes: watch::Receiver<Status>, data_dir: DataFolder) {
     loop {
         let members = changes.borrow_and_update().members.clone();
         // A member that has just joined knows no members yet.
         if !members.is_empty() {
             let others = members.into_iter().filter(|other| other.id != own_id);
-            let (peer_urls, folder) = (others.flat_map(|other| other.peer_urls).collect::<Vec<_>>(), folder.clone());
-            if let Err(error) = background::run("peers", move || folder.note_peers(&peer_urls)).await {
+            let (peer_urls, data_dir) = (others.flat_map(|other| other.peer_urls).collect::<Vec<_>>(), data_dir.clone());
+            if let Err(error) = background::run("peers", move || data_dir.note_peers(&peer_urls)).await {
                 tracing::warn!(%error, "failed to run the thread that records the addresses of the other members");
             }
         }
@@ -32,7 +32,7 @@ mod tests {
     #[tokio::test]
     async fn peer_urls_are_recorded_once_membership_is_known() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(dir.path()).unwrap();
+        let data_dir = DataFolder::open(dir.path()).unwrap();
         let url = |id: u64| format!("http://10.0.0.{id}:2380");
         let member = |id| Member { id, peer_urls: vec![url(id)], is_learner: false };
         for (ids, expected) in [
@@ -44,8 +44,8 @@ mod tests {
             let members = ids.into_iter().map(member).collect();
             let (raft, changes) = watch::channel(Status { members, ..Status::default() });
             drop(raft);
-            record_peers(1, changes, folder.clone()).await;
-            assert_eq!(folder.peers(), expected);
+            record_peers(1, changes, data_dir.clone()).await;
+            assert_eq!(data_dir.peers(), expected);
         }
     }
 }

@@ -16,36 +16,36 @@ use quorate_member::process_id::ProcessId;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
-use super::inspect::Remains;
-use super::start::Opened;
-use super::{Error, Host, Recovery, former};
-use crate::bootstrap::{self, Peers, static_list};
+use super::inspect::SurvivingState;
+use super::start::OpenedMember;
+use super::{Error, Host, Recovery, quarantine};
+use crate::bootstrap::{self, PeerHttpClient, static_list};
 use crate::own_address;
 
-const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(200));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(200));
 /// Minimum interval between warnings while waiting for the replacement.
-const TELL_AGAIN: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// Extra advice for when `--force-new-cluster` is set but ignored, because it is left over from an earlier start.
-const IGNORED: &str = ". The flag already took effect on an earlier start of this member: start it once without the flag, and then with it again";
+const FORCE_IGNORED_HINT: &str = ". The flag already took effect on an earlier start of this member: start it once without the flag, and then with it again";
 /// Number of election timeouts after which a "member is running" rejection counts as a duplicate member. Peers need one
 /// timeout to notice that the previous process has exited.
-const RUNNING_ELECTIONS: u32 = 10;
+const DUPLICATE_GRACE_ELECTIONS: u32 = 10;
 
 /// State kept across replacement attempts.
-pub struct Request {
+pub struct ReplacementAttempts {
     process_id: ProcessId,
     first: Option<Instant>,
-    told: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
-impl Request {
+impl ReplacementAttempts {
     /// `process_id` is the ID that this process serves at its peer URLs.
     pub fn new(process_id: ProcessId) -> Self {
-        Self { process_id, first: None, told: None }
+        Self { process_id, first: None, last_warning: None }
     }
 }
 
-pub enum Outcome {
+pub enum ReplacementOutcome {
     /// The replacement is committed.
     Replaced(Loss),
     /// An administrator has removed the member.
@@ -54,7 +54,7 @@ pub enum Outcome {
 }
 
 /// The result of one round of replacement requests.
-enum Reply {
+enum RoundResult {
     Replaced,
     Removed,
     /// No peer accepted the request. Holds their errors.
@@ -63,84 +63,84 @@ enum Reply {
 
 impl<H: Host> Recovery<'_, H> {
     /// Runs one round of replacement requests. `reason` describes the data loss.
-    pub(super) async fn ask(&self, request: &mut Request, reason: String, remains: &Remains) -> Result<Outcome, Error> {
-        let (urls, members) = (self.other_urls(&remains.peer_urls), self.members(remains).await);
-        let member_id = remains.identity.member_id;
+    pub(super) async fn try_replace(&self, attempts: &mut ReplacementAttempts, reason: String, surviving: &SurvivingState) -> Result<ReplacementOutcome, Error> {
+        let (urls, members) = (self.other_urls(&surviving.peer_urls), self.members(surviving).await);
+        let member_id = surviving.identity.member_id;
         if let Some(at) = members.get(&member_id)
-            && !self.is_called_here(at).await
-            && !ProcessId::at(self.dial, at, self.timing().fetch).await.contains(&request.process_id)
+            && !self.serves_peer_urls(at).await
+            && !ProcessId::at(self.dial, at, self.timing().fetch).await.contains(&attempts.process_id)
         {
-            return Err(Error::DamagedCopy {
+            return Err(Error::CorruptCopy {
                 member_id,
                 data_dir: self.config.data_dir.clone(),
                 at: at.clone(),
                 reason,
             });
         }
-        let loss = remains.to_loss(reason, self.successor(member_id)?);
-        let first = *request.first.get_or_insert_with(|| {
+        let loss = surviving.to_loss(reason, self.successor(member_id)?);
+        let first = *attempts.first.get_or_insert_with(|| {
             log_loss(&loss);
             Instant::now()
         });
         // Replacement is irreversible, so first check that the new member could write its data.
-        let reasons = match self.folder.check_writable(&self.config.wal_path()) {
-            Ok(()) => match self.ask_members(request.process_id, &loss, members, first.elapsed()).await? {
-                Reply::Replaced => return Ok(Outcome::Replaced(loss)),
-                Reply::Removed => return Ok(Outcome::Removed),
-                Reply::NotYet(reasons) => reasons,
+        let reasons = match self.data_dir.check_writable(&self.config.wal_path()) {
+            Ok(()) => match self.request_from_peers(attempts.process_id, &loss, members, first.elapsed()).await? {
+                RoundResult::Replaced => return Ok(ReplacementOutcome::Replaced(loss)),
+                RoundResult::Removed => return Ok(ReplacementOutcome::Removed),
+                RoundResult::NotYet(reasons) => reasons,
             },
             Err(error) => last_words::chain(&error),
         };
-        if request.told.is_none_or(|told| told.elapsed() > TELL_AGAIN) {
-            request.told = Some(Instant::now());
+        if attempts.last_warning.is_none_or(|last_warning| last_warning.elapsed() > WARNING_INTERVAL) {
+            attempts.last_warning = Some(Instant::now());
             tracing::warn!(
                 peer_urls = ?urls.iter().map(Url::as_str).collect::<Vec<_>>(),
                 reasons,
                 "waiting for the other members to elect a leader, which will replace this member by a new one. If too many members are lost for \
                  good, start the one with the newest data with --force-new-cluster: docs/recovery.md says how to find it{}",
-                if self.config.force_new_cluster { IGNORED } else { "" }
+                if self.config.force_new_cluster { FORCE_IGNORED_HINT } else { "" }
             );
         }
-        Ok(Outcome::NotYet)
+        Ok(ReplacementOutcome::NotYet)
     }
 
     /// Sends the request to each peer in turn until one gives a final response. `waited` is the time since the first
     /// attempt.
-    async fn ask_members(
+    async fn request_from_peers(
         &self,
         process_id: ProcessId,
         loss: &Loss,
         members: BTreeMap<u64, Vec<String>>,
         waited: Duration,
-    ) -> Result<Reply, Error> {
+    ) -> Result<RoundResult, Error> {
         let Loss { former_id, id, committed, .. } = *loss;
         let replacement = Replacement { former_id, id, committed, is_running: false, requester: None };
-        let asking = Asking::new(process_id, replacement, self.timing(), self.dial.clone());
+        let client = Asking::new(process_id, replacement, self.timing(), self.dial.clone());
         let mut reasons = Vec::new();
         for (member_id, peer_urls) in members.into_iter().filter(|(other, _)| ![former_id, id].contains(other)) {
-            match asking.ask(member_id, &peer_urls).await {
-                Ok(()) => return Ok(Reply::Replaced),
-                Err(Refused::Removed) => return Ok(Reply::Removed),
-                Err(Refused::CommittedMissing(said)) => {
-                    return Err(Error::OthersLost { lost: CommittedLost(committed.index), said });
+            match client.ask(member_id, &peer_urls).await {
+                Ok(()) => return Ok(RoundResult::Replaced),
+                Err(Refused::Removed) => return Ok(RoundResult::Removed),
+                Err(Refused::CommittedMissing(detail)) => {
+                    return Err(Error::PeersLostData { lost: CommittedLost(committed.index), detail });
                 }
-                Err(Refused::Running) if waited > RUNNING_ELECTIONS * self.config.election_timeout => {
+                Err(Refused::Running) if waited > DUPLICATE_GRACE_ELECTIONS * self.config.election_timeout => {
                     let data_dir = self.config.data_dir.clone();
-                    return Err(Error::FolderCopied { member_id: former_id, data_dir, at: Vec::new() });
+                    return Err(Error::DuplicateMember { member_id: former_id, data_dir, at: Vec::new() });
                 }
                 Err(reason) => reasons.push(reason.to_string()),
             }
         }
-        Ok(Reply::NotYet(if reasons.is_empty() { "no other member responds".to_owned() } else { reasons.join("; ") }))
+        Ok(RoundResult::NotYet(if reasons.is_empty() { "no other member responds".to_owned() } else { reasons.join("; ") }))
     }
 
     /// Waits until the others have a leader, for at least `shortest` and at most `longest`.
-    pub(super) async fn wait_for_leader(&self, remains: &Remains, shortest: Duration, longest: Duration) {
-        let (peers, urls) = (Peers::new(self.config, self.dial), self.other_urls(&remains.peer_urls));
+    pub(super) async fn wait_for_leader(&self, surviving: &SurvivingState, shortest: Duration, longest: Duration) {
+        let (peers, urls) = (PeerHttpClient::new(self.config, self.dial), self.other_urls(&surviving.peer_urls));
         let elected = async {
-            let mut backoff = RETRY;
+            let mut backoff = RETRY_BACKOFF;
             tokio::time::sleep(shortest.max(backoff.next_delay())).await;
-            while !peers.can_read(&urls).await {
+            while !peers.has_quorum(&urls).await {
                 backoff.wait().await;
             }
         };
@@ -149,17 +149,17 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     /// Reinitializes the data directory for the new, empty member.
-    pub(super) async fn renew(&self, loss: &Loss) -> Result<Opened, Error> {
+    pub(super) async fn reinitialize(&self, loss: &Loss) -> Result<OpenedMember, Error> {
         // After a crash, this record makes the next start repeat the steps below.
-        self.folder.note_loss(loss)?;
+        self.data_dir.note_loss(loss)?;
         let dir = self.config.wal_path();
-        if let Err(error) = former::set_aside(self.folder, loss.former_id, &dir) {
+        if let Err(error) = quarantine::move_aside(self.data_dir, loss.former_id, &dir) {
             tracing::warn!(%error, "cannot keep the old data of this member, which was replaced");
         }
-        self.folder.clear_store()?;
+        self.data_dir.clear_store()?;
         Wal::remove(&dir, &self.host.wal_options())?;
         let opened = self.create(Identity { cluster_id: loss.cluster_id, member_id: loss.id }, &[]).await?;
-        self.folder.forget_loss()?;
+        self.data_dir.forget_loss()?;
         tracing::info!(
             local_member_id = format!("{:x}", loss.id),
             "this member was replaced by a new one, to which the others send all data"
@@ -168,25 +168,25 @@ impl<H: Host> Recovery<'_, H> {
     }
 
     /// Returns the members' peer URLs by ID, as reported by the reachable peers.
-    pub(super) async fn members(&self, remains: &Remains) -> BTreeMap<u64, Vec<String>> {
-        let urls = self.other_urls(&remains.peer_urls);
-        let answers = Peers::new(self.config, self.dial).ask_cluster(remains.identity.cluster_id, &urls).await;
-        answers.into_iter().flat_map(|answer| answer.members).map(|member| (member.id, member.peer_urls)).collect()
+    pub(super) async fn members(&self, surviving: &SurvivingState) -> BTreeMap<u64, Vec<String>> {
+        let urls = self.other_urls(&surviving.peer_urls);
+        let responses = PeerHttpClient::new(self.config, self.dial).member_lists_in(surviving.identity.cluster_id, &urls).await;
+        responses.into_iter().flat_map(|response| response.members).map(|member| (member.id, member.peer_urls)).collect()
     }
 
     /// Returns the other members' URLs: those that are `known` from the data directory, and those in the configuration.
     pub(super) fn other_urls(&self, known: &[String]) -> Vec<Url> {
         let known =
             bootstrap::parse_urls(known).into_iter().filter(|url| !self.config.advertise_peer_urls.contains(url));
-        let mut urls: Vec<Url> = known.chain(static_list::others(self.config)).collect();
+        let mut urls: Vec<Url> = known.chain(static_list::other_peer_urls(self.config)).collect();
         urls.sort();
         urls.dedup();
         urls
     }
 
-    pub(super) async fn is_called_here(&self, peer_urls: &[String]) -> bool {
+    pub(super) async fn serves_peer_urls(&self, peer_urls: &[String]) -> bool {
         let urls = bootstrap::parse_urls(peer_urls);
-        own_address::is_called_here(self.config, &urls, async |url| self.host.listens_at(url).await).await
+        own_address::serves_peer_urls(self.config, &urls, async |url| self.host.listens_at(url).await).await
     }
 }
 

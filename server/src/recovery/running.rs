@@ -17,20 +17,20 @@ use quorate_store::Store;
 use quorate_wal::Wal;
 use tokio::time::Instant;
 
-use super::decision::{Action, Facts, Fault, Force, GRACE_BEFORE_REPLACEMENT, Others, decide};
+use super::decision::{RecoveryAction, FaultState, Fault, ForceNewCluster, GRACE_BEFORE_REPLACEMENT, PeerPresence, decide};
 use super::error::stopped_by_policy;
-use super::inspect::Remains;
-use super::scrub::{LogDamage, ReadLog, read_log_at, scrub};
+use super::inspect::SurvivingState;
+use super::scrub::{WalFault, VerifyWal, verify_wal_chunk, scrub};
 use super::{Error, Host, Recovery};
 
 /// Interval between replacement requests.
-const AGAIN: Duration = Duration::from_secs(1);
+const REPLACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between read attempts after an I/O error.
-const READ_PAUSE: Duration = Duration::from_secs(10);
+const READ_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a running member stopped.
 #[derive(Debug)]
-pub enum Ended {
+pub enum ExitReason {
     /// A graceful shutdown was requested.
     Stopped,
     /// The member was removed from the cluster.
@@ -41,9 +41,9 @@ pub enum Ended {
     Lost { reason: String, is_replaced: bool },
 }
 
-impl Ended {
+impl ExitReason {
     /// Returns whether to flush the store, because the next start either uses or quarantines it.
-    fn leaves_store(&self) -> bool {
+    fn needs_flush(&self) -> bool {
         match self {
             Self::Stopped | Self::Removed | Self::Lost { is_replaced: true, .. } => true,
             Self::Failed(_) | Self::Lost { is_replaced: false, .. } => false,
@@ -51,7 +51,7 @@ impl Ended {
     }
 }
 
-impl From<FatalReason> for Ended {
+impl From<FatalReason> for ExitReason {
     fn from(FatalReason { reason, remedy }: FatalReason) -> Self {
         match remedy {
             Remedy::Replacement => Self::Lost { reason, is_replaced: true },
@@ -67,77 +67,77 @@ pub struct Supervisor<'a, H> {
     raft: consensus::Handle,
     wal: Wal,
     store: Store,
-    read_log: ReadLog,
+    verify_wal: VerifyWal,
     /// Whether this or an earlier run may have requested a replacement. If so, a removal may mean that it succeeded.
-    has_asked: Cell<bool>,
+    replacement_requested: Cell<bool>,
 }
 
 /// Where a running member has found a fault.
-enum Source {
+enum FaultSource {
     Store,
-    Log(LogDamage),
+    Wal(WalFault),
 }
 
 impl<'a, H: Host> Supervisor<'a, H> {
     pub fn new(recovery: &'a Recovery<'a, H>, raft: consensus::Handle, wal: Wal, store: Store) -> Result<Self, Error> {
-        let has_asked = Cell::new(recovery.folder.successor(raft.identity().member_id)?.is_some());
+        let replacement_requested = Cell::new(recovery.data_dir.successor(raft.identity().member_id)?.is_some());
         let read = wal.clone();
-        let read_log: ReadLog = Arc::new(move |first, bytes| match read.verify(first, bytes) {
+        let verify_wal: VerifyWal = Arc::new(move |first, bytes| match read.verify(first, bytes) {
             Err(error) if error.is_loss() || error.is_unreadable() => {
-                Err(LogDamage { first, reason: last_words::chain(&error), may_pass: !error.is_loss() })
+                Err(WalFault { first, reason: last_words::chain(&error), is_transient: !error.is_loss() })
             }
             // Other errors don't indicate a WAL fault.
             found => Ok(found.unwrap_or_default()),
         });
-        Ok(Self { recovery, raft, wal, store, read_log, has_asked })
+        Ok(Self { recovery, raft, wal, store, verify_wal, replacement_requested })
     }
 
     /// Waits until a component fails or the member is removed.
-    pub async fn wait_for_end(&self, patience: &Patience) -> Ended {
-        let (raft, damage, mut wal_failed) = (&self.raft, self.store.damage(), self.wal.failed());
+    pub async fn wait_for_exit(&self, disk_full_gate: &Patience) -> ExitReason {
+        let (raft, corruption, mut wal_failed) = (&self.raft, self.store.damage(), self.wal.failed());
         tokio::select! {
             // If store corruption made Raft fail, restart so that startup recovery can repair it.
-            reason = raft.failed() => match damage.found() {
-                Some(damage) => Ended::Lost { reason: damage, is_replaced: false },
+            reason = raft.failed() => match corruption.found() {
+                Some(corruption) => ExitReason::Lost { reason: corruption, is_replaced: false },
                 // The store ran out of space. `jobs::watch_disks` restarts the member when there is some.
-                None if patience.needs_restart() => raft.fatal_reason().await.into(),
-                None => Ended::Failed(reason),
+                None if disk_full_gate.needs_restart() => raft.fatal_reason().await.into(),
+                None => ExitReason::Failed(reason),
             },
             Ok(failure) = wal_failed.wait_for(Option::is_some) => {
-                Ended::Failed(failure.as_ref().map(|failure| last_words::chain(failure)).unwrap_or_default())
+                ExitReason::Failed(failure.as_ref().map(|failure| last_words::chain(failure)).unwrap_or_default())
             }
             fatal = raft.fatal_reason() => fatal.into(),
-            ended = self.watch_data() => ended,
-            () = raft.removed() => match self.has_asked.get() {
-                true => Ended::Lost { reason: damage.found().unwrap_or_default(), is_replaced: true },
-                false => Ended::Removed,
+            exit = self.watch_data() => exit,
+            () = raft.removed() => match self.replacement_requested.get() {
+                true => ExitReason::Lost { reason: corruption.found().unwrap_or_default(), is_replaced: true },
+                false => ExitReason::Removed,
             },
         }
     }
 
     /// Stops Raft, closes the WAL and the store, and records a removal or data loss for the next start.
-    pub async fn finish(&self, ended: &Ended) -> Result<(), Error> {
+    pub async fn finish(&self, exit: &ExitReason) -> Result<(), Error> {
         self.raft.shutdown().await;
         let committed = self.store.applied();
         let last = self.wal.last().max(committed);
-        if ended.leaves_store() {
+        if exit.needs_flush() {
             self.close_data().await;
         }
-        match ended {
-            Ended::Removed => self.recovery.folder.mark_removed()?,
-            Ended::Lost { reason, is_replaced: true } => {
+        match exit {
+            ExitReason::Removed => self.recovery.data_dir.mark_removed()?,
+            ExitReason::Lost { reason, is_replaced: true } => {
                 let identity = self.raft.identity();
                 let others = self.raft.status().members.into_iter().filter(|member| member.id != identity.member_id);
                 let mut peer_urls: Vec<String> = others.flat_map(|member| member.peer_urls).collect();
                 // A member that has lost all entries knows no members.
                 if peer_urls.is_empty() {
-                    peer_urls = self.recovery.folder.peers().unwrap_or_default();
+                    peer_urls = self.recovery.data_dir.peers().unwrap_or_default();
                 }
                 let successor = self.recovery.successor(identity.member_id)?;
-                let loss = Remains { identity, committed, last, peer_urls }.to_loss(reason.clone(), successor);
-                self.recovery.folder.note_loss(&Loss { is_readable: true, ..loss })?;
+                let loss = SurvivingState { identity, committed, last, peer_urls }.to_loss(reason.clone(), successor);
+                self.recovery.data_dir.note_loss(&Loss { is_readable: true, ..loss })?;
             }
-            Ended::Lost { is_replaced: false, .. } | Ended::Stopped | Ended::Failed(_) => {}
+            ExitReason::Lost { is_replaced: false, .. } | ExitReason::Stopped | ExitReason::Failed(_) => {}
         }
         Ok(())
     }
@@ -154,72 +154,72 @@ impl<'a, H: Host> Supervisor<'a, H> {
     }
 
     /// Handles WAL and store faults as they are detected. Returns when the member must stop.
-    async fn watch_data(&self) -> Ended {
-        let copy = self.recovery.folder.copy_of_store().with_extension("scrub");
-        let check = || scrub(&self.store, &copy, &self.read_log);
-        let (mut rejected, mut log_damage) = (self.raft.rejected_snapshots(), std::pin::pin!(check()));
-        let (mut is_log_damaged, mut serves_damaged_store) = (false, false);
+    async fn watch_data(&self) -> ExitReason {
+        let copy = self.recovery.data_dir.copy_of_store().with_extension("scrub");
+        let check = || scrub(&self.store, &copy, &self.verify_wal);
+        let (mut rejected, mut wal_scrub) = (self.raft.rejected_snapshots(), std::pin::pin!(check()));
+        let (mut is_wal_corrupt, mut serves_corrupt_store) = (false, false);
         loop {
             let source = tokio::select! {
-                _ = self.store.damage().met(), if !serves_damaged_store => Source::Store,
-                damage = &mut log_damage => {
-                    log_damage.set(check());
-                    Source::Log(damage)
+                _ = self.store.damage().met(), if !serves_corrupt_store => FaultSource::Store,
+                corruption = &mut wal_scrub => {
+                    wal_scrub.set(check());
+                    FaultSource::Wal(corruption)
                 }
                 Ok(()) = rejected.changed() => {
                     self.verify_store().await;
                     continue;
                 }
             };
-            match (self.handle(&source, is_log_damaged).await, source) {
-                (Handled::Ends(ended), _) => return ended,
-                (Handled::Passed, _) => {}
-                (Handled::Stays, Source::Store) => serves_damaged_store = true,
-                (Handled::Stays, Source::Log(_)) => is_log_damaged = true,
+            match (self.handle(&source, is_wal_corrupt).await, source) {
+                (FaultOutcome::Exit(exit), _) => return exit,
+                (FaultOutcome::Cleared, _) => {}
+                (FaultOutcome::Tolerated, FaultSource::Store) => serves_corrupt_store = true,
+                (FaultOutcome::Tolerated, FaultSource::Wal(_)) => is_wal_corrupt = true,
             }
         }
     }
 
     /// Rechecks a fault and acts on it, until it clears, is tolerated, or stops the member.
-    async fn handle(&self, source: &Source, is_log_damaged: bool) -> Handled {
+    async fn handle(&self, source: &FaultSource, is_wal_corrupt: bool) -> FaultOutcome {
         // The scrub has already retried the WAL for the whole grace period.
-        let before = if matches!(source, Source::Log(_)) { GRACE_BEFORE_REPLACEMENT } else { Duration::ZERO };
-        let (begun, mut told) = (Instant::now(), None);
+        let before = if matches!(source, FaultSource::Wal(_)) { GRACE_BEFORE_REPLACEMENT } else { Duration::ZERO };
+        let (started, mut last_error) = (Instant::now(), None);
         loop {
-            let (fault, reason) = match self.look(source).await {
+            let (fault, reason) = match self.recheck(source).await {
                 Ok(found) => found,
                 Err(handled) => return handled,
             };
             let own_id = self.raft.identity().member_id;
             let is_alone = self.raft.status().members.iter().all(|member| member.id == own_id);
-            match decide(Facts {
+            match decide(FaultState {
                 fault,
-                lasted: before + begun.elapsed(),
+                lasted: before + started.elapsed(),
                 is_running: true,
-                wal_is_complete: self.wal.is_complete() && !is_log_damaged,
-                others: if is_alone { Others::Absent } else { Others::Known },
-                force: Force::Unset,
+                wal_is_complete: self.wal.is_complete() && !is_wal_corrupt,
+                peers: if is_alone { PeerPresence::Absent } else { PeerPresence::Known },
+                force: ForceNewCluster::Unset,
                 on_data_loss: self.recovery.config.on_data_loss,
             }) {
-                Action::Wait => tokio::time::sleep(READ_PAUSE).await,
-                Action::RebuildStore => return Handled::Ends(Ended::Lost { reason, is_replaced: false }),
-                Action::Stop(_) => return Handled::Ends(Ended::Failed(stopped_by_policy(&reason))),
-                Action::Serve | Action::SalvageWal => {
+                RecoveryAction::Wait => tokio::time::sleep(READ_RETRY_INTERVAL).await,
+                RecoveryAction::RebuildStore => return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false }),
+                RecoveryAction::Stop(_) => return FaultOutcome::Exit(ExitReason::Failed(stopped_by_policy(&reason))),
+                RecoveryAction::Serve | RecoveryAction::SalvageWal => {
                     log_advice(source, &reason);
-                    return Handled::Stays;
+                    return FaultOutcome::Tolerated;
                 }
-                Action::Replace => {
-                    let Err(said) = self.ask_for_replacement().await else {
-                        return Handled::Ends(Ended::Lost { reason, is_replaced: true });
+                RecoveryAction::Replace => {
+                    let Err(error) = self.request_replacement().await else {
+                        return FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: true });
                     };
-                    if told.as_ref() != Some(&said) {
+                    if last_error.as_ref() != Some(&error) {
                         tracing::warn!(
-                            error = said,
+                            error = error,
                             "the data of this member is corrupt, and the member can't be replaced yet; it continues with the readable data"
                         );
-                        told = Some(said);
+                        last_error = Some(error);
                     }
-                    tokio::time::sleep(if fault.is_io_error() { READ_PAUSE } else { AGAIN }).await;
+                    tokio::time::sleep(if fault.is_io_error() { READ_RETRY_INTERVAL } else { REPLACE_RETRY_INTERVAL }).await;
                 }
             }
         }
@@ -227,55 +227,55 @@ impl<'a, H: Host> Supervisor<'a, H> {
 
     /// Classifies the fault, rereading the data after an I/O error. Returns `Err` with the outcome if the fault has
     /// cleared.
-    async fn look(&self, source: &Source) -> Result<(Fault, String), Handled> {
+    async fn recheck(&self, source: &FaultSource) -> Result<(Fault, String), FaultOutcome> {
         let log = match source {
-            Source::Store => return self.look_at_store().await,
-            Source::Log(damage) if damage.may_pass => read_log_at(&self.read_log, damage.first).await.err(),
-            Source::Log(damage) => Some(damage.clone()),
+            FaultSource::Store => return self.recheck_store().await,
+            FaultSource::Wal(corruption) if corruption.is_transient => verify_wal_chunk(&self.verify_wal, corruption.first).await.err(),
+            FaultSource::Wal(corruption) => Some(corruption.clone()),
         };
-        let LogDamage { reason, may_pass, .. } = log.ok_or(Handled::Passed)?;
-        Ok((if may_pass { Fault::WalUnreadable } else { Fault::WalDamaged }, reason))
+        let WalFault { reason, is_transient, .. } = log.ok_or(FaultOutcome::Cleared)?;
+        Ok((if is_transient { Fault::WalUnreadable } else { Fault::WalCorrupt }, reason))
     }
 
-    async fn look_at_store(&self) -> Result<(Fault, String), Handled> {
-        let damage = self.store.damage();
-        while damage.may_pass() {
-            let reason = damage.found().unwrap_or_default();
-            match verify(&self.store, &self.recovery.folder.copy_of_store()).await {
+    async fn recheck_store(&self) -> Result<(Fault, String), FaultOutcome> {
+        let corruption = self.store.damage();
+        while corruption.may_pass() {
+            let reason = corruption.found().unwrap_or_default();
+            match verify(&self.store, &self.recovery.data_dir.copy_of_store()).await {
                 Some(Err(fault)) => return Ok((fault, reason)),
                 // Permanent corruption was recorded during the verification.
-                Some(Ok(())) if !damage.may_pass() => {}
+                Some(Ok(())) if !corruption.may_pass() => {}
                 // After some errors, the store has to be opened again.
                 Some(Ok(())) if !self.store.takes_writes() => {
-                    return Err(Handled::Ends(Ended::Lost { reason, is_replaced: false }));
+                    return Err(FaultOutcome::Exit(ExitReason::Lost { reason, is_replaced: false }));
                 }
                 Some(Ok(())) => {
                     tracing::info!("the disk can read the store of this member again");
-                    damage.forget();
+                    corruption.forget();
                 }
-                None => tokio::time::sleep(READ_PAUSE).await,
+                None => tokio::time::sleep(READ_RETRY_INTERVAL).await,
             }
         }
-        damage.found().map(|reason| (Fault::StoreDamaged, reason)).ok_or(Handled::Passed)
+        corruption.found().map(|reason| (Fault::StoreCorrupt, reason)).ok_or(FaultOutcome::Cleared)
     }
 
     /// Verifies the whole store after a peer rejected a snapshot of it. The store itself records any corruption found.
     async fn verify_store(&self) {
-        if verify(&self.store, &self.recovery.folder.copy_of_store()).await == Some(Ok(())) {
+        if verify(&self.store, &self.recovery.data_dir.copy_of_store()).await == Some(Ok(())) {
             tracing::info!(
                 "the store of this member is readable, so the snapshot that another member could not read was corrupted in transit"
             );
         }
     }
 
-    async fn ask_for_replacement(&self) -> Result<(), String> {
-        let Recovery { folder, config, .. } = self.recovery;
+    async fn request_replacement(&self) -> Result<(), String> {
+        let Recovery { data_dir, config, .. } = self.recovery;
         let (raft, former_id) = (&self.raft, self.raft.identity().member_id);
         // Replacement is irreversible, so first check that the new member could write its data.
-        folder.check_writable(&config.wal_path()).map_err(|error| last_words::chain(&error))?;
+        data_dir.check_writable(&config.wal_path()).map_err(|error| last_words::chain(&error))?;
         let id = self.recovery.successor(former_id).map_err(|error| last_words::chain(&error))?;
-        self.has_asked.set(true);
-        let asked = async {
+        self.replacement_requested.set(true);
+        let request = async {
             if raft.is_leader() {
                 // A leader sends snapshots of its store, so a corrupt member must give up leadership.
                 let successor = raft.successor().ok_or(consensus::Error::NoLeader)?;
@@ -285,16 +285,16 @@ impl<'a, H: Host> Supervisor<'a, H> {
             let replacement = Replacement { former_id, id, committed, is_running: true, requester: None };
             raft.change_members(Change::Replace(replacement)).await
         };
-        asked.await.map_err(|error| error.to_string())
+        request.await.map_err(|error| error.to_string())
     }
 }
 
 /// The outcome of handling a runtime fault.
-enum Handled {
-    Passed,
+enum FaultOutcome {
+    Cleared,
     /// The member continues with the fault.
-    Stays,
-    Ends(Ended),
+    Tolerated,
+    Exit(ExitReason),
 }
 
 /// Verifies the whole store, using a temporary checkpoint at `copy`. Returns `None` if inconclusive, for example on a
@@ -303,20 +303,20 @@ async fn verify(store: &Store, copy: &Path) -> Option<Result<(), Fault>> {
     let (store, copy) = (store.clone(), copy.to_owned());
     match background::run("verify", move || store.verify(&copy)).await.ok()? {
         Ok(()) => Some(Ok(())),
-        Err(error) if error.is_loss() => Some(Err(Fault::StoreDamaged)),
+        Err(error) if error.is_loss() => Some(Err(Fault::StoreCorrupt)),
         Err(error) => error.is_unreadable().then_some(Err(Fault::StoreUnreadable)),
     }
 }
 
 /// Logs repair instructions for a single-member cluster.
-fn log_advice(source: &Source, reason: &str) {
+fn log_advice(source: &FaultSource, reason: &str) {
     match source {
-        Source::Store => tracing::error!(
+        FaultSource::Store => tracing::error!(
             reason,
             "the store of this member is corrupt, there is no other member to copy the data from, and the WAL doesn't start at entry 1. It \
              serves what it can read. Stop it and try `etcdutl repair`, or restore a snapshot"
         ),
-        Source::Log(_) => tracing::error!(
+        FaultSource::Wal(_) => tracing::error!(
             reason,
             "the WAL of this member is corrupt, so the next start will fail, but the store has everything: stop the member with SIGTERM, and \
              start it with --force-new-cluster"
@@ -332,15 +332,15 @@ mod tests {
 
     #[tokio::test]
     async fn healthy_store_passes_verification_and_stays_writable() {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, _writer) = Store::open(&folder.path().join("store"), store::Options::default()).unwrap();
-        assert_eq!(verify(&store, &folder.path().join("copy")).await, Some(Ok(())));
+        let data_dir = tempfile::tempdir().unwrap();
+        let (store, _writer) = Store::open(&data_dir.path().join("store"), store::Options::default()).unwrap();
+        assert_eq!(verify(&store, &data_dir.path().join("copy")).await, Some(Ok(())));
         assert!(store.takes_writes());
     }
 
     #[test]
     fn store_is_flushed_before_replacement_but_not_before_repair() {
-        let lost = |is_replaced| Ended::Lost { reason: String::new(), is_replaced };
-        assert!(lost(true).leaves_store() && !lost(false).leaves_store());
+        let lost = |is_replaced| ExitReason::Lost { reason: String::new(), is_replaced };
+        assert!(lost(true).needs_flush() && !lost(false).needs_flush());
     }
 }

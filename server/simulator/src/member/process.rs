@@ -15,7 +15,7 @@ use quorate_member::data_folder::DataFolder;
 use quorate_member::full_disk::{Look, Patience};
 use quorate_member::last_words;
 use quorate_server::node;
-use quorate_server::recovery::{self, Opened, Recovery, Start, Supervisor};
+use quorate_server::recovery::{self, OpenedMember, Recovery, StartOutcome, Supervisor};
 use quorate_store::Store;
 use quorate_store::backend::Engine as _;
 use quorate_telemetry::metrics::Metrics;
@@ -75,7 +75,7 @@ impl fmt::Display for Ended {
 
 impl From<recovery::Error> for Ended {
     fn from(error: recovery::Error) -> Self {
-        if matches!(error, recovery::Error::OthersLost { .. }) {
+        if matches!(error, recovery::Error::PeersLostData { .. }) {
             Self::OthersLost(error.to_string())
         } else {
             failed(error)
@@ -92,11 +92,11 @@ pub async fn run(host: Host, progress: Rc<RefCell<Progress>>) -> Ended {
     let dial = Dialer::default().with_network(Arc::new(host.interface.clone()));
     let ran = async {
         let folder = DataFolder::on(host.databases.disk(), Path::new(ROOT)).map_err(failed)?;
-        let recovery = Recovery { config: &host.config, folder: &folder, dial: &dial, host: &host };
+        let recovery = Recovery { config: &host.config, data_dir: &folder, dial: &dial, host: &host };
         match recovery.start().await? {
-            Start::Member(opened) => run_opened(&recovery, *opened, &progress).await,
-            Start::Removed => Ok(Ended::Removed),
-            Start::Empty => Ok(Ended::Failed("it treats its data directory as empty".to_owned())),
+            StartOutcome::Member(opened) => run_opened(&recovery, *opened, &progress).await,
+            StartOutcome::Removed => Ok(Ended::Removed),
+            StartOutcome::Empty => Ok(Ended::Failed("it treats its data directory as empty".to_owned())),
         }
     };
     ran.await.unwrap_or_else(|ended| ended)
@@ -104,10 +104,10 @@ pub async fn run(host: Host, progress: Rc<RefCell<Progress>>) -> Ended {
 
 async fn run_opened(
     recovery: &Recovery<'_, Host>,
-    opened: Opened,
+    opened: OpenedMember,
     progress: &RefCell<Progress>,
 ) -> Result<Ended, Ended> {
-    let (Recovery { config, folder, dial, host }, Opened { identity, wal, store, writer, .. }) = (recovery, opened);
+    let (Recovery { config, data_dir: folder, dial, host }, OpenedMember { identity, wal, store, writer, .. }) = (recovery, opened);
     let options = node::raft_options(config, identity, folder, (*dial).clone(), Arc::new(consensus::Unobserved));
     // Segments are small here, so even one purged entry may free one.
     let raft = consensus::start(consensus::Options { purge_batch: 1, ..options }, wal.clone(), store.clone(), writer);
@@ -129,18 +129,18 @@ async fn run_opened(
     progress.borrow_mut().parts = Some(parts.clone());
     let ended = tokio::select! {
         ended = peers => ended,
-        ended = supervisor.wait_for_end(&patience) => ended,
+        ended = supervisor.wait_for_exit(&patience) => ended,
     };
     progress.borrow_mut().is_ending = true;
     jobs.abort();
     supervisor.finish(&ended).await?;
     let needs_decision = raft.fatal_reason().now_or_never().is_some_and(|fatal| fatal.remedy == Remedy::Decision);
     Ok(match ended {
-        recovery::Ended::Removed => Ended::Removed,
-        recovery::Ended::Lost { reason, is_replaced: true } => Ended::DataLost(reason),
-        recovery::Ended::Failed(reason) if needs_decision => Ended::OthersLost(reason),
-        recovery::Ended::Failed(reason) | recovery::Ended::Lost { reason, .. } => Ended::Failed(reason),
-        recovery::Ended::Stopped => Ended::Failed("it has stopped without a signal".to_owned()),
+        recovery::ExitReason::Removed => Ended::Removed,
+        recovery::ExitReason::Lost { reason, is_replaced: true } => Ended::DataLost(reason),
+        recovery::ExitReason::Failed(reason) if needs_decision => Ended::OthersLost(reason),
+        recovery::ExitReason::Failed(reason) | recovery::ExitReason::Lost { reason, .. } => Ended::Failed(reason),
+        recovery::ExitReason::Stopped => Ended::Failed("it has stopped without a signal".to_owned()),
     })
 }
 

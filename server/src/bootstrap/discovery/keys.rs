@@ -17,7 +17,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::Waits;
+use super::DiscoveryBackoff;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -30,7 +30,7 @@ pub enum Error {
     #[error("discovery: certificates of --discovery-cert, --discovery-key or --discovery-cacert can't be used")]
     Tls(#[from] quorate_tls::Error),
     #[error("discovery: --discovery-cert and --discovery-key must both be given, or neither")]
-    HalfAPair,
+    IncompleteKeyPair,
     #[error("discovery: {endpoint} in --discovery-endpoints is not a valid URL")]
     Endpoint { endpoint: String, source: address::Error },
     #[error("discovery: the service returned an invalid authentication token for --discovery-user")]
@@ -49,7 +49,7 @@ impl From<Status> for Error {
 /// of this member.
 pub async fn join(discovery: &DiscoveryKeys, member_id: u64, own: &str) -> Result<String, Error> {
     let channels = connect(discovery)?;
-    let mut waits = Waits::default();
+    let mut backoff = DiscoveryBackoff::default();
     loop {
         for channel in &channels {
             match Registry::new(discovery, channel.clone(), member_id).join(own).await {
@@ -57,7 +57,7 @@ pub async fn join(discovery: &DiscoveryKeys, member_id: u64, own: &str) -> Resul
                 decided => return decided,
             }
         }
-        waits.wait().await;
+        backoff.wait().await;
     }
 }
 
@@ -69,7 +69,7 @@ struct Registry<'a> {
 }
 
 /// The key and value of a registered member.
-struct Registered {
+struct Registration {
     key: Vec<u8>,
     value: String,
 }
@@ -103,7 +103,7 @@ impl<'a> Registry<'a> {
 
     /// Returns the members in registration order, the cluster size and the current revision. Fails if the cluster is
     /// full without this member.
-    async fn fetch(&self, token: Option<&AsciiMetadataValue>) -> Result<(Vec<Registered>, usize, i64), Error> {
+    async fn fetch(&self, token: Option<&AsciiMetadataValue>) -> Result<(Vec<Registration>, usize, i64), Error> {
         let size = self.size(token).await?;
         let (prefix, end) = self.members();
         let range = pb::RangeRequest {
@@ -115,12 +115,12 @@ impl<'a> Registry<'a> {
         };
         let reply = KvClient::new(self.channel.clone()).range(self.request(range, token)).await?.into_inner();
         let revision = reply.header.map(|header| header.revision).unwrap_or_default();
-        let members: Vec<Registered> = reply
+        let members: Vec<Registration> = reply
             .kvs
             .into_iter()
-            .map(|pair| Registered { key: pair.key.to_vec(), value: String::from_utf8_lossy(&pair.value).into_owned() })
+            .map(|pair| Registration { key: pair.key.to_vec(), value: String::from_utf8_lossy(&pair.value).into_owned() })
             .collect();
-        let is_own = |member: &Registered| member.key == self.own_key.as_bytes();
+        let is_own = |member: &Registration| member.key == self.own_key.as_bytes();
         match members.len() >= size && !members.iter().take(size).any(is_own) {
             true => Err(Error::Full { size, prefix }),
             false => Ok((members, size, revision)),
@@ -200,7 +200,7 @@ fn connect(discovery: &DiscoveryKeys) -> Result<Vec<Channel>, Error> {
     let pair = match (&discovery.cert, &discovery.key) {
         (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
         (None, None) => None,
-        _ => return Err(Error::HalfAPair),
+        _ => return Err(Error::IncompleteKeyPair),
     };
     let wants_tls = pair.is_some() || discovery.cacert.is_some() || !discovery.insecure_transport;
     let parse = |endpoint: &String| {

@@ -42,7 +42,7 @@ impl Node {
 
 /// State of the registration of a new cluster's members.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum RegistrationState {
     /// This many members have registered. More are needed.
     Waiting(usize),
     /// The cluster is full without this member. Holds the other members' registrations.
@@ -54,23 +54,23 @@ pub enum Standing {
 }
 
 /// Evaluates the registrations. The first `size` members to register form the cluster.
-pub fn standing(mut nodes: Vec<Node>, size: usize, own: &str) -> Standing {
+pub fn evaluate(mut nodes: Vec<Node>, size: usize, own: &str) -> RegistrationState {
     nodes.retain(|node| !node.name().starts_with('_'));
     nodes.sort_by_key(|node| node.created_index);
     let (count, is_own) = (nodes.len(), |node: &Node| node.name() == own);
     nodes.truncate(size);
     if count < size {
-        return Standing::Waiting(count);
+        return RegistrationState::Waiting(count);
     }
     let values: Vec<String> = nodes.iter().map(|node| node.value.clone()).collect();
     if !nodes.iter().any(is_own) {
-        return Standing::Full(values);
+        return RegistrationState::Full(values);
     }
     let name_of = |value: &String| value.split('=').next().unwrap_or_default().to_owned();
     let mut names = BTreeSet::new();
     match values.iter().map(name_of).find(|name| !names.insert(name.clone())) {
-        Some(name) => Standing::DuplicateName(name),
-        None => Standing::Complete(values.join(",")),
+        Some(name) => RegistrationState::DuplicateName(name),
+        None => RegistrationState::Complete(values.join(",")),
     }
 }
 
@@ -85,16 +85,16 @@ mod tests {
     #[test]
     fn earliest_registrations_form_cluster() {
         let nodes = vec![node("c", "c=3", 9), node("_config", "", 1), node("a", "a=1", 5), node("b", "b=2", 7)];
-        assert_eq!(standing(nodes.clone(), 4, "a"), Standing::Waiting(3));
-        assert_eq!(standing(nodes.clone(), 3, "c"), Standing::Complete("a=1,b=2,c=3".to_owned()));
-        assert_eq!(standing(nodes.clone(), 2, "b"), Standing::Complete("a=1,b=2".to_owned()));
-        assert_eq!(standing(nodes, 2, "c"), Standing::Full(vec!["a=1".to_owned(), "b=2".to_owned()]));
+        assert_eq!(evaluate(nodes.clone(), 4, "a"), RegistrationState::Waiting(3));
+        assert_eq!(evaluate(nodes.clone(), 3, "c"), RegistrationState::Complete("a=1,b=2,c=3".to_owned()));
+        assert_eq!(evaluate(nodes.clone(), 2, "b"), RegistrationState::Complete("a=1,b=2".to_owned()));
+        assert_eq!(evaluate(nodes, 2, "c"), RegistrationState::Full(vec!["a=1".to_owned(), "b=2".to_owned()]));
     }
 
     #[test]
     fn duplicate_member_names_are_detected() {
         let nodes = vec![node("a", "same=1,same=2", 1), node("b", "same=3", 2)];
-        assert_eq!(standing(nodes, 2, "a"), Standing::DuplicateName("same".to_owned()));
+        assert_eq!(evaluate(nodes, 2, "a"), RegistrationState::DuplicateName("same".to_owned()));
     }
 
     #[test]

@@ -15,18 +15,18 @@ use quorate_tls::client::{Connector, Settings};
 use quorate_tls::net::address::Address;
 use quorate_tls::net::dial::Dialer;
 
-use super::Waits;
-use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, Reply, Standing, standing};
+use super::DiscoveryBackoff;
+use super::protocol::{EXISTS, Failure, NOT_FOUND, Node, Reply, RegistrationState, evaluate};
 
-const ANSWER: Duration = Duration::from_secs(10);
-const ANSWER_BYTES: usize = 1 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Timeout of the long poll for the next registration, after which the list is read again.
-const NEWS: Duration = Duration::from_secs(300);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Delay before reading the list again after an interrupted long poll.
-const CUT: Duration = Duration::from_secs(1);
-const REDIRECTS: usize = 10;
+const LONG_POLL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_REDIRECTS: usize = 10;
 /// Header with the service's index at the time of its response. Changes after the response have higher indexes.
-const INDEX: &str = "x-etcd-index";
+const INDEX_HEADER: &str = "x-etcd-index";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -50,10 +50,10 @@ pub enum Error {
     #[error("discovery: certificates of --discovery-cert, --discovery-key or --discovery-cacert can't be used")]
     Tls(#[from] quorate_tls::Error),
     #[error("discovery: --discovery-cert and --discovery-key must both be given, or neither")]
-    HalfAPair,
+    IncompleteKeyPair,
     /// A transient failure, which is retried.
     #[error("discovery: {url}: {reason}")]
-    Away { url: String, reason: String },
+    Unavailable { url: String, reason: String },
 }
 
 /// Registers this member and waits for the others. Returns the members in `--initial-cluster` format. `own` is `name=url` of
@@ -61,13 +61,13 @@ pub enum Error {
 pub async fn join(discovery: &DiscoveryUrl, member_id: u64, own: &str) -> Result<String, Error> {
     let service = Service::new(discovery)?;
     let id = format!("{member_id:x}");
-    let mut waits = Waits::default();
+    let mut backoff = DiscoveryBackoff::default();
     loop {
         match service.join(&id, own).await {
-            Err(error @ Error::Away { .. }) => tracing::warn!(%error, "the discovery service failed"),
+            Err(error @ Error::Unavailable { .. }) => tracing::warn!(%error, "the discovery service failed"),
             decided => return decided,
         }
-        waits.wait().await;
+        backoff.wait().await;
     }
 }
 
@@ -77,7 +77,7 @@ struct Service<'a> {
 }
 
 /// The registrations and the cluster size, as of `index`.
-struct Seen {
+struct Listing {
     nodes: Vec<Node>,
     size: usize,
     index: u64,
@@ -88,7 +88,7 @@ impl<'a> Service<'a> {
         let pair = match (&discovery.cert, &discovery.key) {
             (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
             (None, None) => None,
-            _ => return Err(Error::HalfAPair),
+            _ => return Err(Error::IncompleteKeyPair),
         };
         let dial = match discovery.url.starts_with("https://") {
             true => Dialer::new(Connector::new(Settings {
@@ -106,34 +106,34 @@ impl<'a> Service<'a> {
 
     async fn join(&self, id: &str, own: &str) -> Result<String, Error> {
         // Fail before registering if the cluster is already full.
-        let seen = self.fetch().await?;
-        self.stand(seen.nodes, seen.size, id)?;
+        let listing = self.fetch().await?;
+        self.initial_cluster(listing.nodes, listing.size, id)?;
         self.register(id, own).await?;
         tracing::info!(id, value = own, url = self.url, "registered with the discovery service");
         loop {
-            let seen = self.fetch().await?;
-            match self.stand(seen.nodes, seen.size, id)? {
+            let listing = self.fetch().await?;
+            match self.initial_cluster(listing.nodes, listing.size, id)? {
                 Some(list) => return Ok(list),
-                None => self.wait_for_more(seen.index + 1).await,
+                None => self.wait_for_more(listing.index + 1).await,
             }
         }
     }
 
     /// Returns the list of members if it is complete, and `None` if more are needed. Returns an error if it is complete without this
     /// member.
-    fn stand(&self, nodes: Vec<Node>, size: usize, id: &str) -> Result<Option<String>, Error> {
-        match standing(nodes, size, id) {
-            Standing::Complete(list) => Ok(Some(list)),
-            Standing::Waiting(found) => {
+    fn initial_cluster(&self, nodes: Vec<Node>, size: usize, id: &str) -> Result<Option<String>, Error> {
+        match evaluate(nodes, size, id) {
+            RegistrationState::Complete(list) => Ok(Some(list)),
+            RegistrationState::Waiting(found) => {
                 tracing::info!(found, size, "waiting for other members to register");
                 Ok(None)
             }
-            Standing::Full(members) => Err(Error::Full { url: self.url.to_owned(), size, members }),
-            Standing::DuplicateName(name) => Err(Error::DuplicateName { url: self.url.to_owned(), name }),
+            RegistrationState::Full(members) => Err(Error::Full { url: self.url.to_owned(), size, members }),
+            RegistrationState::DuplicateName(name) => Err(Error::DuplicateName { url: self.url.to_owned(), name }),
         }
     }
 
-    async fn fetch(&self) -> Result<Seen, Error> {
+    async fn fetch(&self) -> Result<Listing, Error> {
         let size = match self.call(Method::GET, "/_config/size", None).await? {
             (Ok(reply), _) => reply.node.value,
             (Err(failure), _) if failure.error_code == NOT_FOUND => {
@@ -146,7 +146,7 @@ impl<'a> Service<'a> {
             _ => return Err(Error::SizeBad { url: self.url.to_owned(), value: size }),
         };
         match self.call(Method::GET, "", None).await? {
-            (Ok(reply), index) => Ok(Seen { nodes: reply.node.nodes, size, index }),
+            (Ok(reply), index) => Ok(Listing { nodes: reply.node.nodes, size, index }),
             (Err(failure), _) => Err(self.refused(failure)),
         }
     }
@@ -172,8 +172,8 @@ impl<'a> Service<'a> {
         let path = format!("?wait=true&waitIndex={index}&recursive=true");
         // Whatever the result, the caller reads the list again, which also detects an outage. Errors are ignored here,
         // because proxies may interrupt long polls.
-        if let Ok(Err(Error::Away { .. })) = tokio::time::timeout(NEWS, self.call(Method::GET, &path, None)).await {
-            tokio::time::sleep(CUT).await;
+        if let Ok(Err(Error::Unavailable { .. })) = tokio::time::timeout(LONG_POLL_TIMEOUT, self.call(Method::GET, &path, None)).await {
+            tokio::time::sleep(LONG_POLL_RETRY_DELAY).await;
         }
     }
 
@@ -182,8 +182,8 @@ impl<'a> Service<'a> {
         Error::Refused { url: self.url.to_owned(), reason }
     }
 
-    fn away(&self, reason: impl ToString) -> Error {
-        Error::Away { url: self.url.to_owned(), reason: reason.to_string() }
+    fn unavailable(&self, reason: impl ToString) -> Error {
+        Error::Unavailable { url: self.url.to_owned(), reason: reason.to_string() }
     }
 
     fn bad_endpoint(&self, reason: String) -> Error {
@@ -197,39 +197,39 @@ impl<'a> Service<'a> {
         path: &str,
         form: Option<String>,
     ) -> Result<(Result<Reply, Failure>, u64), Error> {
-        let response = self.follow(method, path, form).await?;
+        let response = self.send(method, path, form).await?;
         let status = response.status();
         let index =
-            response.headers().get(INDEX).and_then(|index| index.to_str().ok()?.parse().ok()).unwrap_or_default();
-        let waits = path.contains("wait=true");
-        let body = Limited::new(response.into_body(), ANSWER_BYTES).collect();
-        let body = if waits { Ok(body.await) } else { tokio::time::timeout(ANSWER, body).await };
+            response.headers().get(INDEX_HEADER).and_then(|index| index.to_str().ok()?.parse().ok()).unwrap_or_default();
+        let is_long_poll = path.contains("wait=true");
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
+        let body = if is_long_poll { Ok(body.await) } else { tokio::time::timeout(RESPONSE_TIMEOUT, body).await };
         let body = match body {
             Ok(Ok(body)) => body.to_bytes(),
             Ok(Err(error)) if error.is::<http_body_util::LengthLimitError>() => {
-                return Err(self.bad_endpoint(format!("a response is longer than {ANSWER_BYTES} bytes")));
+                return Err(self.bad_endpoint(format!("a response is longer than {MAX_RESPONSE_BYTES} bytes")));
             }
-            Ok(Err(error)) => return Err(self.away(error)),
-            Err(_) => return Err(self.away("timed out reading the response")),
+            Ok(Err(error)) => return Err(self.unavailable(error)),
+            Err(_) => return Err(self.unavailable("timed out reading the response")),
         };
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(self.away(format!("{status}: {}", shown(&body))));
+            return Err(self.unavailable(format!("{status}: {}", excerpt(&body))));
         }
         if status.is_success() {
             let reply = serde_json::from_slice(&body);
-            let reply = reply.map_err(|error| self.bad_endpoint(format!("{error} in {}", shown(&body))))?;
+            let reply = reply.map_err(|error| self.bad_endpoint(format!("{error} in {}", excerpt(&body))))?;
             return Ok((Ok(reply), index));
         }
         match serde_json::from_slice(&body) {
             Ok(failure) => Ok((Err(failure), index)),
-            Err(_) => Err(self.bad_endpoint(format!("{status}: {}", shown(&body)))),
+            Err(_) => Err(self.bad_endpoint(format!("{status}: {}", excerpt(&body)))),
         }
     }
 
     /// Sends a request and follows redirections.
-    async fn follow(&self, method: Method, path: &str, form: Option<String>) -> Result<Response<Incoming>, Error> {
+    async fn send(&self, method: Method, path: &str, form: Option<String>) -> Result<Response<Incoming>, Error> {
         let mut target = format!("{}{path}", self.url);
-        for _ in 0..=REDIRECTS {
+        for _ in 0..=MAX_REDIRECTS {
             let uri: Uri = target.parse().map_err(|_| self.bad_endpoint(format!("{target:?} is not a valid URL")))?;
             let request = Request::builder()
                 .method(method.clone())
@@ -238,11 +238,11 @@ impl<'a> Service<'a> {
                 .body(Full::new(Bytes::from(form.clone().unwrap_or_default())))
                 .map_err(|error| self.bad_endpoint(error.to_string()))?;
             // On a long poll, etcd sends the response headers immediately, but other servers wait for the event.
-            let limit = if path.contains("wait=true") { NEWS } else { ANSWER };
-            let response = match tokio::time::timeout(limit, self.client.request(request)).await {
+            let timeout = if path.contains("wait=true") { LONG_POLL_TIMEOUT } else { RESPONSE_TIMEOUT };
+            let response = match tokio::time::timeout(timeout, self.client.request(request)).await {
                 Ok(Ok(response)) => response,
-                Ok(Err(error)) => return Err(self.away(quorate_member::last_words::chain(&error))),
-                Err(_) => return Err(self.away(format!("no response within {limit:?}"))),
+                Ok(Err(error)) => return Err(self.unavailable(quorate_member::last_words::chain(&error))),
+                Err(_) => return Err(self.unavailable(format!("no response within {timeout:?}"))),
             };
             if !response.status().is_redirection() {
                 return Ok(response);
@@ -263,12 +263,12 @@ impl<'a> Service<'a> {
                 return Err(self.bad_endpoint(format!("it redirects from https to {target}")));
             }
         }
-        Err(self.bad_endpoint(format!("more than {REDIRECTS} redirections")))
+        Err(self.bad_endpoint(format!("more than {MAX_REDIRECTS} redirections")))
     }
 }
 
 /// Returns the start of an invalid response body, for error messages.
-fn shown(body: &[u8]) -> String {
+fn excerpt(body: &[u8]) -> String {
     let text: String = String::from_utf8_lossy(body).chars().take(100).collect();
     format!("{text:?}")
 }

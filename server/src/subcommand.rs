@@ -18,7 +18,7 @@ use crate::{go_flags, node};
 
 #[derive(Debug, Parser)]
 #[command(name = "etcd", disable_help_subcommand = true)]
-pub enum Program {
+pub enum EtcdCommand {
     /// Forwards TCP connections to the members of a cluster
     #[command(subcommand)]
     Gateway(GatewayCommand),
@@ -30,7 +30,7 @@ pub enum Program {
     GrpcProxy(GrpcProxyCommand),
 }
 
-impl Program {
+impl EtcdCommand {
     pub fn log(&self) -> Log {
         let is_debugged = matches!(self, Self::GrpcProxy(GrpcProxyCommand::Start(arguments)) if arguments.debug);
         Log { level: if is_debugged { LogLevel::Debug } else { LogLevel::Info }, ..Log::default() }
@@ -39,29 +39,29 @@ impl Program {
 
 /// Parses the command line of a subcommand. Returns `None` if the first argument isn't a subcommand. The error has the
 /// text to print and the exit status, also for `--help`.
-pub fn read(arguments: &[String]) -> Option<Result<Program, clap::Error>> {
-    const PROGRAMS: [&str; 3] = ["discovery", "gateway", "grpc-proxy"];
+pub fn read(arguments: &[String]) -> Option<Result<EtcdCommand, clap::Error>> {
+    const SUBCOMMANDS: [&str; 3] = ["discovery", "gateway", "grpc-proxy"];
     let (first, rest) = arguments.split_first()?;
-    if !PROGRAMS.contains(&first.as_str()) {
+    if !SUBCOMMANDS.contains(&first.as_str()) {
         return None;
     }
-    let definition = Program::command();
+    let definition = EtcdCommand::command();
     let rest = go_flags::prepare(definition.find_subcommand(first)?, rest);
-    Some(Program::try_parse_from(["etcd".to_owned(), first.clone()].into_iter().chain(rest)))
+    Some(EtcdCommand::try_parse_from(["etcd".to_owned(), first.clone()].into_iter().chain(rest)))
 }
 
 /// Runs the subcommand until `stop` is cancelled.
 /// The future is boxed, so that it's compiled only in this crate, and not again in the binary.
-pub fn run(program: Program, stop: CancellationToken) -> LocalBoxFuture<'static, Result<(), Box<dyn Error>>> {
+pub fn run(command: EtcdCommand, stop: CancellationToken) -> LocalBoxFuture<'static, Result<(), Box<dyn Error>>> {
     Box::pin(async move {
-        match program {
-            Program::Gateway(GatewayCommand::Start(arguments)) => {
+        match command {
+            EtcdCommand::Gateway(GatewayCommand::Start(arguments)) => {
                 if let Some(ended) = stop.run_until_cancelled(gateway::run(arguments)).await {
                     ended?;
                 }
             }
-            Program::Discovery(DiscoveryCommand::Serve(arguments)) => discover(arguments, stop).await?,
-            Program::GrpcProxy(GrpcProxyCommand::Start(arguments)) => grpc::start(*arguments, stop).await?,
+            EtcdCommand::Discovery(DiscoveryCommand::Serve(arguments)) => discover(arguments, stop).await?,
+            EtcdCommand::GrpcProxy(GrpcProxyCommand::Start(arguments)) => grpc::start(*arguments, stop).await?,
         }
         Ok(())
     })
@@ -75,7 +75,7 @@ async fn discover(arguments: Serve, stop: CancellationToken) -> Result<(), Box<d
         return Ok(discovery::serve(arguments, &socket, stop).await?);
     }
     let member = node::run(
-        keeper(&arguments.data_dir, &socket)?,
+        embedded_member_config(&arguments.data_dir, &socket)?,
         Arc::new(Metrics::new(false)),
         telemetry::Handle::default(),
         stop.child_token(),
@@ -84,7 +84,7 @@ async fn discover(arguments: Serve, stop: CancellationToken) -> Result<(), Box<d
     tokio::pin!(member);
     tokio::select! {
         ended = &mut member => match ended? {
-            node::Ended::Stopped => Ok(()),
+            node::ExitReason::Stopped => Ok(()),
             ended => Err(format!("the member that stores the registrations stopped: {ended:?}").into()),
         },
         served = service => {
@@ -98,7 +98,7 @@ async fn discover(arguments: Serve, stop: CancellationToken) -> Result<(), Box<d
 
 /// Returns the configuration of the member that stores the registrations. It forms a cluster of its own, and listens
 /// only on Unix sockets in its data directory.
-fn keeper(data_dir: &Path, socket: &Path) -> Result<Config, Box<dyn Error>> {
+fn embedded_member_config(data_dir: &Path, socket: &Path) -> Result<Config, Box<dyn Error>> {
     // Refuses the data directory of a normal member, because the discovery service would give all its clients access to it.
     let mark = data_dir.join("discovery");
     if data_dir.join("member").exists() && !mark.exists() {
@@ -140,7 +140,7 @@ fn keeper(data_dir: &Path, socket: &Path) -> Result<Config, Box<dyn Error>> {
 mod tests {
     use super::*;
 
-    fn start(line: &str) -> Result<Program, clap::Error> {
+    fn start(line: &str) -> Result<EtcdCommand, clap::Error> {
         read(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).unwrap()
     }
 
@@ -153,11 +153,11 @@ mod tests {
             "gateway --insecure-discovery=1 --trusted-ca-file= --endpoints a:1,b:2 start",
             "gateway start --trusted-ca-file=a --endpoints=a:1 --endpoints=b:2 --insecure-discovery=0 --insecure-discovery --trusted-ca-file=",
         ] {
-            let Ok(Program::Gateway(GatewayCommand::Start(gateway))) = start(line) else { panic!("{line}") };
+            let Ok(EtcdCommand::Gateway(GatewayCommand::Start(gateway))) = start(line) else { panic!("{line}") };
             assert_eq!(gateway.endpoints, ["a:1", "b:2"], "{line}");
             assert!(gateway.insecure_discovery && gateway.trusted_ca_file.is_none(), "{line}");
         }
-        let Ok(Program::Discovery(DiscoveryCommand::Serve(serve))) = start("discovery --max-size 3 serve") else {
+        let Ok(EtcdCommand::Discovery(DiscoveryCommand::Serve(serve))) = start("discovery --max-size 3 serve") else {
             panic!()
         };
         assert_eq!(serve.max_size, 3);
@@ -167,7 +167,7 @@ mod tests {
     fn gateway_listen_addr_without_host_binds_all_interfaces() {
         for (given, expected) in [(":1", "0.0.0.0:1"), ("a:1", "a:1")] {
             let line = format!("gateway start --listen-addr {given}");
-            let Ok(Program::Gateway(GatewayCommand::Start(gateway))) = start(&line) else { panic!("{line}") };
+            let Ok(EtcdCommand::Gateway(GatewayCommand::Start(gateway))) = start(&line) else { panic!("{line}") };
             assert_eq!(gateway.listen_addr, expected);
         }
     }
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn empty_flag_value_overrides_default_or_counts_as_unset() {
         let line = ["grpc-proxy", "start", "--cert=", "--advertise-client-url=", "--listen-cipher-suites", "a, b"];
-        let Some(Ok(Program::GrpcProxy(GrpcProxyCommand::Start(proxy)))) = read(&line.map(str::to_owned)) else {
+        let Some(Ok(EtcdCommand::GrpcProxy(GrpcProxyCommand::Start(proxy)))) = read(&line.map(str::to_owned)) else {
             panic!()
         };
         assert!(proxy.cert.is_none() && proxy.advertise_client_url.is_empty());

@@ -19,7 +19,7 @@ use crate::recovery;
 pub fn raft_options(
     config: &Config,
     identity: Identity,
-    folder: &DataFolder,
+    data_dir: &DataFolder,
     dial: Dialer,
     observer: Arc<dyn consensus::Observer>,
 ) -> consensus::Options {
@@ -34,11 +34,11 @@ pub fn raft_options(
         purge_batch: 1024,
         max_request_bytes: config.max_request_bytes,
         snapshot_dir: config.member_path(),
-        first_urls: folder.peers().unwrap_or_default(),
+        first_urls: data_dir.peers().unwrap_or_default(),
         dial,
         observer,
         rules: consensus::Rules { strict: config.strict_reconfig_check, max_learners: config.max_learners },
-        was_forced: folder.was_ever_forced(),
+        was_forced: data_dir.was_ever_forced(),
     }
 }
 
@@ -47,33 +47,33 @@ pub fn client_member(
     config: &Config,
     raft: &consensus::Handle,
     store: &Store,
-    folder: &DataFolder,
+    data_dir: &DataFolder,
 ) -> Result<client::Member, auth::Error> {
-    let authority = Authority::new(&auth::Settings::of(config))?;
+    let authenticator = Authority::new(&auth::Settings::of(config))?;
     let limits = client::Limits::of(config);
-    Ok(client::Member::new(raft.clone(), store.clone(), authority, limits, folder.member().to_owned()))
+    Ok(client::Member::new(raft.clone(), store.clone(), authenticator, limits, data_dir.member().to_owned()))
 }
 
-/// Returns a future that runs all background jobs of a member. `look` checks the free space.
+/// Returns a future that runs all background jobs of a member. `check_space` checks the free space.
 pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
     config: &Config,
     member: &client::Member,
-    folder: &DataFolder,
+    data_dir: &DataFolder,
     dial: &Dialer,
-    look: L,
-    patience: &Patience,
+    check_space: L,
+    disk_full_gate: &Patience,
 ) -> impl Future<Output = ()> + Send + use<L> {
     let (raft, store) = (member.raft().clone(), member.store().clone());
     let version = jobs::settle_cluster_version(raft.clone(), store.clone(), dial.clone());
     let downgrade = jobs::end_downgrade(raft.clone(), store.clone(), dial.clone(), config.downgrade_check_time);
     let compaction = jobs::compact_periodically(raft.clone(), store.clone(), config.auto_compaction);
-    let space = jobs::watch_disks(raft.clone(), store.clone(), look, patience.clone());
+    let space = jobs::watch_disks(raft.clone(), store.clone(), check_space, disk_full_gate.clone());
     let events = jobs::forget_old_events(store.clone());
     let rows = jobs::flush_when_quiet(raft.clone(), store.clone());
-    let peers = recovery::record_peers(raft.identity().member_id, raft.changes(), folder.clone());
+    let peers = recovery::record_peers(raft.identity().member_id, raft.changes(), data_dir.clone());
     let members = jobs::Members { raft, store };
     let corruption = jobs::compare_periodically(members.clone(), config.corrupt_check_time);
-    let sums = jobs::compare_where_sums_differ(members.clone());
+    let checksums = jobs::compare_where_sums_differ(members.clone());
     let checks_compactions = config.feature_gates.enabled(Gate::CompactHashCheck);
     let compactions = jobs::compare_compactions(members, checks_compactions.then_some(config.compact_hash_check_time));
     let member = member.clone();
@@ -85,7 +85,7 @@ pub fn run_jobs<L: FnMut() -> io::Result<Look> + Send + 'static>(
             compaction,
             corruption,
             compactions,
-            sums,
+            checksums,
             space,
             events,
             rows,

@@ -7,11 +7,11 @@ use quorate_format::position::Position;
 use quorate_tls::net::dial::Dialer;
 use quorate_wal::{Entry, EntryKind, Wal, receipt};
 
-use super::{Error, Identified, begin};
+use super::{Error, BootstrapInfo, first_start};
 
 /// Returns the first entry. Returns `None` for a member that joins a running cluster, because it gets its log from the others.
-pub fn first_entry(identified: &Identified) -> Result<Option<Entry>, Error> {
-    let Some(members) = &identified.first_members else { return Ok(None) };
+pub fn first_entry(info: &BootstrapInfo) -> Result<Option<Entry>, Error> {
+    let Some(members) = &info.initial_members else { return Ok(None) };
     let members = members.iter().map(|(id, peer_urls)| (*id, peer_urls.clone(), false)).collect();
     let data = consensus::membership_entry(members).map_err(Error::Membership)?;
     Ok(Some(Entry { kind: EntryKind::ConfChangeV2, position: Position::new(1, 1), data }))
@@ -19,12 +19,12 @@ pub fn first_entry(identified: &Identified) -> Result<Option<Entry>, Error> {
 
 /// Writes the first entry if the WAL is empty. Release 82d7c89 created the WAL and this entry in separate steps, and
 /// after a crash between them, the member would wait forever.
-pub async fn complete(config: &Config, dial: &Dialer, wal: &Wal, identified: &Identified) -> Result<(), Error> {
+pub async fn ensure_first_entry(config: &Config, dial: &Dialer, wal: &Wal, info: &BootstrapInfo) -> Result<(), Error> {
     if wal.last().index > 0 || wal.state().is_some() || config.initial_cluster_state == InitialClusterState::Existing {
         return Ok(());
     }
-    let entry = match begin(config, dial).await {
-        Ok(found) if (found.member_id, found.cluster_id) == (identified.member_id, identified.cluster_id) => {
+    let entry = match identify(config, dial).await {
+        Ok(found) if (found.member_id, found.cluster_id) == (info.member_id, info.cluster_id) => {
             first_entry(&found)?
         }
         // The member may have joined a running cluster, whose leader will send it the log.

@@ -18,31 +18,31 @@ use quorate_wal::{Wal, receipt};
 use super::Error;
 
 /// Fast-forwards the WAL to the store's last applied entry if it lacks that entry for a harmless reason. Fails on data
-/// loss. `folder` is used only in error messages.
-pub async fn ensure(wal: &Wal, store: &Store, folder: &Path) -> Result<(), Error> {
+/// loss. `dir` is used only in error messages.
+pub async fn ensure(wal: &Wal, store: &Store, dir: &Path) -> Result<(), Error> {
     let (purged, last, applied) = (wal.purged(), wal.last(), store.applied());
     if applied.index < purged.index {
-        return Err(Error::StoreTooOld { folder: folder.to_owned(), applied: applied.index, first: purged.index + 1 });
+        return Err(Error::StoreTooOld { dir: dir.to_owned(), applied: applied.index, first: purged.index + 1 });
     }
     if applied.index == purged.index || wal.term_of(applied.index) == Some(applied.term) {
         return Ok(());
     }
-    if !has_waited(wal, store)? && store.installed()? != Some(applied) {
-        return Err(Error::LogBehindStore { folder: folder.to_owned(), last: last.index, applied: applied.index });
+    if !wal_lagged_store(wal, store)? && store.installed()? != Some(applied) {
+        return Err(Error::WalBehindStore { dir: dir.to_owned(), last: last.index, applied: applied.index });
     }
     tracing::info!(%last, %applied, "the WAL continues after the last entry that the store has applied");
-    follow(wal, applied).await.map_err(Error::FollowStore)
+    fast_forward(wal, applied).await.map_err(Error::FastForwardWal)
 }
 
 /// Returns whether the WAL merely lagged: it still has every entry that was durable when the store last applied one.
-fn has_waited(wal: &Wal, store: &Store) -> Result<bool, Error> {
+fn wal_lagged_store(wal: &Wal, store: &Store) -> Result<bool, Error> {
     let logged = store.logged()?;
     // The store may not know the terms of old entries.
     let is_same = || store.term_of(logged).is_none_or(|term| wal.term_of(logged) == Some(term));
     Ok(logged <= wal.purged().index || logged <= wal.last().index && is_same())
 }
 
-async fn follow(wal: &Wal, applied: Position) -> io::Result<()> {
+async fn fast_forward(wal: &Wal, applied: Position) -> io::Result<()> {
     let (done, purged) = receipt();
     wal.purge_through(applied, done).await.map_err(io::Error::other)?;
     purged.await
@@ -62,7 +62,7 @@ mod tests {
         appended.await.unwrap();
     }
 
-    async fn log_through(dir: &Path, last: u64) -> Wal {
+    async fn wal_through(dir: &Path, last: u64) -> Wal {
         let wal = Wal::create(dir, wal::Metadata { node_id: 1, cluster_id: 1 }, wal::Options::default()).unwrap();
         for index in 1..=last {
             append(&wal, 1, index).await;
@@ -80,61 +80,61 @@ mod tests {
     /// supersedes.
     #[tokio::test]
     async fn wal_fast_forwards_after_interrupted_snapshot_install() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = |name: &str| folder.path().join(name);
-        let wal = log_through(&place("wal"), 9).await;
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let wal = wal_through(&path("wal"), 9).await;
         let snapshot = Position::new(2, 6);
-        let (successor, _writer) = store_at(&place("successor"), snapshot);
-        successor.checkpoint(&place("received")).unwrap();
-        let (store, mut writer) = store_at(&place("store"), Position::new(1, 3));
-        writer.replace_with(store.prepare(&place("received")).unwrap()).unwrap();
+        let (successor, _writer) = store_at(&path("successor"), snapshot);
+        successor.checkpoint(&path("received")).unwrap();
+        let (store, mut writer) = store_at(&path("store"), Position::new(1, 3));
+        writer.replace_with(store.prepare(&path("received")).unwrap()).unwrap();
 
-        ensure(&wal, &store, folder.path()).await.unwrap();
+        ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!((wal.purged(), wal.last()), (snapshot, snapshot));
         append(&wal, 2, 7).await;
         wal.close().await.unwrap();
-        let (again, recovered) = Wal::open(&place("wal"), wal::Options::default()).unwrap();
-        assert_eq!((again.purged(), recovered.last), (snapshot, Position::new(2, 7)));
+        let (reopened, recovered) = Wal::open(&path("wal"), wal::Options::default()).unwrap();
+        assert_eq!((reopened.purged(), recovered.last), (snapshot, Position::new(2, 7)));
     }
 
     #[tokio::test]
     async fn store_older_than_first_wal_entry_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = log_through(&folder.path().join("wal"), 9).await;
-        follow(&wal, Position::new(1, 5)).await.unwrap();
-        let (store, _writer) = store_at(&folder.path().join("store"), Position::new(1, 3));
-        let refused = ensure(&wal, &store, folder.path()).await;
+        let dir = tempfile::tempdir().unwrap();
+        let wal = wal_through(&dir.path().join("wal"), 9).await;
+        fast_forward(&wal, Position::new(1, 5)).await.unwrap();
+        let (store, _writer) = store_at(&dir.path().join("store"), Position::new(1, 3));
+        let refused = ensure(&wal, &store, dir.path()).await;
         let Err(error @ Error::StoreTooOld { applied: 3, first: 6, .. }) = refused else { panic!("{refused:?}") };
         assert!(error.to_string().contains("the store is missing or too old for this WAL"), "{error}");
     }
 
     #[tokio::test]
     async fn lagging_wal_fast_forwards_to_applied_index() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = log_through(&folder.path().join("wal"), 5).await;
-        let (store, mut writer) = store_at(&folder.path().join("store"), Position::new(1, 4));
+        let dir = tempfile::tempdir().unwrap();
+        let wal = wal_through(&dir.path().join("wal"), 5).await;
+        let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
         let logged = wal.clone();
         writer.follow_log(move || logged.last_on_disk());
         writer.apply(vec![apply::Entry { position: Position::new(1, 9), payload: apply::Payload::Blank }]).unwrap();
-        ensure(&wal, &store, folder.path()).await.unwrap();
+        ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!(wal.last(), Position::new(1, 9));
     }
 
     /// A new leader overwrites the WAL's tail, and the process is killed before that is durable.
     #[tokio::test]
     async fn wal_fast_forwards_when_truncated_tail_reappears() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = log_through(&folder.path().join("wal"), 9).await;
-        let (store, mut writer) = store_at(&folder.path().join("store"), Position::new(1, 4));
+        let dir = tempfile::tempdir().unwrap();
+        let wal = wal_through(&dir.path().join("wal"), 9).await;
+        let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(1, 4));
         wal.truncate_after(5).unwrap();
         let logged = wal.clone();
         writer.follow_log(move || logged.last_on_disk());
         let applied = Position::new(2, 7);
         writer.apply(vec![apply::Entry { position: applied, payload: apply::Payload::Blank }]).unwrap();
         wal.close().await.unwrap();
-        let (wal, recovered) = Wal::open(&folder.path().join("wal"), wal::Options::default()).unwrap();
+        let (wal, recovered) = Wal::open(&dir.path().join("wal"), wal::Options::default()).unwrap();
         assert_eq!(recovered.last, Position::new(1, 9));
-        ensure(&wal, &store, folder.path()).await.unwrap();
+        ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!(wal.last(), applied);
     }
 
@@ -142,29 +142,29 @@ mod tests {
     /// so uncommitted entries remain on disk.
     #[tokio::test]
     async fn wal_fast_forwards_when_purge_after_snapshot_was_not_durable() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().join("wal");
-        log_through(&place, 9).await.close().await.unwrap();
-        let (store, mut writer) = store_at(&folder.path().join("store"), Position::new(2, 5));
-        let (wal, _, waiting) = Wal::open_by_hand(&place, wal::Options::default()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("wal");
+        wal_through(&path, 9).await.close().await.unwrap();
+        let (store, mut writer) = store_at(&dir.path().join("store"), Position::new(2, 5));
+        let (wal, _, waiting) = Wal::open_by_hand(&path, wal::Options::default()).unwrap();
         wal.purge_through(Position::new(2, 12), |_| {}).await.unwrap();
         let logged = wal.clone();
         writer.follow_log(move || logged.last_on_disk());
         let applied = Position::new(2, 13);
         writer.apply(vec![apply::Entry { position: applied, payload: apply::Payload::Blank }]).unwrap();
         drop(waiting);
-        let (wal, recovered) = Wal::open(&place, wal::Options::default()).unwrap();
+        let (wal, recovered) = Wal::open(&path, wal::Options::default()).unwrap();
         assert_eq!(recovered.last, Position::new(1, 9));
-        ensure(&wal, &store, folder.path()).await.unwrap();
+        ensure(&wal, &store, dir.path()).await.unwrap();
         assert_eq!(wal.last(), applied);
     }
 
     #[tokio::test]
     async fn wal_that_lost_applied_entries_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = log_through(&folder.path().join("wal"), 5).await;
-        let (store, _writer) = store_at(&folder.path().join("store"), Position::new(1, 6));
-        let refused = ensure(&wal, &store, folder.path()).await;
-        assert!(matches!(refused, Err(Error::LogBehindStore { last: 5, applied: 6, .. })), "{refused:?}");
+        let dir = tempfile::tempdir().unwrap();
+        let wal = wal_through(&dir.path().join("wal"), 5).await;
+        let (store, _writer) = store_at(&dir.path().join("store"), Position::new(1, 6));
+        let refused = ensure(&wal, &store, dir.path()).await;
+        assert!(matches!(refused, Err(Error::WalBehindStore { last: 5, applied: 6, .. })), "{refused:?}");
     }
 }

@@ -6,22 +6,22 @@ use quorate_consensus as consensus;
 use quorate_store::Store;
 use quorate_tls::net::dial::Dialer;
 
-use super::{Error, InitialCluster, Peers, discovery, join, srv, static_list};
+use super::{Error, InitialCluster, PeerHttpClient, discovery, join, srv, static_list};
 
 /// The IDs and initial membership that bootstrap has determined.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identified {
+pub struct BootstrapInfo {
     pub member_id: u64,
     pub cluster_id: u64,
     /// ID and peer URLs of each member of a new cluster. `None` when joining or restarting.
-    pub first_members: Option<Vec<(u64, Vec<String>)>>,
+    pub initial_members: Option<Vec<(u64, Vec<String>)>>,
     /// Peer URLs of the other members, if this one has just joined them.
     pub joined: Option<Vec<String>>,
 }
 
-impl Identified {
+impl BootstrapInfo {
     pub fn restarted(member_id: u64, cluster_id: u64) -> Self {
-        Self { member_id, cluster_id, first_members: None, joined: None }
+        Self { member_id, cluster_id, initial_members: None, joined: None }
     }
 
     pub fn identity(&self) -> consensus::Identity {
@@ -41,7 +41,7 @@ pub fn check_learners(store: &Store, max_learners: usize) -> Result<(), Error> {
 }
 
 /// Determines this member's identity and the initial membership.
-pub async fn begin(config: &Config, dial: &Dialer) -> Result<Identified, Error> {
+pub async fn identify(config: &Config, dial: &Dialer) -> Result<BootstrapInfo, Error> {
     if config.name.contains([',', '=']) {
         return Err(Error::Name(config.name.clone()));
     }
@@ -49,22 +49,22 @@ pub async fn begin(config: &Config, dial: &Dialer) -> Result<Identified, Error> 
     if is_joining && config.discovery.is_some() {
         return Err(Error::DiscoveryWhenJoining);
     }
-    let (list, token) = first_members(config).await?;
+    let (list, token) = initial_members(config).await?;
     if is_joining {
         return join::join(config, &list, dial).await;
     }
     let cluster = static_list::new_cluster(config, &list, &token).await?;
-    refuse_second_life(&cluster, Peers::new(config, dial)).await?;
-    Ok(Identified {
+    ensure_not_bootstrapped(&cluster, PeerHttpClient::new(config, dial)).await?;
+    Ok(BootstrapInfo {
         member_id: cluster.own,
         cluster_id: cluster.cluster_id,
-        first_members: Some(cluster.members.into_iter().map(|member| (member.id, texts(&member.peer_urls))).collect()),
+        initial_members: Some(cluster.members.into_iter().map(|member| (member.id, texts(&member.peer_urls))).collect()),
         joined: None,
     })
 }
 
 /// Returns the initial cluster list, from flags, DNS or a discovery service, and the cluster token.
-async fn first_members(config: &Config) -> Result<(String, String), Error> {
+async fn initial_members(config: &Config) -> Result<(String, String), Error> {
     if let Some(domain) = &config.discovery_srv {
         return Ok((srv::list(config, domain).await?, config.initial_cluster_token.clone()));
     }
@@ -87,15 +87,15 @@ async fn first_members(config: &Config) -> Result<(String, String), Error> {
 
 /// Fails if this member ID has already served clients: it has lost its data, and could help elect a leader that lacks
 /// acknowledged writes. Also fails if the peers run etcd.
-async fn refuse_second_life(cluster: &InitialCluster, peers: Peers<'_>) -> Result<(), Error> {
+async fn ensure_not_bootstrapped(cluster: &InitialCluster, peers: PeerHttpClient<'_>) -> Result<(), Error> {
     let others = cluster.members.iter().filter(|member| member.id != cluster.own);
     let urls: Vec<Url> = others.flat_map(|member| member.peer_urls.clone()).collect();
     // Ignore peers that don't respond. Use a short timeout, because peers that are also starting accept connections
     // without responding.
-    let answers = Peers { limit: peers.limit / 2, ..peers }.ask(&urls).await;
-    peers.refuse_etcd(answers.iter().filter(|answer| answer.cluster_id == cluster.cluster_id)).await?;
-    for answer in answers {
-        if answer.members.iter().any(|member| member.id == cluster.own && !member.client_urls.is_empty()) {
+    let responses = PeerHttpClient { timeout: peers.timeout / 2, ..peers }.member_lists(&urls).await;
+    peers.reject_etcd(responses.iter().filter(|response| response.cluster_id == cluster.cluster_id)).await?;
+    for response in responses {
+        if response.members.iter().any(|member| member.id == cluster.own && !member.client_urls.is_empty()) {
             return Err(Error::AlreadyBootstrapped(cluster.own));
         }
     }

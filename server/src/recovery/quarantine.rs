@@ -10,8 +10,8 @@ use quorate_member::data_folder::{self, DataFolder, FORMER};
 /// Moves the store and WAL files into quarantine, if there is enough free space. Idempotent, and resumes after a crash.
 ///
 /// The directories themselves stay: each may be a mount point or a symlink, or have an unwritable parent.
-pub fn set_aside(folder: &DataFolder, former_id: u64, log: &Path) -> io::Result<()> {
-    let (disk, root, store) = (folder.disk(), folder.root(), folder.store());
+pub fn move_aside(data_dir: &DataFolder, former_id: u64, wal_dir: &Path) -> io::Result<()> {
+    let (disk, root, store) = (data_dir.disk(), data_dir.root(), data_dir.store());
     let former = root.join(format!("{FORMER}{former_id:x}"));
     let unfinished = former.with_extension("part");
     if disk.exists(&former) {
@@ -19,7 +19,7 @@ pub fn set_aside(folder: &DataFolder, former_id: u64, log: &Path) -> io::Result<
     }
     if !disk.exists(&unfinished) {
         data_folder::remove_former(disk, root)?;
-        if !disk.has_room(root, bytes(disk, &store)? + bytes(disk, log)?) {
+        if !disk.has_room(root, dir_size(disk, &store)? + dir_size(disk, wal_dir)?) {
             tracing::warn!(
                 path = %store.display(),
                 "not enough space to keep the old data of this member, which was replaced: deleting it"
@@ -29,10 +29,10 @@ pub fn set_aside(folder: &DataFolder, former_id: u64, log: &Path) -> io::Result<
     }
     let member = unfinished.join("member");
     move_files(disk, &store, &member.join("store"), |_| true)?;
-    let is_of_log = |name: &str| name.ends_with(".wal") || name == "synced.tmp";
-    if let Err(error) = move_files(disk, log, &member.join("wal"), is_of_log) {
+    let is_wal_file = |name: &str| name.ends_with(".wal") || name == "synced.tmp";
+    if let Err(error) = move_files(disk, wal_dir, &member.join("wal"), is_wal_file) {
         // The usual cause is a WAL on a different file system.
-        tracing::warn!(path = %log.display(), %error, "cannot keep the old WAL of this member; the old store is kept");
+        tracing::warn!(path = %wal_dir.display(), %error, "cannot keep the old WAL of this member; the old store is kept");
     }
     // Make the new directory entries durable, or a power failure could lose the moved files.
     disk.sync_dir(&member)?;
@@ -55,7 +55,7 @@ fn move_files(disk: &dyn Disk, from: &Path, to: &Path, is_wanted: impl Fn(&str) 
 }
 
 /// Returns the size of the files in a directory and below it.
-fn bytes(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
+fn dir_size(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
     let (mut dirs, mut bytes) = (vec![dir.to_owned()], 0);
     while let Some(dir) = dirs.pop() {
         for path in data_folder::contents(disk, &dir)?.into_iter().map(|name| dir.join(name)) {
@@ -80,25 +80,25 @@ mod tests {
         fs::write(dir.join("0.wal"), text).unwrap();
     }
 
-    fn kept(dir: &Path, former: &str, part: &str) -> String {
+    fn read_quarantined(dir: &Path, former: &str, part: &str) -> String {
         fs::read_to_string(dir.join(former).join("member").join(part).join("0.wal")).unwrap()
     }
 
     #[test]
     fn old_data_is_kept_until_next_replacement() {
         let dir = tempfile::tempdir().unwrap();
-        let (folder, log) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
+        let (data_dir, wal_dir) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
         for (former_id, name) in [(10, "former-a"), (11, "former-b")] {
-            fill(&folder.store(), name);
-            fill(&log, name);
-            set_aside(&folder, former_id, &log).unwrap();
+            fill(&data_dir.store(), name);
+            fill(&wal_dir, name);
+            move_aside(&data_dir, former_id, &wal_dir).unwrap();
             // Simulates a crash after the move, before the new member has started.
-            fill(&folder.store(), "new");
-            set_aside(&folder, former_id, &log).unwrap();
-            assert_eq!([kept(dir.path(), name, "store"), kept(dir.path(), name, "wal")], [name; 2]);
+            fill(&data_dir.store(), "new");
+            move_aside(&data_dir, former_id, &wal_dir).unwrap();
+            assert_eq!([read_quarantined(dir.path(), name, "store"), read_quarantined(dir.path(), name, "wal")], [name; 2]);
         }
         assert!(!dir.path().join("former-a").exists());
-        let remove = || data_folder::remove_former(folder.disk(), dir.path()).unwrap();
+        let remove = || data_folder::remove_former(data_dir.disk(), dir.path()).unwrap();
         assert!(remove() && !remove());
     }
 
@@ -106,15 +106,15 @@ mod tests {
     fn quarantine_resumes_after_crash() {
         for moved in 0..3 {
             let dir = tempfile::tempdir().unwrap();
-            let (folder, log) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
+            let (data_dir, wal_dir) = (DataFolder::open(dir.path()).unwrap(), dir.path().join("member/wal"));
             let unfinished = dir.path().join("former-a.part/member");
             fs::create_dir_all(&unfinished).unwrap();
-            for (at, (place, name)) in [(folder.store(), "store"), (log.clone(), "wal")].into_iter().enumerate() {
-                fill(&if at < moved { unfinished.join(name) } else { place }, name);
+            for (at, (original, name)) in [(data_dir.store(), "store"), (wal_dir.clone(), "wal")].into_iter().enumerate() {
+                fill(&if at < moved { unfinished.join(name) } else { original }, name);
             }
-            set_aside(&folder, 10, &log).unwrap();
+            move_aside(&data_dir, 10, &wal_dir).unwrap();
             for name in ["store", "wal"] {
-                assert_eq!(kept(dir.path(), "former-a", name), name, "after {moved} moves");
+                assert_eq!(read_quarantined(dir.path(), "former-a", name), name, "after {moved} moves");
             }
         }
     }
@@ -122,12 +122,12 @@ mod tests {
     #[test]
     fn quarantine_keeps_wal_symlink() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(&dir.path().join("data")).unwrap();
-        let (volume, link) = (dir.path().join("volume"), folder.member().join("wal"));
+        let data_dir = DataFolder::open(&dir.path().join("data")).unwrap();
+        let (volume, link) = (dir.path().join("volume"), data_dir.member().join("wal"));
         fill(&volume, "old");
         std::os::unix::fs::symlink(&volume, &link).unwrap();
-        set_aside(&folder, 10, &link).unwrap();
-        assert_eq!(kept(folder.root(), "former-a", "wal"), "old");
+        move_aside(&data_dir, 10, &link).unwrap();
+        assert_eq!(read_quarantined(data_dir.root(), "former-a", "wal"), "old");
         assert!(link.is_symlink() && fs::read_dir(&link).unwrap().next().is_none());
     }
 }
